@@ -140,3 +140,77 @@ def test_a_fixture_that_cannot_start_shows_the_output(tmp_path):
     os.chmod(binary, 0o700)
     with pytest.raises(cc.UnreachableError, match="unknown flag"):
         Server(binary)
+
+
+STALE_COPIES = """
+import os
+import coracle_client as cc
+from coracle_client.testing import Server
+
+with Server() as server, cc.Coracle(server.url) as c:
+    c.kv.put("k/a", "old")
+    mirror, resolver = c.kv.mirror("k/"), c.service("web").resolver()
+
+    def check_in_child(change, expected):
+        reader, writer = os.pipe()
+        if os.fork() == 0:
+            os.read(reader, 1)
+            os._exit((mirror["k/a"].text(), len(resolver.instances)) != expected)
+        change()
+        os.write(writer, b"1")
+        assert os.wait()[1] == 0
+
+    def change():
+        c.kv.put("k/a", "new")
+        c.api.services_instances_put("web", "a", {"address": "a", "port": 1}, permanent=True)
+
+    check_in_child(change, ("new", 1))
+    while mirror["k/a"].text() != "new" or not resolver.instances:
+        pass
+    check_in_child(server.close, ("new", 1))
+"""
+
+
+def test_inherited_copies_catch_up_unless_the_cluster_is_unreachable():
+    _, errors = run_python("-c", STALE_COPIES)
+    assert errors.count("inherited from the parent process") == 2
+
+
+HOLDS_THE_GIL = """
+import ctypes
+import coracle_client as cc
+
+with cc.Coracle() as c:
+    held = c.lock("a", ttl=3).acquire()
+    ctypes.PyDLL(None).sleep(4)
+    try:
+        held.check()
+    except cc.ClaimLostError as error:
+        print(error)
+"""
+
+
+def test_a_loss_names_a_keepalive_thread_that_could_not_run(coracle_server):
+    output, errors = run_python("-c", HOLDS_THE_GIL)
+    assert "other threads held the GIL" in output
+    assert "has ended" in errors
+
+
+def test_a_call_timeout_applies_only_inside_its_block(scripted):
+    server = scripted(lambda request, connection: connection.recv(1))
+    with cc.Coracle(server.url, timeout="1h") as client:
+        for call in (lambda: client.kv.get("a"), client.queue("q").receive, client.session):
+            with cc.call_timeout(0.1), pytest.raises(cc.UnreachableError):
+                call()
+        assert client._core.engine.caller.timeout == 3600
+
+
+def test_a_default_pick_warns_once_if_it_ignores_weights(coracle, caplog):
+    for weight in (1, 99):
+        instance = {"address": "127.0.0.1", "port": weight, "weight": weight}
+        coracle.api.services_instances_put("web", str(weight), instance, permanent=True)
+    with coracle.service("web").resolver() as resolver:
+        resolver.pick("round_robin")
+        assert not caplog.text
+        assert {resolver.pick().id, resolver.pick().id} == {"1", "99"}
+    assert caplog.text.count("unequal weights") == 1

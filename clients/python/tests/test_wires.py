@@ -1,13 +1,15 @@
-"""The three HTTP implementations, against servers that misbehave."""
+"""The wires of both clients and of the keep-alive thread, against servers that misbehave."""
 
 import asyncio
+import http.client
 import time
 
 import pytest
 from conftest import until
 
 import coracle_client as cc
-from coracle_client.transport.request import write
+from coracle_client.transport.request import read, write
+from coracle_client.transport.response_parser import ResponseParser
 
 BODY = b'{"previous":0,"value":1,"revision":1}'
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -18,7 +20,7 @@ def put(times=1):
     return [write("PUT", "/v1/counters/a").with_json(1) for _ in range(times)]
 
 
-def with_http_client(url, requests, **options):
+def with_sync_client(url, requests, **options):
     with cc.Coracle(url, **options) as client:
         return [cc.runtime.blocking.run(client._core.send(it)) for it in requests][-1]
 
@@ -40,12 +42,12 @@ def with_keepalive_thread(url, requests, **options):
         return cc.runtime.blocking.run(engine.join(engine.background.spawn(main)))
 
 
-@pytest.fixture(params=[with_http_client, with_aiohttp, with_keepalive_thread])
+@pytest.fixture(params=[with_sync_client, with_aiohttp, with_keepalive_thread])
 def send(request):
     return request.param
 
 
-@pytest.mark.parametrize(
+framings = pytest.mark.parametrize(
     "response",
     [
         b"HTTP/1.1 100 Continue\r\n\r\n" + COMPLETE,
@@ -56,6 +58,35 @@ def send(request):
     ],
     ids=["continue", "until-close", "chunked"],
 )
+
+
+def parse(parts):
+    parser, parts, body = ResponseParser(), iter([*parts, b""]), b""
+    while parser.head() is None:
+        parser.feed(next(parts))
+    while (part := parser.body_part()) != b"":
+        if part is None:
+            parser.feed(next(parts))
+        else:
+            body += part
+    return body
+
+
+@framings
+def test_a_response_can_be_split_anywhere(response):
+    for size in range(1, len(response) + 1):
+        assert parse(response[at : at + size] for at in range(0, len(response), size)) == BODY
+
+
+@framings
+def test_a_truncated_response_is_rejected_unless_the_close_ends_it(response):
+    end = response.index(BODY) if response.startswith(b"HTTP/1.0") else len(response)
+    for length in range(1, end):
+        with pytest.raises((EOFError, http.client.IncompleteRead)):
+            parse([response[:length]])
+
+
+@framings
 def test_framing(scripted, send, response):
     server = scripted(lambda request, connection: connection.sendall(response))
     assert send(server.url, put()).body == BODY
@@ -105,6 +136,22 @@ def test_an_oversized_value_is_rejected_by_name(coracle_server, send):
     request = write("PUT", "/v1/kv/a").with_value(bytes(1_500_000))
     with pytest.raises(cc.ProblemError, match="too_large"):
         send(coracle_server.url, [request])
+
+
+def test_a_large_value_arrives_whole(coracle_server, send):
+    value = bytes(range(256)) * 3900
+    requests = [write("PUT", "/v1/kv/a").with_value(value), read("/v1/kv/a")]
+    assert send(coracle_server.url, requests).body == value
+
+
+@pytest.mark.parametrize("respond", [lambda request, connection: connection.recv(1), None])
+def test_the_first_calls_warn_once_if_no_node_responds(scripted, send, respond, caplog):
+    server = scripted(respond)
+    if respond is None:
+        server.stop_listening()
+    with pytest.raises(cc.UnreachableError):
+        send(server.url, put(), timeout=3)
+    assert caplog.text.count("the URL may be wrong") == 1
 
 
 def test_a_missing_certificate_file(scripted, send, tmp_path):

@@ -25,12 +25,21 @@ def public_api(folder: str) -> griffe.Module:
     return api
 
 
+def is_same_default(breakage: griffe.Breakage) -> bool:
+    """Griffe compares the source of defaults, but `_Fallback(x)` is a `str` that equals `x`."""
+    return (
+        breakage.kind is griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT
+        and str(breakage.new_value.default) == f"_Fallback({breakage.old_value.default})"
+    )
+
+
 def main(old: str, new: str) -> int:
     found = {
         breakage.explain()
         for breakage in griffe.find_breaking_changes(public_api(old), public_api(new))
         # A blocking method is an attribute whose value is an implementation detail.
         if breakage.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
+        and not is_same_default(breakage)
     }
     for explanation in sorted(found):
         print(explanation)

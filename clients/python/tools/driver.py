@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -32,6 +33,7 @@ _KINDS = {
     cc.ProtocolError: "protocol",
     cc.ClosedError: "closed",
     asyncio.CancelledError: "cancelled",
+    TimeoutError: "cancelled",
 }
 _output = threading.Lock()
 
@@ -91,7 +93,9 @@ def show_update(update: cc.Update[cc.models.Entry] | cc.models.TopicMessage) -> 
 
 def claim_options(command: Command, handles: dict[Any, Any]) -> Fields:
     session = handles[command["session"]] if "session" in command else None
+    within = {"within": handles[command["within"]]} if "within" in command else {}
     return {
+        **within,
         "wait": duration(command, "wait_ms"),
         "ttl": duration(command, "ttl_ms"),
         "session": session,
@@ -126,6 +130,10 @@ def registration_options(command: Command, check: Callable[[int], object]) -> Fi
         fields |= {"check_interval": interval, "check_timeout": 10 * interval}
         fields["check"] = lambda: check(command["id"])
     return {**fields, "ttl": duration(command, "ttl_ms")}
+
+
+def picks(resolver: cc.Resolver | cc.AsyncResolver, count: int) -> Fields:
+    return {"counts": Counter(resolver.pick().id for _ in range(count))}
 
 
 def pick(resolver: cc.Resolver | cc.AsyncResolver) -> Fields:

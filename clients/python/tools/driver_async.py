@@ -57,7 +57,8 @@ class AsyncDriver:
         return {"revision": put.revision}
 
     async def do_get(self, command: Command) -> Fields:
-        return driver.show_entry(await self.client.kv.get(command["key"]))
+        async with asyncio.timeout(duration(command, "deadline_ms")):
+            return driver.show_entry(await self.client.kv.get(command["key"]))
 
     async def do_list(self, command: Command) -> Fields:
         entries = await self.client.kv.list(command["prefix"])
@@ -119,7 +120,12 @@ class AsyncDriver:
             else self.client.topic(command["topic"]).subscription(command["subscription"])
         )
         visibility = duration(command, "visibility_ms")
-        await consumer.work(handle, concurrency=command["concurrency"], visibility=visibility)
+        await consumer.work(
+            handle,
+            concurrency=command["concurrency"],
+            visibility=visibility,
+            time_limit=duration(command, "time_limit_ms"),
+        )
 
     async def do_register(self, command: Command) -> None:
         service = self.client.service(command["service"])
@@ -139,10 +145,16 @@ class AsyncDriver:
         await self.handles[command["target"]].close()
 
     async def do_pick(self, command: Command) -> Fields:
+        return driver.pick(await self.resolver(command))
+
+    async def do_picks(self, command: Command) -> Fields:
+        return driver.picks(await self.resolver(command), command["count"])
+
+    async def resolver(self, command: Command) -> Any:
         key = ("resolver", command["service"])
         if key not in self.handles:
             self.handles[key] = await self.client.service(command["service"]).resolver()
-        return driver.pick(self.handles[key])
+        return self.handles[key]
 
     async def do_mirror(self, command: Command) -> Fields:
         key = ("mirror", command["prefix"])

@@ -1,5 +1,6 @@
 """The conformance driver of `Coracle`. Each command runs in its own thread."""
 
+import contextlib
 import itertools
 import json
 import os
@@ -64,7 +65,9 @@ class SyncDriver:
         return {"revision": put.revision}
 
     def do_get(self, command: Command) -> Fields:
-        return driver.show_entry(self.client.kv.get(command["key"]))
+        deadline = duration(command, "deadline_ms")
+        with cc.call_timeout(deadline) if deadline else contextlib.nullcontext():
+            return driver.show_entry(self.client.kv.get(command["key"]))
 
     def do_list(self, command: Command) -> Fields:
         return {"items": [driver.show_entry(it) for it in self.client.kv.list(command["prefix"])]}
@@ -131,6 +134,7 @@ class SyncDriver:
         )
         visibility, stop = duration(command, "visibility_ms"), self.cancelled[id]
         options: Fields = {"grace": 0} if command.get("ignore_cancel") else {}
+        options["time_limit"] = duration(command, "time_limit_ms")
         consumer.work(
             handle, concurrency=command["concurrency"], visibility=visibility, stop=stop, **options
         )
@@ -153,10 +157,16 @@ class SyncDriver:
         self.handles[command["target"]].close()
 
     def do_pick(self, command: Command) -> Fields:
+        return driver.pick(self.resolver(command))
+
+    def do_picks(self, command: Command) -> Fields:
+        return driver.picks(self.resolver(command), command["count"])
+
+    def resolver(self, command: Command) -> Any:
         key = ("resolver", command["service"])
         if key not in self.handles:
             self.handles[key] = self.client.service(command["service"]).resolver()
-        return driver.pick(self.handles[key])
+        return self.handles[key]
 
     def do_mirror(self, command: Command) -> Fields:
         key = ("mirror", command["prefix"])

@@ -3,6 +3,7 @@
 from .activity import Changed
 from .async_client import AsyncCoracle
 from .barrier import AsyncBarrier, AsyncParty, Barrier, Party
+from .call_timeout import call_timeout
 from .client import Coracle
 from .config import Config, Options
 from .counter import AsyncCounter, Counter
@@ -122,6 +123,7 @@ __all__ = [
     "Value",
     "Versions",
     "bodies",
+    "call_timeout",
     "codes",
     "models",
 ]

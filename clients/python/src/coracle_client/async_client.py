@@ -14,7 +14,7 @@ from .election import AsyncElection
 from .fence import AsyncFence
 from .generated.calls import AsyncApi
 from .group import AsyncGroup
-from .held import ClaimOptions
+from .held import BaseHeld, ClaimOptions
 from .keepalive import DEFAULT_TTL, KeepAlive
 from .kv import AsyncKv
 from .latch import AsyncLatch
@@ -84,15 +84,19 @@ class AsyncCoracle(AsyncActivity):
         session: BaseSession | None = None,
         owner: str | None = None,
         note: str | None = None,
+        within: BaseHeld | None = None,
     ) -> AsyncLock:
         """Prepares to acquire a lock.
 
         `wait` limits the wait for it: `None` waits indefinitely, and 0 does not wait. Each claim
         has a session of its own with `ttl`, 15 s by default. Claims that are given the same
         `session` share one hold instead. `owner` and `note` are shown to other clients.
+
+        Locks that are nested in opposite order fail with `would_deadlock`. The client sees the
+        `with` blocks on the call stack. Declare any other enclosing lock as `within`.
         """
         target = lock_target(name, mode, owner, note)
-        return AsyncLock(self._core, target, ClaimOptions(wait, ttl, session))
+        return AsyncLock(self._core, target, ClaimOptions(wait, ttl, session, within))
 
     def locks(
         self,
@@ -102,9 +106,12 @@ class AsyncCoracle(AsyncActivity):
         ttl: Duration | None = None,
         session: BaseSession | None = None,
         owner: str | None = None,
+        within: BaseHeld | None = None,
     ) -> AsyncLocks:
         """Prepares to acquire several locks atomically. See `lock()` for the options."""
-        return AsyncLocks(self._core, locks_target(names, owner), ClaimOptions(wait, ttl, session))
+        return AsyncLocks(
+            self._core, locks_target(names, owner), ClaimOptions(wait, ttl, session, within)
+        )
 
     def semaphore(
         self,

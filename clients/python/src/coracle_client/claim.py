@@ -7,6 +7,7 @@ import os
 import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from types import FrameType
 from typing import Any
 
 from .errors import (
@@ -23,6 +24,7 @@ from .generated import codes
 from .generated.models import Blocker, SessionRenewed
 from .keepalive import SESSION_GONE, KeepAlive
 from .lease import Lease
+from .nesting import Nesting
 from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal
@@ -76,6 +78,7 @@ class Claim(Lease):
         self.token: int | None = None
         self.generation: int | None = None
         self.grant: Response
+        self.nesting = Nesting()
         self._name = os.urandom(16).hex()
         self._release_by_name = True
         self._needs_release = True
@@ -93,6 +96,7 @@ class Claim(Lease):
         session: KeepAlive | str | None,
         aborts: Sequence[Signal] = (),
         abandoned: Signal | None = None,
+        nesting: Nesting | None = None,
     ) -> Claim:
         """Waits for the grant. `session` is a session to share, or the TTL of one to open.
 
@@ -106,6 +110,7 @@ class Claim(Lease):
             opened = await KeepAlive.open(engine, transport, {"ttl": session}, aborts)
             claim = cls(engine, target, opened, owns_session=True)
         try:
+            claim.nesting = nesting or claim.nesting
             if abandoned:
                 abandoned.subscribe(claim.abandon)
             await claim._wait_for_grant(transport, wait, aborts)
@@ -131,14 +136,20 @@ class Claim(Lease):
             del request.headers["Coracle-Claim"]
         return request
 
-    def enter_block(self) -> None:
-        """Keeps `close()` from ending the claim before its release starts."""
+    def enter_block(self, frame: FrameType | None = None) -> None:
+        """Keeps `close()` from ending the claim before its release starts.
+
+        `frame` runs the block's `with` statement.
+        """
         if self._release is None:
             self.session.open_blocks.add(self._block_left)
             # Closing may not have seen this block.
             if self.engine.closed.is_set or self.session.loss() == "closed":
                 self.abandon()
                 raise self.error("closed")
+            # A shared session also holds claims of other threads, which this block never delays.
+            if frame and self._owns_session and self.target.family == "locks":
+                self._block_left.subscribe(self.engine.lock_blocks.add(self, frame))
 
     def abandon(self) -> None:
         """Starts the release for a caller that cannot wait for it."""
@@ -152,7 +163,10 @@ class Claim(Lease):
             self.end(self.loss() or "released")
             self.session.open_blocks.discard(self._block_left)
             self._block_left.set()
-            self._release = self.engine.background.spawn(self._send_releases)
+            self.nesting = Nesting()
+            self._release = self.engine.background.spawn(
+                self._send_releases, f"the release of {self.target}"
+            )
             pending, done = self.engine.pending_releases, self._release.done
             pending[done] = self._objects
             done.subscribe(lambda: pending.pop(done, None))
@@ -188,7 +202,7 @@ class Claim(Lease):
         self.start_release(is_needed=False)
 
     def error(self, reason: LossReason) -> CoracleError:
-        return ClaimLostError(str(self.target), reason)
+        return ClaimLostError(str(self.target), reason, self.cause)
 
     def listen(self) -> None:
         self.session.listen()
@@ -208,6 +222,8 @@ class Claim(Lease):
             query = {**target.query, "keep": bool(wait) or None, "generation": self.generation}
             request = self.request(*target.acquire, query)
             request.wait = step
+            if enclosing := self.nesting.header(session.id):
+                request.headers["Coracle-Within"] = enclosing
             if target.body:
                 request.with_value(target.body)
             try:
@@ -278,6 +294,8 @@ class Claim(Lease):
             }
             if not self._objects <= held:
                 self.end("revoked")
+        if self.loss() == "revoked":
+            log.warning("%s", self.error("revoked"))
         # The session has nothing left to hold, and the application may never release a lost claim.
         if self._owns_session and len(self._objects) == 1 and self.loss() == "revoked":
             self.session.close()
@@ -311,7 +329,6 @@ class Claim(Lease):
         except ProblemError as error:
             if error.code in _ALREADY_ENDED or error.status == 404:
                 return False
-            log.warning("the release of %s was rejected: %s", self.target, error)
             raise
         except ClosedError:
             if self.session.loss() != "closed":  # Closing the session releases the claim too.

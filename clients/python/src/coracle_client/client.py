@@ -15,7 +15,7 @@ from .election import Election
 from .fence import Fence
 from .generated.calls import Api
 from .group import Group
-from .held import ClaimOptions
+from .held import BaseHeld, ClaimOptions
 from .kv import Kv
 from .latch import Latch
 from .lock import Lock, Locks, Mode, lock_target, locks_target
@@ -26,7 +26,7 @@ from .semaphore import Semaphore, semaphore_target
 from .service.handle import Service
 from .session import BaseSession, Session
 from .topic import Topic
-from .transport.blocking_wire import BlockingWire
+from .transport.socket_wire import BlockingWire
 from .txn import Txn
 
 
@@ -56,15 +56,19 @@ class Coracle(Activity):
         session: BaseSession | None = None,
         owner: str | None = None,
         note: str | None = None,
+        within: BaseHeld | None = None,
     ) -> Lock:
         """Prepares to acquire a lock.
 
         `wait` limits the wait for it: `None` waits indefinitely, and 0 does not wait. Each claim
         has a session of its own with `ttl`, 15 s by default. Claims that are given the same
         `session` share one hold instead. `owner` and `note` are shown to other clients.
+
+        Locks that are nested in opposite order fail with `would_deadlock`. The client sees the
+        `with` blocks on the call stack. Declare any other enclosing lock as `within`.
         """
         target = lock_target(name, mode, owner, note)
-        return Lock(self._core, target, ClaimOptions(wait, ttl, session))
+        return Lock(self._core, target, ClaimOptions(wait, ttl, session, within))
 
     def locks(
         self,
@@ -74,9 +78,12 @@ class Coracle(Activity):
         ttl: Duration | None = None,
         session: BaseSession | None = None,
         owner: str | None = None,
+        within: BaseHeld | None = None,
     ) -> Locks:
         """Prepares to acquire several locks atomically. See `lock()` for the options."""
-        return Locks(self._core, locks_target(names, owner), ClaimOptions(wait, ttl, session))
+        return Locks(
+            self._core, locks_target(names, owner), ClaimOptions(wait, ttl, session, within)
+        )
 
     def semaphore(
         self,

@@ -10,6 +10,7 @@ from typing import Any, TypedDict
 
 from .duration import Duration, seconds
 from .errors import InvalidError
+from .transport.credential_files import absolute_path, is_token
 from .transport.endpoints import Endpoint
 
 Path = str | os.PathLike[str]
@@ -24,7 +25,8 @@ class Options(TypedDict, total=False):
     Each of `token`, `token_file`, `user`, `password_file`, `cacert`, `cert`, `key` and `timeout`
     defaults to its environment variable, such as `CORACLE_TOKEN_FILE`. Credentials in the
     arguments replace all credentials in the environment, except that `user` and the password can
-    come from different places.
+    come from different places. Of several credentials, the first of `token`, `user` and
+    `token_file` is used.
     """
 
     token: str | None
@@ -84,10 +86,6 @@ class Config:
             raise InvalidError("timeout must be greater than zero")
 
 
-def is_token(text: str) -> bool:
-    return bool(text) and text.isascii() and text.isprintable() and " " not in text
-
-
 def load_config(url: str | Sequence[str] | None, options: Options) -> Config:
     """Combines the arguments with the environment. It opens no file and no connection."""
     if unknown := options.keys() - Options.__annotations__.keys():
@@ -101,10 +99,13 @@ def load_config(url: str | Sequence[str] | None, options: Options) -> Config:
     for name in inherited:
         if text := _environment(name):
             values.setdefault(name, text)
+    _apply_precedence(values)
+    if isinstance(values.get("token"), str):
+        values["token"] = values["token"].strip()
     for name in values.keys() & _FILES:
         if not isinstance(values[name], str | os.PathLike):
             raise InvalidError(f"{name} must be a path, not {type(values[name]).__name__}")
-        values[name] = os.path.abspath(os.path.expanduser(values[name]))
+        values[name] = absolute_path(os.fsdecode(values[name]), holds_secret=name in _IDENTITY)
     if "timeout" in values:
         values["timeout"] = seconds(values["timeout"], "timeout")
     if url is None:
@@ -112,7 +113,19 @@ def load_config(url: str | Sequence[str] | None, options: Options) -> Config:
     urls = [it for it in url.split(",") if it.strip()] if isinstance(url, str) else url
     if not (isinstance(urls, Sequence) and urls and all(isinstance(it, str) for it in urls)):
         raise InvalidError("url must be one or more URLs such as http://127.0.0.1:7070")
+    if any("@" in it for it in urls):
+        # No URL is quoted, because a comma may have split the password.
+        raise InvalidError("a URL must not contain a user or password; set user and password")
     return Config(tuple(Endpoint.parse(it.strip()) for it in urls), **values)
+
+
+def _apply_precedence(values: dict[str, Any]) -> None:
+    """Keeps only the credentials that the CLI would use."""
+    for group in (("token",), ("user", "password", "password_file"), ("token_file",)):
+        if group[0] in values:
+            for name in set(_IDENTITY).difference(group):
+                values.pop(name, None)
+            return
 
 
 def _environment(name: str) -> str:

@@ -12,6 +12,7 @@ Effect = Literal["none", "unknown"]
 LossReason = Literal[
     "expired",
     "out_of_time",
+    "time_limit",
     "closed",
     "revoked",
     "released",
@@ -24,6 +25,7 @@ LossReason = Literal[
 _LOSS_REASONS: Mapping[LossReason, str] = {
     "expired": "the server reported that the session has expired",
     "out_of_time": "no renewal succeeded in time",
+    "time_limit": "its handler has exceeded the time limit",
     "closed": "it was closed by this client",
     "revoked": "it was broken, removed or given to another client",
     "released": "it was already released",
@@ -33,6 +35,10 @@ _LOSS_REASONS: Mapping[LossReason, str] = {
     "exiting": "the interpreter is exiting",
 }
 _STANDARD_MEMBERS = frozenset({"type", "title", "status", "code", "retry", "effect", "detail"})
+
+
+def _explain(reason: LossReason, cause: str) -> str:
+    return f"{_LOSS_REASONS[reason]}: {cause}" if cause else _LOSS_REASONS[reason]
 
 
 class CoracleError(Exception):
@@ -87,16 +93,16 @@ class NotAcquiredError(CoracleError):
 class ClaimLostError(CoracleError):
     """A lock, permit, leadership or delivery is no longer held. Stop the work that it protects."""
 
-    def __init__(self, what: str, reason: LossReason) -> None:
-        super().__init__(f"{what} is not held: {_LOSS_REASONS[reason]}")
+    def __init__(self, what: str, reason: LossReason, cause: str = "") -> None:
+        super().__init__(f"{what} is not held: {_explain(reason, cause)}")
         self.reason = reason
 
 
 class SessionLostError(CoracleError):
     """A session has ended permanently. Open a new one to continue."""
 
-    def __init__(self, session: str, reason: LossReason) -> None:
-        super().__init__(f"session {session} has ended: {_LOSS_REASONS[reason]}")
+    def __init__(self, session: str, reason: LossReason, cause: str = "") -> None:
+        super().__init__(f"session {session} has ended: {_explain(reason, cause)}")
         self.reason = reason
 
 

@@ -39,7 +39,7 @@ class _Member(Lease):
     def __init__(self, claim: Claim, ttl: str | None) -> None:
         super().__init__(claim.engine)
         self.claim, self.target, self._ttl = claim, claim.target, ttl
-        self.task = self.engine.background.spawn(self._run)
+        self.task = self.engine.background.spawn(self._run, f"leaving {self.target}")
 
     def error(self, reason: LossReason) -> CoracleError:
         return ClaimLostError(f"the member {self.target.item!r} of {self.target}", reason)
@@ -80,6 +80,7 @@ class _Member(Lease):
                 log.warning("cannot rejoin %s yet: %s", self.target, error)
                 rejection = auth_rejection(error)
                 if rejection and not engine.keepalive.credentials.is_replaceable:
+                    log.warning("%s", self.error(rejection))
                     self.end(rejection)
                 await wait_async((self.ended, engine.closed), backoff.next(error))
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import inspect
 import sys
 import threading
+from collections.abc import Awaitable, Callable, Coroutine
 from types import FrameType
-from typing import Generic, Self, TypeVar
+from typing import Any, Generic, ParamSpec, Self, TypeVar
 
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
 from .duration import Duration, milliseconds, wait_seconds
@@ -26,10 +29,19 @@ class ClaimOptions:
     """The validated arguments that every kind of claim takes."""
 
     def __init__(
-        self, wait: Duration | None, ttl: Duration | None, session: BaseSession | None
+        self,
+        wait: Duration | None,
+        ttl: Duration | None,
+        session: BaseSession | None,
+        within: BaseHeld | None = None,
     ) -> None:
         if ttl is not None and session is not None:
             raise InvalidError("pass either ttl or session, because a session has its own TTL")
+        if within is not None and not (
+            isinstance(within, BaseHeld) and within._claim.target.family == "locks"
+        ):
+            raise InvalidError(f"within must be a held lock, not {within!r}")
+        self._within = within._claim if within else None
         self.wait = wait_seconds(wait)
         self.ttl = milliseconds(DEFAULT_TTL if ttl is None else ttl, "ttl")
         self._session = session
@@ -40,7 +52,10 @@ class ClaimOptions:
         engine = core.engine
         engine.check_open()
         session = self.ttl if self._session is None else keepalive_of(self._session)
-        return await Claim.acquire(engine, engine.caller, target, self.wait, session, (), abandoned)
+        nesting = engine.lock_blocks.nesting(self._within) if target.family == "locks" else None
+        return await Claim.acquire(
+            engine, engine.caller, target, self.wait, session, (), abandoned, nesting
+        )
 
 
 async def leave_block(claim: Claim, error: BaseException | None) -> None:
@@ -105,7 +120,10 @@ class AsyncHeld(BaseHeld):
         await self._claim.transfer(request)
 
     async def __aenter__(self) -> Self:
-        self._claim.enter_block()
+        return self._enter(sys._getframe(1))
+
+    def _enter(self, frame: FrameType) -> Self:
+        self._claim.enter_block(frame)
         self._guard = CancelOnLoss(self._claim)
         return self
 
@@ -128,7 +146,7 @@ class Held(BaseHeld):
     transfer = blocking(AsyncHeld.transfer)
 
     def __enter__(self) -> Self:
-        self._claim.enter_block()
+        self._claim.enter_block(sys._getframe(1))
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -142,6 +160,7 @@ class Held(BaseHeld):
 H = TypeVar("H", bound=Held)
 A = TypeVar("A", bound=AsyncHeld)
 T = TypeVar("T")
+P = ParamSpec("P")
 
 
 class _Claimable(Generic[T]):
@@ -186,10 +205,23 @@ class AsyncClaimable(_Claimable[A]):
         """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
         return self._held(await self._options.acquire(self._core, self._target))
 
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """As a decorator, it holds a claim during each call of an async function."""
+        if not inspect.iscoroutinefunction(function):
+            raise InvalidError(f"only an async function can be decorated, not {function!r}")
+
+        @functools.wraps(function)
+        async def call(*args: P.args, **kwargs: P.kwargs) -> T:
+            async with self:
+                result: T = await function(*args, **kwargs)
+                return result
+
+        return call
+
     async def __aenter__(self) -> A:
-        block = _scope(sys._getframe(1)), asyncio.current_task()
-        held = await self.acquire()
-        await held.__aenter__()
+        caller = sys._getframe(1)
+        block = _scope(caller), asyncio.current_task()
+        held = (await self.acquire())._enter(caller)
         self._entered[held] = block
         return held
 
@@ -206,8 +238,26 @@ class Claimable(_Claimable[H]):
         """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
         return self._acquire(None)
 
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """As a decorator, it holds a claim during each call of a function."""
+        # These would run only after the call has returned and released the claim.
+        lazy = (
+            inspect.iscoroutinefunction,
+            inspect.isgeneratorfunction,
+            inspect.isasyncgenfunction,
+        )
+        if not callable(function) or any(test(function) for test in lazy):
+            raise InvalidError(f"only a plain function can be decorated, not {function!r}")
+
+        @functools.wraps(function)
+        def call(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                return function(*args, **kwargs)
+
+        return call
+
     def __enter__(self) -> H:
-        return self._acquire((_scope(sys._getframe(1)), threading.current_thread()))
+        return self._acquire(sys._getframe(1))
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         held = None
@@ -218,13 +268,14 @@ class Claimable(_Claimable[H]):
             (held or self._pop(sys._getframe(1), threading.current_thread()))._claim.abandon()
             raise
 
-    def _acquire(self, block: tuple[object, object] | None) -> H:
+    def _acquire(self, caller: FrameType | None) -> H:
         # A grant that an interrupt keeps from reaching the caller would be renewed forever.
         abandoned = Signal()
         try:
             held = self._held(run(self._options.acquire(self._core, self._target, abandoned)))
-            if block:
-                held.__enter__()
+            if caller:
+                block = _scope(caller), threading.current_thread()
+                held._claim.enter_block(caller)
                 self._entered[held] = block
             return held
         except BaseException:

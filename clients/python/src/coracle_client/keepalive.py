@@ -63,7 +63,7 @@ class KeepAlive(Lease):
         self._renew_now = Signal()
         self._poll: Task[None] | None = None
         engine.closed.subscribe(self.close)
-        self.task = engine.background.spawn(self._run)
+        self.task = engine.background.spawn(self._run, f"the closing of session {self.id}")
 
     @classmethod
     async def open(
@@ -87,7 +87,7 @@ class KeepAlive(Lease):
             self.end("closed")
 
     def error(self, reason: LossReason) -> CoracleError:
-        return SessionLostError(self.id, reason)
+        return SessionLostError(self.id, reason, self.cause)
 
     def listen(self) -> None:
         if self._poll is None and self.loss() is None:
@@ -106,8 +106,10 @@ class KeepAlive(Lease):
         finally:
             self.end("out_of_time")
             self.engine.closed.unsubscribe(self.close)
-        # A lost session is left to expire. Closing it would skip its `lock_delay`.
-        if self.loss() == "closed":
+        if (reason := self.loss()) and reason != "closed":
+            # A lost session is left to expire. Closing it would skip its `lock_delay`.
+            log.warning("%s", self.error(reason))
+        else:
             if not await self._wait_for_blocks():
                 log.warning("session %s is left to expire unless its block ends", self.id)
                 self.outlasted.set()
@@ -158,6 +160,8 @@ class KeepAlive(Lease):
                 pause = max(min(backoff.next(), self.ttl / 6), error.retry_after)
                 if rejection := auth_rejection(error):
                     # Only new credentials can help. The session remains valid until it runs out.
+                    if self._rejection is None:
+                        log.warning("the renewal of session %s was rejected: %s", self.id, error)
                     self._rejection = rejection
                     is_replaceable = self.engine.keepalive.credentials.is_replaceable
                     pause = min(self.ttl / 6, 1.0) if is_replaceable else math.inf

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Literal, TypeVar
 from urllib.parse import quote_from_bytes
 
-from .duration import Duration, milliseconds
+from .duration import Duration, milliseconds, seconds
 from .errors import InvalidError, ProblemError, ProtocolError
 from .fence import Fencing, fenced
 from .generated import codes
@@ -233,9 +233,13 @@ class AsyncKv(_Kv):
         return (await self._core.send(request)).decode(Deleted).deleted > 0
 
     @opening
-    async def mirror(self, prefix: Key) -> AsyncMirror:
-        """Loads the keys under a prefix into a mapping that stays current until it is closed."""
-        copy = KeyCopy(self._core, with_query("/v1/kv", {"prefix": utf8(prefix, "the prefix")}))
+    async def mirror(self, prefix: Key, *, heartbeat: Duration = 5) -> AsyncMirror:
+        """Loads the keys under a prefix into a mapping that stays current until it is closed.
+
+        It leaves a frozen node after two and a half times `heartbeat`.
+        """
+        target = with_query("/v1/kv", {"prefix": utf8(prefix, "the prefix")})
+        copy = KeyCopy(self._core, target, seconds(heartbeat, "heartbeat"))
         await copy.load()
         return AsyncMirror(copy)
 

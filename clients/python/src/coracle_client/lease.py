@@ -18,11 +18,15 @@ class Lease(ABC):
         self.ended = Signal()
         self.was_noticed = False
         """Whether the application has seen the end, so that it may have cut its work short."""
+        self.cause = ""
+        """What kept the renewals from running, if that is why the lease has ended."""
         self._reasons: list[LossReason] = []
 
     def end(self, reason: LossReason) -> None:
         """Ends the lease locally. The first reason counts."""
         if not self._reasons:
+            if reason in ("out_of_time", "expired"):
+                self.cause = self.engine.background.starvation.describe()
             self._reasons.append(reason)
         self.ended.set()
 

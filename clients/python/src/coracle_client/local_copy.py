@@ -6,21 +6,38 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from .errors import ClosedError, UnreachableError
-from .runtime.background import Task
+from .call_timeout import current_timeout
+from .clock import now
+from .errors import ClosedError, CoracleError, UnreachableError
+from .runtime.background import log
 from .runtime.engine import Core, Engine
-from .runtime.signal import Signal
+from .runtime.signal import Signal, any_set, wait_blocking
+from .transport.retry import ATTEMPT_TIMEOUT
 
 T = TypeVar("T")
 
+_CATCH_UP_TIMEOUT = ATTEMPT_TIMEOUT + 2
+"""How long a forked child waits for the current state. It is enough to pass one frozen node."""
+_CATCH_UP_POLL = 0.02
+
+
+class _Following:
+    """The updates of a copy in one process."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine, self.stop = engine, Signal()
+        self.loaded, self.ended = Signal(), Signal()
+        self.error: BaseException | None = None
+        self.catch_up_until = now() + min(engine.config.timeout, _CATCH_UP_TIMEOUT)
+        self.first_route = engine.keepalive.routes.current.number
+
 
 class LocalCopy(ABC, Generic[T]):
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, core: Core, description: str) -> None:
+        self._core, self._description = core, description
         self._state: T
-        self._loaded = Signal()
-        self._is_closed = False
-        self._following: tuple[Engine, Signal, Task[None]] | None = None
+        self._has_state = self._is_closed = False
+        self._following: dict[Engine, _Following] = {}
 
     @abstractmethod
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[T], None]) -> None:
@@ -28,13 +45,16 @@ class LocalCopy(ABC, Generic[T]):
 
     async def load(self) -> None:
         """Starts following, and waits for the first state."""
-        engine, _, task = self._start()
         try:
-            await engine.wait(self._loaded, task.done, timeout=engine.config.timeout + 1)
-            if task.done.is_set:
-                task.result()
+            following = self._follow_in_this_process()
+            engine = following.engine
+            # The background's own timeout comes first, and has the more precise error.
+            limit = current_timeout.get() or engine.config.timeout + 1
+            await engine.wait(following.loaded, following.ended, timeout=limit)
             engine.check_open()
-            if not self._loaded.is_set:
+            if following.error:
+                raise following.error
+            if not following.loaded.is_set:
                 raise UnreachableError("the first state did not arrive before the timeout")
         except BaseException:
             self.close()
@@ -42,29 +62,59 @@ class LocalCopy(ABC, Generic[T]):
 
     def current(self) -> T:
         """Returns the latest state, or raises the error that has ended the updates."""
-        if self._is_closed or self._following is None:
+        if self._is_closed:
             raise ClosedError("this local copy is closed")
-        engine, _, task = self._following
-        if engine is not self._core.engine:
-            # A forked child starts with its parent's copy, and follows the cluster by itself.
-            engine, _, task = self._start()
-        engine.check_open()
-        if task.error:
-            raise task.error.with_traceback(None)
+        following = self._follow_in_this_process()
+        if not following.loaded.is_set:
+            self._catch_up(following)
+        if following.error:
+            raise following.error.with_traceback(None)
         return self._state
 
     def close(self) -> None:
         self._is_closed = True
-        if self._following and not self._following[0].is_orphaned:
-            self._following[1].set()
+        for following in self._following.copy().values():
+            if not following.engine.is_orphaned:
+                following.stop.set()
 
-    def _start(self) -> tuple[Engine, Signal, Task[None]]:
-        engine, stop = self._core.engine, Signal()
+    def _follow_in_this_process(self) -> _Following:
+        engine = self._core.engine
         engine.check_open()
-        task = engine.background.spawn(lambda: self._follow(engine, stop, self._publish))
-        self._following = (engine, stop, task)
-        return self._following
+        if engine not in self._following:
+            following = _Following(engine)
+            if self._following.setdefault(engine, following) is following:
+                try:
+                    engine.background.spawn(lambda: self._run(following))
+                except BaseException:
+                    del self._following[engine]
+                    raise
+        return self._following[engine]
 
-    def _publish(self, state: T) -> None:
-        self._state = state
-        self._loaded.set()
+    def _catch_up(self, following: _Following) -> None:
+        """Waits in a forked child, whose inherited state is as old as the fork, or older."""
+        routes, done = following.engine.keepalive.routes, (following.loaded, following.ended)
+        while not any_set(done):
+            has_tried_all = routes.current.number >= following.first_route + len(routes.endpoints)
+            if has_tried_all or now() >= following.catch_up_until:
+                log.warning(
+                    "%s is inherited from the parent process, and may be out of date",
+                    self._description,
+                )
+                following.loaded.set()
+            wait_blocking(done, _CATCH_UP_POLL)
+
+    async def _run(self, following: _Following) -> None:
+        def publish(state: T) -> None:
+            self._state, self._has_state = state, True
+            following.loaded.set()
+
+        try:
+            await self._follow(following.engine, following.stop, publish)
+        except Exception as error:
+            following.error = error
+            if not isinstance(error, CoracleError):
+                raise
+            if self._has_state and not isinstance(error, ClosedError):
+                log.warning("%s is no longer updated: %s", self._description, error)
+        finally:
+            following.ended.set()

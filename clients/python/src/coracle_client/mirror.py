@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import AbstractContextManager
 from typing import Self
 
 from .generated.models import Entry
@@ -11,6 +11,7 @@ from .local_copy import LocalCopy
 from .runtime.blocking import blocking
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal
+from .runtime.threads import Mutex
 from .stream import Reader
 from .value import Value
 from .watch import Change, Snapshot, Update, WatchFrames
@@ -23,19 +24,27 @@ class _Keys:
 
 
 class KeyCopy(LocalCopy[_Keys]):
-    def __init__(self, core: Core, target: str) -> None:
-        super().__init__(core)
-        self._target = target
-        self._mutexes: dict[Engine, threading.RLock] = {}
+    def __init__(self, core: Core, target: str, heartbeat: float) -> None:
+        super().__init__(core, f"the mirror of {target}")
+        self._target, self._heartbeat = target, heartbeat
+        self._mutexes: dict[Engine, AbstractContextManager[object]] = {}
 
-    def mutex(self) -> threading.RLock:
+    def mutex(self) -> AbstractContextManager[object]:
         """Makes a revision appear at once. A forked child gets its own, which no thread holds."""
         engine = self._core.engine
-        return self._mutexes.get(engine) or self._mutexes.setdefault(engine, threading.RLock())
+        return self._mutexes.get(engine) or self._mutexes.setdefault(engine, Mutex())
 
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[_Keys], None]) -> None:
         frames = WatchFrames(Entry, None)
-        reader: Reader[Update[Entry]] = Reader(engine, engine.keepalive, self._target, frames, None)
+        reader: Reader[Update[Entry]] = Reader(
+            engine,
+            engine.keepalive,
+            self._target,
+            frames,
+            self._heartbeat,
+            is_mirror=True,
+            has_worked=self._has_state,
+        )
         stop.subscribe(reader.stopped.set)
         try:
             while update := await reader.next():
@@ -67,8 +76,9 @@ class BaseMirror(Mapping[str, Value]):
 
     def snapshot(self) -> dict[str, Value]:
         """Returns all keys at one revision. Use it to read keys that change together."""
+        keys = self._copy.current()
         with self._copy.mutex():
-            return dict(self._copy.current().values)
+            return dict(keys.values)
 
     def items(self) -> ItemsView[str, Value]:
         return self.snapshot().items()
@@ -77,15 +87,17 @@ class BaseMirror(Mapping[str, Value]):
         return self.snapshot().values()
 
     def __getitem__(self, key: str) -> Value:
+        keys = self._copy.current()
         with self._copy.mutex():
-            return self._copy.current().values[key]
+            return keys.values[key]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.snapshot())
 
     def __len__(self) -> int:
+        keys = self._copy.current()
         with self._copy.mutex():
-            return len(self._copy.current().values)
+            return len(keys.values)
 
 
 class AsyncMirror(BaseMirror):

@@ -24,6 +24,7 @@ from .runtime.background import log
 from .runtime.blocking import blocking, run
 from .runtime.engine import Engine
 from .runtime.signal import Signal
+from .transport.credentials import ROTATION_POLL, RotationGrace
 from .transport.endpoints import Route
 from .transport.request import read
 from .transport.retry import ATTEMPT_TIMEOUT, Backoff, Transport, is_transient
@@ -53,7 +54,11 @@ class Reader(Generic[U]):
         target: str,
         handler: FrameHandler[U],
         heartbeat: Duration | None,
+        *,
+        is_mirror: bool = False,
+        has_worked: bool = False,
     ) -> None:
+        """With `has_worked`, the stream outlasts an outage even before its first frame."""
         self._engine, self._transport = engine, transport
         self._target, self._handler = target, handler
         self._heartbeat = seconds(15 if heartbeat is None else heartbeat, "heartbeat")
@@ -64,7 +69,10 @@ class Reader(Generic[U]):
         self._updates: deque[U] = deque()
         self._backoff = Backoff()
         self._error: CoracleError | None = None
-        self._is_established = self._is_reading = False
+        self._is_established, self._is_reading = has_worked, False
+        self._is_mirror, self._has_warned = is_mirror, False
+        self._grace = RotationGrace(transport.credentials, is_endless=is_mirror)
+        self._cluster_switches = 0
 
     async def next(self) -> U | None:
         """Returns the next update, or `None` once the reader has been stopped."""
@@ -107,7 +115,13 @@ class Reader(Generic[U]):
             if self._engine.closed.is_set:
                 raise ClosedError from None
             pause = self._backoff.next(error)
-            if self._may_resume(error) and (self._is_established or now() + pause < deadline):
+            if awaits_credentials := self._grace.covers(error):
+                pause = min(pause, ROTATION_POLL)
+            may_resume = awaits_credentials or self._may_resume(error)
+            if may_resume and (self._is_established or now() + pause < deadline):
+                if self._is_mirror and not self._has_warned:
+                    self._has_warned = True
+                    log.warning("the mirror of %s may be out of date: %s", self._target, error)
                 log.info("reconnecting the stream %s: %s", self._target, error)
                 await self._transport.wire.wait(self._aborts, pause)
             else:
@@ -137,7 +151,9 @@ class Reader(Generic[U]):
                 chunk = await body.read(silence, self._aborts)
                 if not chunk:
                     raise UnreachableError(f"{route.endpoint} closed the stream")
-                is_usable = self._handle_lines(chunk)
+                # Another request may have found that this node's cluster has been replaced.
+                is_current = self._cluster_switches == self._transport.routes.affinity.switches
+                is_usable = is_current and self._handle_lines(chunk)
             except CoracleError as error:
                 if is_transient(error) and not self.stopped.is_set:
                     self._transport.routes.fail_over(route)
@@ -157,6 +173,7 @@ class Reader(Generic[U]):
         )
         if response.stream:
             self._connection = (route, response.stream)
+            self._cluster_switches = self._transport.routes.affinity.switches
             self._partial_line.clear()
             self._engine.closed.subscribe(self.disconnect)
         if not self._connection or "json" not in response.headers.get("content-type", ""):
@@ -184,7 +201,8 @@ class Reader(Generic[U]):
         self._is_established = True
         if kind == "bye":
             raise UnreachableError(f"the node ended the stream: {frame.get('reason')}")
-        self._backoff = Backoff()
+        self._backoff, self._has_warned = Backoff(), False
+        self._grace.reset()
         return bool(kind != "lagged")
 
     def _handle_problem(self, problem: ProblemError) -> bool:

@@ -11,7 +11,6 @@ from .errors import InvalidError
 from .fence import Fencing, FencingToken, HasFence, fenced
 from .generated.models import TxnResult
 from .kv import Key
-from .queue.inbox import Delivery
 from .queue.job import BaseJob
 from .runtime.blocking import blocking
 from .runtime.engine import Core
@@ -35,7 +34,7 @@ class BaseTxn:
         self._core = core
         self._body: dict[str, list[dict[str, object]]] = {"if": [], "then": [], "else": []}
         self._branch = "then"
-        self._acked: list[tuple[str, Delivery]] = []
+        self._acked: list[tuple[str, BaseJob]] = []
 
     def when_value(self, key: Key, value: ValueLike, is_: Comparison = "equal") -> Self:
         """Compares the key's bytes."""
@@ -132,7 +131,7 @@ class BaseTxn:
         if not isinstance(job, BaseJob):
             raise InvalidError(f"ack takes a job, not {type(job).__name__}")
         delivery = job._delivery
-        self._acked.append((self._branch, delivery))
+        self._acked.append((self._branch, job))
         return self._add("ack", {**delivery.inbox.source.identity, "receipt": delivery.receipt})
 
     def _when(self, condition: dict[str, object]) -> Self:
@@ -155,16 +154,17 @@ class AsyncTxn(BaseTxn):
             write("POST", "/v1/txn", {"comment": comment}).with_json(self._body), fence
         )
         # A renewal that overtakes the response must not take the stale receipt for a loss.
-        for _, delivery in self._acked:
+        acked = [(branch, job._delivery) for branch, job in self._acked]
+        for _, delivery in acked:
             delivery.is_settling = True
         try:
             result = (await self._core.send(request)).decode(TxnResult)
-            for branch, delivery in self._acked:
+            for branch, delivery in acked:
                 if (branch == "then") == result.succeeded:
                     delivery.finish("released")
             return result
         finally:
-            for _, delivery in self._acked:
+            for _, delivery in acked:
                 delivery.is_settling = False
 
 

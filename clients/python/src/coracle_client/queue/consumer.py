@@ -42,12 +42,14 @@ class _Consumer:
         session: BaseSession | None,
         owner: str | None,
         on_gap: Callable[[Gap], object] | None,
+        time_limit: Duration | None,
     ) -> Worker:
         timeout = None if visibility is None else seconds(visibility, "visibility")
+        limit = wait_seconds(time_limit, "time_limit")
         receiver = {"session": session_id(session), "owner": owner}
         blocks = set() if session is None else keepalive_of(session).open_blocks
         return Worker(
-            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, blocks
+            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, blocks, limit
         )
 
     async def _receive(
@@ -57,14 +59,15 @@ class _Consumer:
         wait: float,
         visibility: float | None,
         stop: Signal,
+        timeout: float,
     ) -> tuple[list[Delivery], Gap | None]:
         if visibility is None:
-            await self._source.load_settings(engine, (stop, engine.closed))
+            await self._source.load_settings(engine, (stop, engine.closed), timeout)
             visibility = self._source.visibility
         key = (engine, visibility)
         inbox = self._inboxes.setdefault(key, Inbox(engine, self._source, visibility))
         for step, _ in wait_steps(wait, RECEIVE_STEP):
-            deliveries, gap = await inbox.receive(query, step, None, stop)
+            deliveries, gap = await inbox.receive(query, step, timeout, stop)
             if deliveries or gap:
                 return deliveries, gap
         return [], None
@@ -82,6 +85,7 @@ class AsyncConsumer(_Consumer):
         session: BaseSession | None = None,
         owner: str | None = None,
         on_gap: Callable[[Gap], object] | None = None,
+        time_limit: Duration | None = None,
     ) -> None:
         """Runs `handler` for each message, in up to `concurrency` tasks, through any outage.
 
@@ -90,10 +94,12 @@ class AsyncConsumer(_Consumer):
         `grace` to finish. Cancelling this call cancels them immediately. The messages of cancelled
         handlers are requeued without counting as a failure.
 
+        A handler that exceeds `time_limit` is cancelled, and its delivery counts as a failure.
+
         `visibility` defaults to the server's setting. A single active consumer needs `session`.
         `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
-        worker = self._worker(concurrency, visibility, session, owner, on_gap)
+        worker = self._worker(concurrency, visibility, session, owner, on_gap, time_limit)
         await work_in_tasks(worker, handler, stop, seconds(grace, "grace"))
 
     async def receive(
@@ -107,6 +113,8 @@ class AsyncConsumer(_Consumer):
     ) -> Jobs[AsyncJob]:
         """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled.
 
+        A job that the application drops is requeued. If its `message` was read, it times out
+        instead, because the receipt may still be in use.
         `owner` names the receiver on its messages in flight. Only a queue accepts it.
         """
         engine, stop = self._core.engine, Signal()
@@ -114,7 +122,10 @@ class AsyncConsumer(_Consumer):
         query = {"max": max, "session": session_id(session), "owner": owner}
         limit = wait_seconds(wait)
         timeout = None if visibility is None else seconds(visibility, "visibility")
-        task = engine.background.spawn(lambda: self._receive(engine, query, limit, timeout, stop))
+        call_limit = engine.caller.timeout
+        task = engine.background.spawn(
+            lambda: self._receive(engine, query, limit, timeout, stop, call_limit)
+        )
 
         def give_back() -> None:
             if task.error is None and (unused := task.result()[0]):
@@ -144,6 +155,7 @@ class Consumer(_Consumer):
         session: BaseSession | None = None,
         owner: str | None = None,
         on_gap: Callable[[Gap], object] | None = None,
+        time_limit: Duration | None = None,
     ) -> None:
         """Runs `handler` for each message, in `concurrency` threads, through any outage.
 
@@ -152,12 +164,17 @@ class Consumer(_Consumer):
         `KeyboardInterrupt`, their `job.lost` is set. If a handler sees that or raises, its message
         is requeued without counting as a failure. If it returns without looking, it acknowledges.
 
+        A handler that exceeds `time_limit` has its `job.lost` set, and its delivery is no longer
+        renewed. The delivery counts as a failure if the handler stops early or the delivery times
+        out.
+
         `visibility` defaults to the server's setting. A single active consumer needs `session`.
         `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
-        worker = self._worker(concurrency, visibility, session, owner, on_gap)
+        worker = self._worker(concurrency, visibility, session, owner, on_gap, time_limit)
         work_in_threads(worker, handler, stop, seconds(grace, "grace"))
 
     receive = blocking_as(
-        AsyncConsumer.receive, lambda jobs: Jobs((Job(it._delivery) for it in jobs), jobs.gap)
+        AsyncConsumer.receive,
+        lambda jobs: Jobs((Job(it._delivery, it._message) for it in jobs), jobs.gap),
     )

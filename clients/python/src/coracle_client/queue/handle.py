@@ -9,17 +9,22 @@ from ..duration import Duration, milliseconds, wait_seconds
 from ..errors import InvalidError
 from ..fence import Fencing, fenced
 from ..generated import bodies, models
-from ..resource import AsyncResource, Resource
+from ..resource import AsyncResource, Named, Resource
 from ..runtime.blocking import blocking
 from ..runtime.engine import Core
 from ..session import BaseSession, session_id
-from ..transport.request import Request, read, with_query, write
+from ..transport.request import Request, read, segment, with_query, write
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
 from .consumer import AsyncConsumer, Consumer
 from .source import Source
 
 MessageState = Literal["ready", "delayed", "blocked", "in_flight", "held", "dead"]
+
+
+async def _open(queue: Named, query: Mapping[str, object]) -> models.QueueControlled:
+    request = write("POST", f"{queue._path}/open", query)
+    return (await queue._core.send(request)).decode(models.QueueControlled)
 
 
 class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
@@ -134,9 +139,21 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
                 return found
             query["cursor"] = page.next_cursor
 
-    async def redrive(self, *, to: str | None = None, limit: int | None = None) -> int:
-        """Moves dead letters back to their queues, and returns how many."""
-        request = write("POST", f"{self._path}/redrive", {"to": to, "limit": limit})
+    async def message(self, id: str) -> models.QueueMessage:
+        """Returns one message without receiving it."""
+        request = read(f"{self._path}/messages/{segment(id, 'the ID')}", {"format": "json"})
+        return (await self._core.send(request)).decode(models.QueueMessage)
+
+    async def delete_message(self, id: str) -> None:
+        """Deletes one message, in any state."""
+        request = write("DELETE", f"{self._path}/messages/{segment(id, 'the ID')}")
+        (await self._core.send(request)).decode(models.Deleted)
+
+    async def redrive(
+        self, *, to: str | None = None, limit: int | None = None, rate: int | None = None
+    ) -> int:
+        """Moves dead letters back to their queues, and returns how many. `rate` is per second."""
+        request = write("POST", f"{self._path}/redrive", {"to": to, "limit": limit, "rate": rate})
         return (await self._core.send(request)).decode(models.QueueCount).count
 
     async def redrive_ids(self, ids: Sequence[str], *, to: str | None = None) -> models.QueueCount:
@@ -156,19 +173,39 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """Stops delivery. The queue still accepts messages."""
         (await self._core.send(write("POST", f"{self._path}/close"))).decode(models.QueueControlled)
 
+    async def resume(self, *, token: int | None = None) -> models.QueueControlled:
+        """Resumes delivery. `token` is the fencing token of a barrier queue's guard."""
+        return await _open(self, {"token": token})
+
+    async def signal(self, name: str, *, token: int | None = None) -> models.QueueControlled:
+        """Sends a signal to the filling generation of a barrier queue."""
+        if not isinstance(name, str):  # A request without a signal would resume delivery.
+            raise InvalidError(f"the signal must be a str, not {type(name).__name__}")
+        return await _open(self, {"signal": name, "token": token})
+
+    async def release_generation(self, *, token: int | None = None) -> models.QueueControlled:
+        """Releases the filling generation of a barrier queue now, whatever its conditions."""
+        return await _open(self, {"now": True, "token": token})
+
     async def open(
         self, *, signal: str | None = None, now: bool = False, token: int | None = None
     ) -> models.QueueControlled:
-        """Resumes delivery, or signals or releases the filling generation of a barrier queue."""
-        query = {"signal": signal, "now": now or None, "token": token}
-        request = write("POST", f"{self._path}/open", query)
-        return (await self._core.send(request)).decode(models.QueueControlled)
+        """Combines `resume`, `signal` and `release_generation`, like the HTTP API."""
+        return await _open(self, {"signal": signal, "now": now or None, "token": token})
 
     async def break_generation(
-        self, reason: str | None = None, *, token: int | None = None
+        self,
+        reason: str | None = None,
+        *,
+        token: int | None = None,
+        items: Literal["carry_over", "dead_letter", "drop"] | None = None,
     ) -> models.QueueControlled:
-        """Ends the filling generation of a barrier queue without releasing it."""
-        request = write("POST", f"{self._path}/break", {"reason": reason, "token": token})
+        """Ends the filling generation of a barrier queue without releasing it.
+
+        `items` is what happens to the generation's items.
+        """
+        query = {"reason": reason, "token": token, "items": items}
+        request = write("POST", f"{self._path}/break", query)
         return (await self._core.send(request)).decode(models.QueueControlled)
 
     async def delete(self) -> None:
@@ -192,10 +229,15 @@ class Queue(Consumer, Resource[models.Queue]):
     ack = blocking(AsyncQueue.ack)
     configure = blocking(AsyncQueue.configure)
     messages = blocking(AsyncQueue.messages)
+    message = blocking(AsyncQueue.message)
+    delete_message = blocking(AsyncQueue.delete_message)
     redrive = blocking(AsyncQueue.redrive)
     redrive_ids = blocking(AsyncQueue.redrive_ids)
     purge = blocking(AsyncQueue.purge)
     pause = blocking(AsyncQueue.pause)
+    resume = blocking(AsyncQueue.resume)
+    signal = blocking(AsyncQueue.signal)
+    release_generation = blocking(AsyncQueue.release_generation)
     open = blocking(AsyncQueue.open)
     break_generation = blocking(AsyncQueue.break_generation)
     delete = blocking(AsyncQueue.delete)

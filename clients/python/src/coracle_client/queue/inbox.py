@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import math
 from collections.abc import Mapping, Sequence
 
 from ..clock import now
@@ -57,13 +57,23 @@ class Delivery(Lease):
         self.is_settling = False
         self.has_handler = False
         """Whether a worker's handler or a `with` block will settle it when that ends."""
+        self.is_renewed = True
+        self.is_receipt_shared = False
+        """Whether the application may have copied the receipt, and can settle it without a job."""
+        self.is_abandoned = False
+
+    def abandon(self) -> None:
+        """Reports that the application cannot reach the job. It is safe in a finalizer."""
+        if not (self.finished.is_set or self.has_handler or self.engine.is_orphaned):
+            self.is_abandoned = True
+            self.inbox.wake()
 
     def finish(self, reason: LossReason) -> None:
         self.end(reason)
         self.finished.set()
 
     def error(self, reason: LossReason) -> CoracleError:
-        return ClaimLostError(f"the delivery from the {self.inbox.source}", reason)
+        return ClaimLostError(f"the delivery from the {self.inbox.source}", reason, self.cause)
 
     def _expiry(self) -> LossReason | None:
         return "out_of_time" if now() >= self.valid_until else None
@@ -73,7 +83,7 @@ class Inbox:
     """The open deliveries from one source with one visibility timeout."""
 
     def __init__(self, engine: Engine, source: Source, visibility: float) -> None:
-        self.engine, self.source, self._visibility = engine, source, visibility
+        self.engine, self.source, self.visibility = engine, source, visibility
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -82,7 +92,7 @@ class Inbox:
         self, query: Mapping[str, object], wait: float, timeout: float | None, stop: Signal
     ) -> tuple[list[Delivery], Gap | None]:
         """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed."""
-        query = {**query, "visibility": milliseconds(self._visibility)}
+        query = {**query, "visibility": milliseconds(self.visibility)}
         request = write("POST", f"{self.source.path}/receive", query, wait)
         aborts = (stop, self.engine.closed)
         try:
@@ -136,19 +146,28 @@ class Inbox:
         deliveries = [it for it in deliveries if not it.finished.is_set]
         for delivery in deliveries:
             delivery.finish("closed")
+        await self._requeue(deliveries)
+
+    async def _requeue(self, deliveries: list[Delivery]) -> None:
         for batch in _batches(deliveries):
             request = write("POST", f"{self.source.path}/nack", GIVE_BACK)
             request.with_json({"receipts": [it.receipt for it in batch]})
-            with contextlib.suppress(CoracleError):
-                timeout = min(self._visibility, self.engine.config.timeout)
+            try:
+                timeout = min(self.visibility, self.engine.config.timeout)
                 await self.engine.keepalive.send(request, timeout=timeout)
+            except CoracleError as error:
+                log.warning("messages of the %s were not requeued: %s", self.source, error)
 
     async def _recover(self, request: Request) -> None:
         """Repeats an aborted receive to requeue the messages whose response was in transit."""
         request.wait = 0.0
-        with contextlib.suppress(CoracleError):
+        try:
             response = await self.engine.keepalive.send(request, timeout=_RECOVERY_TIMEOUT)
             await self.give_back(self._accept(response)[0])
+        except CoracleError as error:
+            log.warning(
+                "messages of the %s may stay in flight until they time out: %s", self.source, error
+            )
 
     def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None]:
         messages, gap = self.source.decode(response)
@@ -158,7 +177,7 @@ class Inbox:
             if not message.receipt:
                 raise InvalidError(f"the {self.source} broadcasts; use receive_broadcast()")
             valid_for = message.valid_for
-            left = self._visibility if valid_for is None else valid_for.total_seconds()
+            left = self.visibility if valid_for is None else valid_for.total_seconds()
             deliveries.append(Delivery(self, message, start + left))
         return deliveries, gap
 
@@ -175,14 +194,14 @@ class Inbox:
 
     def _track(self, deliveries: list[Delivery]) -> None:
         self._open += deliveries
-        self._wake()
+        self.wake()
         for delivery in deliveries:
-            delivery.finished.subscribe(self._wake)
+            delivery.finished.subscribe(self.wake)
         if deliveries and not self._is_renewing:
             self._is_renewing = True
             self.engine.background.spawn(self._keep_renewing)
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
         self._changed.set()
 
     async def _keep_renewing(self) -> None:
@@ -191,24 +210,53 @@ class Inbox:
             self._changed = Signal()
             for delivery in self._open:
                 if now() >= delivery.valid_until:
-                    delivery.finish("out_of_time")
+                    self._lose(delivery, "out_of_time")
+            self._drop_abandoned()
             self._open = [it for it in self._open if not it.finished.is_set]
             if not self._open:
                 break
-            expiry = min(it.valid_until for it in self._open)
-            due = min(max(expiry - 2 * self._visibility / 3, retry_at), expiry)
+            renewed = [it for it in self._open if it.is_renewed]
+            expiry = min((it.valid_until for it in renewed), default=math.inf)
+            due = min(max(expiry - 2 * self.visibility / 3, retry_at), expiry)
             if now() < due:
-                await wait_async((self._changed, closed), due - now())
+                first_expiry = min(it.valid_until for it in self._open)
+                await wait_async((self._changed, closed), min(due, first_expiry) - now())
                 continue
             try:
-                for batch in _batches(self._open):
+                for batch in _batches(renewed):
                     await self._renew(batch, expiry)
-                backoff, retry_at = Backoff(), now() + self._visibility / 12
+                backoff, retry_at = Backoff(), now() + self.visibility / 12
             except CoracleError as error:
                 pause = 1.0 if auth_rejection(error) else backoff.next()
-                retry_at = now() + max(min(pause, self._visibility / 6), error.retry_after)
+                retry_at = now() + max(min(pause, self.visibility / 6), error.retry_after)
         self._is_renewing = False
         await self._close()
+
+    def _lose(self, delivery: Delivery, reason: LossReason) -> None:
+        if not delivery.finished.is_set:
+            delivery.finish(reason)
+            # A receipt that is stale may have been settled without the job.
+            if reason != "revoked" or not delivery.is_receipt_shared:
+                log.warning("%s", delivery.error(reason))
+
+    def _drop_abandoned(self) -> None:
+        abandoned = [
+            it
+            for it in self._open
+            if it.is_abandoned and not (it.is_settling or it.finished.is_set)
+        ]
+        unused = [it for it in abandoned if not it.is_receipt_shared]
+        for delivery in abandoned:
+            delivery.finish("released")
+        if unused:
+            log.warning(
+                "requeueing %d jobs of the %s that were dropped without an ack or nack",
+                len(unused),
+                self.source,
+            )
+            self.engine.background.spawn(lambda: self._requeue(unused))
+        if len(unused) < len(abandoned):
+            log.info("dropped jobs of the %s time out unless their receipts are used", self.source)
 
     async def _close(self) -> None:
         """Requeues the open messages, but none whose handler is still running."""
@@ -228,7 +276,7 @@ class Inbox:
         transport, request = self.engine.keepalive, self._renewal(deliveries)
         try:
             response = await send_hedged(
-                transport, request, self._visibility, expiry - now(), (self.engine.closed,)
+                transport, request, self.visibility, expiry - now(), (self.engine.closed,)
             )
             # A loss by the local clock is final, even if this renewal succeeded.
             self._apply_renewal([it for it in deliveries if now() < it.valid_until], response)
@@ -237,7 +285,7 @@ class Inbox:
 
     def _renewal(self, deliveries: list[Delivery]) -> Request:
         request = renewal(
-            f"{self.source.path}/renew", {"visibility": milliseconds(self._visibility)}
+            f"{self.source.path}/renew", {"visibility": milliseconds(self.visibility)}
         )
         return request.with_json({"receipts": [it.receipt for it in deliveries]})
 
@@ -247,17 +295,17 @@ class Inbox:
             result = results.get(delivery.receipt)
             if result and result.ok:
                 valid_for = result.valid_for
-                left = self._visibility if valid_for is None else valid_for.total_seconds()
+                left = self.visibility if valid_for is None else valid_for.total_seconds()
                 delivery.valid_until = response.sent + left
             elif not delivery.is_settling:
-                delivery.finish("revoked")
+                self._lose(delivery, "revoked")
 
     def _apply_rejection(self, deliveries: list[Delivery], error: ProblemError) -> None:
         if not (has_code(error, codes.RECEIPT_STALE, codes.EPOCH_CHANGED) or error.status == 404):
             raise error
         for delivery in deliveries:
             if not delivery.is_settling:
-                delivery.finish("revoked")
+                self._lose(delivery, "revoked")
 
 
 def _batches(deliveries: list[Delivery]) -> list[list[Delivery]]:

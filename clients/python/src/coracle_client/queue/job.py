@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import traceback
+import weakref
 from collections.abc import Mapping
 from typing import Any, Self
 
@@ -24,12 +26,14 @@ _MAX_REASON_BYTES = 512
 async def conclude(delivery: Delivery, error: BaseException | None) -> None:
     """Settles a delivery by the outcome of its handler. It runs on the keep-alive thread."""
     inbox, loss = delivery.inbox, delivery.loss()
-    if loss and loss != "closed":
+    if loss and loss not in ("closed", "time_limit"):
         delivery.finish(loss)
     # A handler that has seen the shutdown may have returned early, which is not a success. It can
     # see a closed client in any call.
     may_have_noticed = delivery.was_noticed or delivery.engine.closed.is_set
     is_interrupted = loss == "closed" and (may_have_noticed or error is not None)
+    if loss == "time_limit" and (may_have_noticed or error is not None):
+        error = TimeoutError("the handler exceeded the time limit")
     try:
         if is_interrupted or not isinstance(error, Exception | None):
             await inbox.settle(delivery, "nack", GIVE_BACK)
@@ -57,34 +61,44 @@ def _as_reason(text: str) -> str:
 
 
 class BaseJob:
-    def __init__(self, delivery: Delivery) -> None:
+    def __init__(self, delivery: Delivery, message: Message | None = None) -> None:
         self._delivery = delivery
-        self.message: Message = delivery.message
+        if message is None:
+            # Only the application can reach this copy, so its end shows that the job was dropped.
+            message = copy.copy(delivery.message)
+            if not delivery.has_handler:
+                weakref.finalize(message, delivery.abandon).atexit = False
+        self._message = message
+
+    @property
+    def message(self) -> Message:
         """All fields of the message."""
+        self._delivery.is_receipt_shared = True
+        return self._message
 
     @property
     def id(self) -> str:
         """The same for every delivery of a message. For a topic it is `TOPIC:SEQ`."""
-        message = self.message
+        message = self._message
         return message.id if isinstance(message, QueueMessage) else f"{message.topic}:{message.seq}"
 
     @property
     def value(self) -> Value:
-        return self.message.value
+        return self._message.value
 
     @property
     def headers(self) -> Mapping[str, str]:
-        return self.message.headers or {}
+        return self._message.headers or {}
 
     @property
     def deliveries(self) -> int:
         """How often the message has been delivered, including this time."""
-        return self.message.deliveries or 1
+        return self._message.deliveries or 1
 
     @property
     def items(self) -> list[QueueMessage]:
         """The items of a barrier queue's batch. `message.size` is greater if some are left out."""
-        return (self.message.items or []) if isinstance(self.message, QueueMessage) else []
+        return (self._message.items or []) if isinstance(self._message, QueueMessage) else []
 
     def text(self) -> str:
         return self.value.text()
@@ -116,7 +130,9 @@ class BaseJob:
         delivery, engine = self._delivery, self._delivery.engine
         if engine.is_orphaned:
             return
-        task = engine.background.spawn(lambda: conclude(delivery, error))
+        # The block's own exception hides a failure here, so that is logged instead.
+        purpose = None if error is None else f"the nack of message {self.id}"
+        task = engine.background.spawn(lambda: conclude(delivery, error), purpose)
         if error is None:
             await engine.join(task)
         elif not isinstance(error, GeneratorExit):
@@ -128,7 +144,7 @@ class BaseJob:
 
 
 class AsyncJob(BaseJob):
-    """A delivery that is renewed until it is settled.
+    """A delivery that is renewed until it is settled, or the application drops it.
 
     As a context manager, it is acknowledged when the block ends and requeued if the block raises.
     The block is cancelled if the delivery is lost.

@@ -39,12 +39,14 @@ class Source:
     def forget_settings(self) -> None:
         self._loaded_at = -math.inf
 
-    async def load_settings(self, engine: Engine, aborts: Sequence[Signal]) -> None:
+    async def load_settings(
+        self, engine: Engine, aborts: Sequence[Signal], timeout: float | None = None
+    ) -> None:
         """Reads the settings if they are old. Without permission to do so, defaults apply."""
         if now() < self._loaded_at + _SETTINGS_MAX_AGE:
             return
         try:
-            response = await engine.keepalive.send(read(self.path), aborts=aborts)
+            response = await engine.keepalive.send(read(self.path), timeout=timeout, aborts=aborts)
         except ProblemError as error:
             if error.status not in (403, 404):
                 raise

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
+import math
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
-from queue import SimpleQueue
 from typing import Protocol
 
 from ..errors import (
@@ -23,7 +24,9 @@ from ..lease import CancelOnLoss
 from ..runtime.background import log
 from ..runtime.blocking import run
 from ..runtime.engine import Engine
+from ..runtime.mailbox import Mailbox
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
+from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_transient
 from ..value import InexactValueError
 from ..watch import Gap
@@ -55,17 +58,23 @@ class Worker:
         receiver: Mapping[str, object],
         on_gap: Callable[[Gap], object] | None,
         session_blocks: set[Signal],
+        time_limit: float,
     ) -> None:
         if type(concurrency) is not int or concurrency < 1:
             raise InvalidError(f"concurrency must be an int of at least 1, not {concurrency!r}")
+        if not time_limit:
+            raise InvalidError("time_limit must be greater than zero, or None")
         engine.check_open()
-        self.concurrency = concurrency
+        self.concurrency, self._time_limit = concurrency, time_limit
+        self._timers: dict[Delivery, asyncio.TimerHandle] = {}
         self._engine, self._source, self._visibility = engine, source, visibility
         self._receiver, self._on_gap = receiver, on_gap
         self._session_blocks = session_blocks
         """Closing the worker's session waits for these, because it ends the deliveries."""
         self._active: set[Delivery] = set()
-        self._gaps: SimpleQueue[Gap] = SimpleQueue()
+        self._running: set[Delivery] = set()
+        """The active deliveries whose handler has not ended."""
+        self._gaps: deque[Gap] = deque()
         self._slot_freed, self._stop = Signal(), Signal()
         self._interrupted = Signal()
 
@@ -95,6 +104,7 @@ class Worker:
 
     def finish(self, delivery: Delivery, error: BaseException | None) -> None:
         """Reports the outcome of a handler, from any thread."""
+        self._running.discard(delivery)
         if error is not None and delivery.loss() in (None, "released"):
             if not isinstance(error, Exception):
                 # A handler that exits or cancels itself has failed, or it would run forever.
@@ -111,14 +121,26 @@ class Worker:
         delivery.handled.set()
 
     def _report_gaps(self) -> None:
-        while not self._gaps.empty():
-            gap = self._gaps.get()
+        while self._gaps:
+            gap = self._gaps.popleft()
             if self._on_gap:
                 self._on_gap(gap)
             else:
                 log.warning("retention removed messages before the %s read them", self._source)
 
+    def _enforce_time_limit(self, delivery: Delivery) -> None:
+        if delivery in self._running and not (delivery.finished.is_set or delivery.is_settling):
+            log.warning(
+                "a handler of the %s has exceeded the time limit of %g s",
+                self._source,
+                self._time_limit,
+            )
+            delivery.is_renewed = False
+            delivery.end("time_limit")
+
     async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
+        if timer := self._timers.pop(delivery, None):
+            timer.cancel()
         loop = asyncio.get_running_loop()
         give_up = on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, delivery.finish, "closed"))
         try:
@@ -143,7 +165,9 @@ class Worker:
 
     async def _keep_receiving(self, dispatch: Callable[[Delivery], object]) -> None:
         engine, aborts = self._engine, (self._stop, self._engine.closed)
-        inbox, backoff, has_received = None, Backoff(), False
+        inbox: Inbox | None = None
+        backoff, has_received = Backoff(), False
+        grace, loop = RotationGrace(engine.keepalive.credentials), asyncio.get_running_loop()
         while not (self._stop.is_set or engine.closed.is_set):
             free = self.concurrency - len(self._active)
             if not free:
@@ -151,29 +175,36 @@ class Worker:
                 await wait_async((self._slot_freed, *aborts))
                 continue
             try:
-                if inbox is None:
-                    if self._visibility is None:
-                        await self._source.load_settings(engine, aborts)
-                    visibility = (
-                        self._source.visibility if self._visibility is None else self._visibility
-                    )
+                if (visibility := self._visibility) is None:
+                    await self._source.load_settings(engine, aborts)
+                    visibility = self._source.visibility
+                if inbox is None or inbox.visibility != visibility:
                     inbox = Inbox(engine, self._source, visibility)
                 query = {"max": min(free, MAX_MESSAGES), **self._receiver}
                 deliveries, gap = await inbox.receive(query, RECEIVE_STEP, None, self._stop)
             except ClosedError:
                 return
             except CoracleError as error:
+                if grace.covers(error):
+                    await wait_async(aborts, min(backoff.next(), ROTATION_POLL))
+                    continue
                 if not _may_pass(error, has_received):
                     raise
                 log.warning("cannot receive from the %s yet: %s", self._source, error)
                 await wait_async(aborts, backoff.next(error))
                 continue
             backoff, has_received = Backoff(), True
+            grace.reset()
             if gap:
-                self._gaps.put(gap)
+                self._gaps.append(gap)
             for delivery in deliveries:
                 self._active.add(delivery)
+                self._running.add(delivery)
                 delivery.has_handler = True
+                if self._time_limit < math.inf:
+                    self._timers[delivery] = loop.call_later(
+                        self._time_limit, self._enforce_time_limit, delivery
+                    )
                 self._session_blocks.add(delivery.handled)
                 if self._interrupted.is_set:
                     delivery.end("closed")
@@ -198,7 +229,7 @@ def work_in_threads(
 ) -> None:
     if not callable(handler) or inspect.iscoroutinefunction(handler):
         raise InvalidError("the handler must be a plain function; use AsyncCoracle for coroutines")
-    pending: SimpleQueue[Delivery | None] = SimpleQueue()
+    pending = Mailbox[Delivery | None]()
 
     def serve() -> None:
         while delivery := pending.get():

@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 import logging
 import math
+import selectors
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
@@ -13,7 +14,9 @@ from typing import Any, Generic, TypeVar
 
 from ..clock import TICK, now
 from ..errors import ClosedError, CoracleError
-from .signal import Signal
+from .signal import Signal, wait_in_os_thread
+from .starvation import Starvation
+from .threads import Mutex, patching_gevent, start_os_thread, unpatched
 
 T = TypeVar("T")
 log = logging.getLogger("coracle_client")
@@ -25,7 +28,8 @@ IDLE_TIMEOUT = 5.0
 class Task(Generic[T]):
     """Work on the background thread. Any thread can wait for `done` and then read the result."""
 
-    def __init__(self) -> None:
+    def __init__(self, purpose: str | None) -> None:
+        self._purpose = purpose
         self.done = Signal()
         self.error: BaseException | None = None
         self._value: T
@@ -38,16 +42,41 @@ class Task(Generic[T]):
     def finish(self, future: asyncio.Future[T]) -> None:
         if future.cancelled():
             self.error = ClosedError(effect="unknown")
+            log.warning("closing the client has cancelled %s", self._purpose or "a background task")
         elif (error := future.exception()) is None:
             self._value = future.result()
         else:
             self.error = error
             if not isinstance(error, CoracleError):
-                log.error("a background task failed", exc_info=error)
+                log.error("%s failed", self._purpose or "a background task", exc_info=error)
+            elif self._purpose and not isinstance(error, ClosedError):
+                log.warning("%s failed: %s", self._purpose, error)
         self.done.set()
 
 
+def _new_selector() -> Any:
+    if patching_gevent() and sys.platform != "win32":
+        # gevent has removed or replaced every selector, and its own need a hub in this thread.
+        poll = unpatched("select", "poll")
+        return type("PollSelector", (selectors.PollSelector,), {"_selector_cls": poll})()
+    return selectors.DefaultSelector()
+
+
 class _Loop(asyncio.SelectorEventLoop):
+    def __init__(self, starvation: Starvation) -> None:
+        selector = _new_selector()
+        select = selector.select
+
+        def select_and_report(timeout: float | None = None) -> Any:
+            if timeout != 0:
+                starvation.on_sleep()
+            events = select(timeout)
+            starvation.on_wake()
+            return events
+
+        selector.select = select_and_report
+        super().__init__(selector)
+
     def time(self) -> float:
         return now()
 
@@ -57,7 +86,8 @@ class Background:
 
     def __init__(self, on_idle: Callable[[], Awaitable[None]]) -> None:
         self._on_idle = on_idle
-        self._mutex = threading.RLock()
+        self._mutex = Mutex()
+        self.starvation = Starvation()
         self._loop: _Loop | None = None
         self._thread: threading.Thread | None = None
         self._stopped = Signal()
@@ -67,11 +97,16 @@ class Background:
         self._idle_since = 0.0
         self._deadline = math.inf
 
-    def spawn(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Task[T]:
-        """Starts `work`. Any thread may call this."""
+    def spawn(
+        self, work: Callable[[], Coroutine[Any, Any, T]], purpose: str | None = None
+    ) -> Task[T]:
+        """Starts `work`. Any thread may call this.
+
+        Give a `purpose` unless the caller reports the task's error. The failure is then logged.
+        """
         if sys.is_finalizing():  # Starting a thread now would block forever.
             raise ClosedError("the interpreter is exiting")
-        task = Task[T]()
+        task = Task[T](purpose)
         with self._mutex:
             if self._loop is None:
                 self._start_thread()
@@ -95,13 +130,9 @@ class Background:
             self._thread.join(1)
 
     def _start_thread(self) -> None:
-        loop, stopped = _Loop(), Signal()
-        thread = threading.Thread(
-            target=self._run, args=(loop, self._stopped, stopped), name="coracle-keepalive"
-        )
-        thread.daemon = True
+        loop, previous, stopped = _Loop(self.starvation), self._stopped, Signal()
         self._idle_since = now()
-        thread.start()
+        thread = start_os_thread(lambda: self._run(loop, previous, stopped), "coracle-keepalive")
         self._loop, self._thread, self._stopped = loop, thread, stopped
 
     def _run(self, loop: _Loop, previous_stopped: Signal, stopped: Signal) -> None:
@@ -110,14 +141,14 @@ class Background:
                 loop.close()
                 return
         # The previous thread may still be closing the connections that both would use.
-        ready = threading.Event()
-        previous_stopped.subscribe(ready.set)
-        ready.wait()
+        wait_in_os_thread((previous_stopped,))
         try:
+            self.starvation.on_tick()
             loop.call_later(TICK, self._tick, loop)
             loop.run_forever()
             loop.run_until_complete(self._on_idle())
         finally:
+            self.starvation.on_stop()
             loop.close()
             stopped.set()
 
@@ -137,6 +168,7 @@ class Background:
 
     def _tick(self, loop: _Loop) -> None:
         # Waking up also fires the timers that came due during a suspend.
+        self.starvation.on_tick()
         loop.call_later(TICK, self._tick, loop)
         if now() >= self._deadline:
             for future in self._running:

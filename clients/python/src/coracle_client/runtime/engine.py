@@ -10,13 +10,14 @@ from typing import TypeVar
 
 from ..config import Config
 from ..errors import ClosedError
-from ..transport.background_wire import BackgroundWire
+from ..nesting import LockBlocks
 from ..transport.credentials import Credentials
-from ..transport.endpoints import Routes
 from ..transport.idempotency import IdempotencyKeys
 from ..transport.request import Request
 from ..transport.response import Response
 from ..transport.retry import Transport
+from ..transport.routes import Routes
+from ..transport.socket_wire import BackgroundWire
 from ..transport.wire import Wire
 from .background import Background, Task
 from .signal import Signal
@@ -43,17 +44,27 @@ class Engine:
         self.expiring_sessions: list[str] = []
         """The sessions that closing left open for a running block, until that is reported."""
         self.loss_polls = 0
+        self.lock_blocks = LockBlocks()
         self.successors: dict[int, Engine] = {}
         """Lets the threads of a forked child agree on the engine that replaces this one."""
         background_wire = BackgroundWire()
         self.background = Background(background_wire.close)
         routes, keys = Routes(config), IdempotencyKeys()
-        credentials = Credentials(config, self.background, background_wire)
+        credentials = Credentials(config, routes, self.background, background_wire)
         self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
         """The transport for the application's threads or event loop."""
         self.caller.traceparent = config.traceparent
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
+
+    def inherit(self, parent: Engine) -> None:
+        """Continues with the cluster and credentials of the parent process."""
+        ours, theirs = self.caller, parent.caller
+        ours.routes.affinity.chosen = theirs.routes.affinity.chosen
+        ours.routes.tls.inherit(theirs.routes.tls)
+        ours.credentials.inherit(theirs.credentials)
+        if parent.closed.is_set:
+            self.closed.set()
 
     @property
     def is_orphaned(self) -> bool:
@@ -110,8 +121,7 @@ class Core:
         if engine.pid != pid:
             _inherited.append(engine)
             fresh = Engine(self.config, self._new_wire())
-            if engine.closed.is_set:
-                fresh.closed.set()
+            fresh.inherit(engine)
             engine = self._latest = engine.successors.setdefault(pid, fresh)
         return engine
 

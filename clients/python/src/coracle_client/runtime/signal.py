@@ -4,10 +4,11 @@ import asyncio
 import contextlib
 import math
 import operator
-import threading
 from collections.abc import Callable, Iterable, Sequence
+from importlib import import_module
 
 from ..clock import TICK, now
+from .threads import patching_gevent, unpatched
 
 Callback = Callable[[], object]
 _IS_SET = operator.attrgetter("is_set")
@@ -74,9 +75,20 @@ def on_loop(loop: asyncio.AbstractEventLoop, callback: Callback) -> Callback:
 
 
 def wait_blocking(signals: Sequence[Signal], timeout: float = math.inf) -> None:
-    """Blocks the thread until a signal is set or `timeout` seconds have passed."""
+    """Blocks the thread or greenlet until a signal is set or `timeout` seconds have passed."""
+    if not (gevent := patching_gevent()):
+        wait_in_os_thread(signals, timeout)
+        return
+    end, loop, woken = now() + timeout, gevent.get_hub().loop, import_module("gevent.event").Event()
+    with OnAny(signals, lambda: loop.run_callback_threadsafe(woken.set)):
+        while not any_set(signals) and (left := end - now()) > 0:
+            woken.wait(min(left, 5 * TICK))
+
+
+def wait_in_os_thread(signals: Sequence[Signal], timeout: float = math.inf) -> None:
+    """Like `wait_blocking`, but it also blocks the thread's other greenlets."""
     # An `Event` would deadlock if a signal handler set it while this thread holds its inner lock.
-    asleep = threading.Lock()
+    asleep = unpatched("_thread", "allocate_lock")()
     asleep.acquire()
 
     def wake() -> None:

@@ -116,11 +116,14 @@ class AsyncService(_Service):
         exclude: Sequence[str] = (),
         tags: Sequence[str] = (),
         version: str | None = None,
+        meta: Mapping[str, str] | None = None,
         wait: Duration = 0,
     ) -> models.Instance:
         """Lets the server pick an instance. A `resolver()` needs no request for each pick."""
         query = {"strategy": strategy, "key": key, "zone": zone, "exclude": exclude}
-        request = read(f"{self._path}/pick", {**query, "tag": tags, "version": version})
+        request = read(
+            f"{self._path}/pick", {**query, "tag": tags, "version": version, "meta": meta}
+        )
         request.wait = seconds(wait, "wait")
         return (await self._core.send(request)).decode(models.Picked).items[0]
 

@@ -6,7 +6,6 @@ import asyncio
 import inspect
 import random
 import re
-import threading
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -14,6 +13,7 @@ from ..clock import now
 from ..duration import Duration, milliseconds, seconds
 from ..errors import InvalidError
 from ..runtime.signal import Signal, any_set, on_loop, wait_async
+from ..runtime.threads import ThreadStarter, thread_starter
 
 NOTE_BYTES = 256
 FAILURES_TO_CHANGE = 3
@@ -48,7 +48,9 @@ def overrides_check(status: object) -> bool:
 class _ProbeCall:
     """One call of the probe: in a task of `loop`, or without one in a thread of its own."""
 
-    def __init__(self, probe: Probe, loop: asyncio.AbstractEventLoop | None) -> None:
+    def __init__(
+        self, probe: Probe, loop: asyncio.AbstractEventLoop | None, start_thread: ThreadStarter
+    ) -> None:
         self._probe, self._loop = probe, loop
         self._task: asyncio.Task[None] | None = None
         self.done = Signal()
@@ -57,7 +59,7 @@ class _ProbeCall:
             on_loop(loop, self._start_task)()
             return
         try:
-            threading.Thread(target=self._call, name="coracle-health-check", daemon=True).start()
+            start_thread(self._call)
         except RuntimeError as error:
             self._fail(error)
             self.done.set()
@@ -113,6 +115,7 @@ class HealthCheck:
         if not callable(probe) or (loop is None and inspect.iscoroutinefunction(probe)):
             raise InvalidError("check must be a function, and may be async only with AsyncCoracle")
         self._probe, self._loop = probe, loop
+        self._start_thread = thread_starter("coracle-health-check")
         self._interval = seconds(interval, "check_interval")
         self._timeout = seconds(timeout, "check_timeout")
         if min(self._interval, self._timeout) < 0.001:
@@ -142,7 +145,7 @@ class HealthCheck:
         # Calls never pile up: an overdue one must end first, and its result is discarded.
         if self._call and not await self._ends(self._call, aborts):
             return timed_out
-        self._call = _ProbeCall(self._probe, self._loop)
+        self._call = _ProbeCall(self._probe, self._loop, self._start_thread)
         return self._call.result if await self._ends(self._call, aborts) else timed_out
 
     async def _ends(self, call: _ProbeCall, aborts: Sequence[Signal]) -> bool:

@@ -55,7 +55,7 @@ class Registrar(Lease):
         self._updates: dict[str, object] = {}
         self._renew_now = Signal()
         self._is_gone = False
-        self._check = check
+        self._check, self._first_timeout = check, engine.caller.timeout
         self._needs_correction = False
         """Whether the last renewal returned a status that the check's status should replace."""
         self.task = engine.background.spawn(self._run)
@@ -92,8 +92,9 @@ class Registrar(Lease):
             request = write("DELETE", self._path, {"generation": self.generation})
             try:
                 await self.engine.keepalive.send(request)
-            except ProblemError as error:
-                if error.code not in (codes.INSTANCE_NOT_FOUND, codes.INSTANCE_REPLACED):
+            except CoracleError as error:
+                if not has_code(error, codes.INSTANCE_NOT_FOUND, codes.INSTANCE_REPLACED):
+                    log.warning("the instance %r stays until it expires: %s", self.id, error)
                     raise
 
     def _on_check_change(self) -> None:
@@ -113,7 +114,7 @@ class Registrar(Lease):
             fields = fields | {"unverified": None if self._check.has_succeeded else True}
         body = {name: it for name, it in fields.items() if it is not None}
         request = write("PUT", self._path, {"ttl": milliseconds(self._ttl)}).with_json(body)
-        timeout = max(self._ttl, 6.0) if self.registered.is_set else None
+        timeout = max(self._ttl, 6.0) if self.registered.is_set else self._first_timeout
         response = await self.engine.keepalive.send(request, timeout=timeout)
         instance = response.decode(Instance)
         self.generation, self.state, self._is_gone = instance.generation, "registered", False

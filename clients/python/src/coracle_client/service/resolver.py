@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Callable, Collection, Mapping
-from typing import Literal, Self
+from typing import Literal, NamedTuple, Self, get_args
 
 from ..clock import now
 from ..errors import CoracleError, InvalidError, ProblemError, has_code
@@ -22,14 +22,27 @@ from ..transport.retry import WAIT_STEP, Backoff
 _MIN_POLL_INTERVAL = 0.1
 
 
-class InstanceCopy(LocalCopy[tuple[Instance, ...]]):
+LocalStrategy = Literal["round_robin", "random", "weighted"]
+_STRATEGIES = get_args(LocalStrategy)
+
+
+class _Fallback(str):
+    """A default argument that applies only if the service configures nothing else."""
+
+
+class _ServiceState(NamedTuple):
+    instances: tuple[Instance, ...] = ()
+    strategy: str | None = None
+
+
+class InstanceCopy(LocalCopy[_ServiceState]):
     def __init__(self, core: Core, name: str, path: str, filters: Mapping[str, object]) -> None:
-        super().__init__(core)
+        super().__init__(core, f"the resolver of {name!r}")
         self.name, self._path, self._filters = name, path, filters
         self.error: CoracleError | None = None
 
     async def _follow(
-        self, engine: Engine, stop: Signal, publish: Callable[[tuple[Instance, ...]], None]
+        self, engine: Engine, stop: Signal, publish: Callable[[_ServiceState], None]
     ) -> None:
         aborts, backoff = (stop, engine.closed), Backoff()
         after: int | None = None
@@ -40,13 +53,15 @@ class InstanceCopy(LocalCopy[tuple[Instance, ...]]):
             try:
                 response = await engine.keepalive.send(request, aborts=aborts)
                 if response.status != 304:
-                    publish(tuple(response.decode(ServiceInstances).items))
+                    service = response.decode(ServiceInstances)
+                    strategy = service.config.raw.get("strategy") if service.config else None
+                    publish(_ServiceState(tuple(service.items), strategy))
                 after = after if response.revision is None else response.revision
             except CoracleError as error:
                 if isinstance(error, ProblemError) and error.code == codes.SERVICE_NOT_FOUND:
-                    publish(())
+                    publish(_ServiceState())
                     after = error.members.get("revision")
-                elif any_set(aborts) or not hasattr(self, "_state"):
+                elif any_set(aborts) or not self._has_state:
                     raise
                 else:
                     log.warning("the instances of %r may be out of date: %s", self.name, error)
@@ -63,11 +78,12 @@ class BaseResolver:
     def __init__(self, copy: InstanceCopy) -> None:
         self._copy = copy
         self._turns = itertools.count(random.randrange(1 << 16))
+        self._has_warned = False
 
     @property
     def instances(self) -> tuple[Instance, ...]:
         """The healthy instances, or all of them while the service's `protect` setting applies."""
-        return self._copy.current()
+        return self._copy.current().instances
 
     @property
     def error(self) -> CoracleError | None:
@@ -76,30 +92,43 @@ class BaseResolver:
 
     def pick(
         self,
-        strategy: Literal["round_robin", "random", "weighted"] = "round_robin",
+        strategy: LocalStrategy = _Fallback("round_robin"),  # type: ignore[assignment]  # noqa: B008
         *,
         zone: str | None = None,
         exclude: Collection[str] = (),
     ) -> Instance:
         """Returns an instance without a request, or raises the problem `no_healthy_instance`.
 
+        Without `strategy`, it uses the one that the service configures, or else `round_robin`.
         It prefers `zone`, and skips the IDs in `exclude` and the instances with weight 0.
         """
-        if strategy not in ("round_robin", "random", "weighted"):
+        if strategy not in _STRATEGIES:
             raise InvalidError(
                 f"strategy must be round_robin, random or weighted, not {strategy!r}"
             )
         excluded = (exclude,) if isinstance(exclude, str) else exclude
-        usable = [it for it in self.instances if it.weight > 0 and it.id not in excluded]
+        instances, configured = self._copy.current()
+        usable = [it for it in instances if it.weight > 0 and it.id not in excluded]
         if zone is not None:
             usable = [it for it in usable if it.zone == zone] or usable
         if not usable:
             detail = f"the service {self._copy.name!r} has no healthy instance"
             problem = {"code": codes.NO_HEALTHY_INSTANCE, "status": 503, "detail": detail}
             raise ProblemError({**problem, "retry": "after_change", "effect": "none"})
-        if strategy == "round_robin":
+        chosen: str = strategy
+        if isinstance(chosen, _Fallback):
+            if configured and configured in _STRATEGIES:
+                chosen = configured
+            elif not self._has_warned and len({it.weight for it in usable}) > 1:
+                self._has_warned = True
+                log.warning(
+                    "the instances of %r have unequal weights, which round_robin ignores; set the "
+                    "service's strategy, or pass one to pick()",
+                    self._copy.name,
+                )
+        if chosen == "round_robin":
             return usable[next(self._turns) % len(usable)]
-        weights = [it.weight for it in usable] if strategy == "weighted" else None
+        weights = [it.weight for it in usable] if chosen == "weighted" else None
         return random.choices(usable, weights)[0]
 
 

@@ -4,21 +4,41 @@ from __future__ import annotations
 
 import asyncio
 import io
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
+from typing import TypeVar
 
 import aiohttp
 from yarl import URL
 
+from ..clock import now
 from ..errors import InvalidError
-from ..runtime.signal import Signal, wait_async
+from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from .endpoints import Route
 from .response import Response
-from .wire import Attempt, failure, within
+from .wire import Attempt, failure
+
+T = TypeVar("T")
 
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 _LARGE_BODY = 1 << 20
 """aiohttp warns about larger bodies unless it can send them in parts."""
 _NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+
+
+async def _within(work: Awaitable[T], timeout: float, aborts: Sequence[Signal]) -> T:
+    """Awaits `work`, and raises `TimeoutError` at the timeout or when a signal is set."""
+    is_running = True
+
+    def expire() -> None:
+        if is_running and not scope.expired():
+            scope.reschedule(0)
+
+    async with asyncio.timeout(timeout) as scope:
+        try:
+            with OnAny(aborts, on_loop(asyncio.get_running_loop(), expire)):
+                return await work
+        finally:
+            is_running = False
 
 
 async def _send_once(
@@ -55,7 +75,7 @@ class _Body:
 
     async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
         try:
-            return await within(self._reply.content.readany(), timeout, aborts)
+            return await _within(self._reply.content.readany(), timeout, aborts)
         except _FAILURES as error:
             failed = failure(self._route, error, may_have_sent=True)
         raise failed
@@ -79,15 +99,19 @@ class AiohttpWire:
         if pool is None:
             pool = self._pools[attempt.route] = _Pool()
         pool.users += 1
+        reminder = attempt.reminder
+        timer = loop.call_later(reminder.due - now(), reminder.callback) if reminder else None
         try:
             if len(self._pools) > 1:
                 await self._close_failed_pools()
-            return await within(self._request(pool, attempt), attempt.timeout, attempt.aborts)
+            return await _within(self._request(pool, attempt), attempt.timeout, attempt.aborts)
         except _FAILURES as error:
             may_have_sent = not isinstance(error, _NOT_CONNECTED)
             failed = failure(attempt.route, error, may_have_sent=may_have_sent)
         finally:
             pool.users -= 1
+            if timer:
+                timer.cancel()
         # Raised here so that it does not refer to aiohttp's error, whose repr shows the token.
         raise failed
 

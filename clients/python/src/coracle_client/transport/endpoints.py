@@ -1,4 +1,4 @@
-"""The nodes' URLs, and which of them is in use."""
+"""The nodes' URLs and addresses."""
 
 from __future__ import annotations
 
@@ -8,18 +8,14 @@ import math
 import re
 import socket
 import sys
-import threading
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
 
-from ..clock import now
 from ..errors import InvalidError
 from ..runtime.signal import Signal
+from ..runtime.threads import start_os_thread, unpatched
 from .tls import TlsContexts
-
-if TYPE_CHECKING:
-    from ..config import Config
 
 Address = tuple[socket.AddressFamily, Any]
 
@@ -36,9 +32,9 @@ class Endpoint:
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        if "@" in text:
-            # The URL is not quoted, because it may contain a password.
-            raise InvalidError("a URL must not contain a user or password; set user and password")
+        if "?" in text or "#" in text:
+            # The URL is not quoted, because it may contain a token.
+            raise InvalidError("a URL must not contain a query or fragment")
         invalid = InvalidError(f"invalid URL {text!r}: expected one such as http://127.0.0.1:7070")
         try:
             url = urlsplit(text if "://" in text else f"http://{text}")
@@ -77,14 +73,14 @@ class Lookup:
             # No thread can start while the interpreter exits, or from Python 3.12 in `atexit`.
             if not sys.is_finalizing():
                 with contextlib.suppress(RuntimeError):
-                    threading.Thread(target=self._resolve, name="coracle-dns", daemon=True).start()
+                    start_os_thread(self._resolve, "coracle-dns")
                     return
         self._resolve()
 
     def _resolve(self) -> None:
         host, port = self._endpoint.host, self._endpoint.port
         try:
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            found = unpatched("socket", "getaddrinfo")(host, port, type=socket.SOCK_STREAM)
             self._result = [(family, address) for family, _, _, _, address in found]
         except OSError as error:
             self._result = f"the host name does not resolve: {error}"
@@ -105,35 +101,12 @@ class Route:
         self.has_failed = False
         self.last_renewal = -math.inf
         """When a renewal last succeeded here."""
+        self.last_response = -math.inf
+        self.silent_since: float | None = None
+        """When the first abandoned attempt since the last response began."""
         self._lookup: Lookup | None = None
 
     def lookup(self) -> Lookup:
         if self._lookup is None:
             self._lookup = Lookup(self.endpoint)
         return self._lookup
-
-
-class Routes:
-    """Stays with one endpoint until it fails, and then moves to the next."""
-
-    def __init__(self, config: Config) -> None:
-        self.endpoints = config.endpoints
-        self.current = Route(0, self.endpoints[0], TlsContexts(config))
-        self._mutex = threading.RLock()
-        self._paused_until: dict[Endpoint, float] = {}
-
-    def pause(self, route: Route, delay: float) -> float:
-        """Records one endpoint's `Retry-After`. Returns how long the current one needs instead."""
-        start = now()
-        self._paused_until[route.endpoint] = start + delay
-        return max(self._paused_until.get(self.current.endpoint, start) - start, 0.0)
-
-    def fail_over(self, failed: Route) -> None:
-        """Leaves `failed`, unless a concurrent call has already done so."""
-        with self._mutex:
-            if self.current is failed:
-                number = failed.number + 1
-                self.current = Route(
-                    number, self.endpoints[number % len(self.endpoints)], failed.tls
-                )
-                failed.has_failed = True

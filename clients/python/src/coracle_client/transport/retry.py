@@ -6,6 +6,7 @@ import math
 import random
 from collections.abc import Callable, Iterator, Sequence
 
+from ..call_timeout import current_timeout
 from ..clock import now
 from ..duration import milliseconds
 from ..errors import (
@@ -22,14 +23,17 @@ from ..generated import codes
 from ..runtime.background import log
 from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
-from .endpoints import Route, Routes
+from .endpoints import Route
 from .idempotency import IdempotencyKeys
 from .request import Request, with_query
 from .response import Response
+from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
 from .wire import Attempt, Wire
 
 ATTEMPT_TIMEOUT = 6.0
 _LAST_ATTEMPT = 0.5
+_ACCEPTED_AFTER = 1.0
+"""A wait that lasts this many seconds had valid credentials, whatever ends it."""
 WAIT_STEP = 10.0
 """Longer waits are split into requests of this many seconds, to notice a silent node."""
 
@@ -68,6 +72,8 @@ def _needs_other_node(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         # A node that was just partitioned does not know it yet, and times out instead.
         return error.retry == "other_node" or error.code == codes.COMMIT_TIMEOUT
+    if isinstance(error, ClusterSwitchedError):
+        return False
     return isinstance(error, UnreachableError | TlsError | ProtocolError)
 
 
@@ -91,9 +97,14 @@ class Transport:
         closed: Signal | None,
     ) -> None:
         self.wire, self.routes, self.keys, self.credentials = wire, routes, keys, credentials
-        self.timeout = timeout
+        self._timeout = timeout
         self.aborts = (closed,) if closed else ()
         self.traceparent: Callable[[], str | None] | None = None
+
+    @property
+    def timeout(self) -> float:
+        """The limit for a call that starts in the current context."""
+        return current_timeout.get() or self._timeout
 
     async def send(
         self, request: Request, *, timeout: float | None = None, aborts: Sequence[Signal] = ()
@@ -130,7 +141,11 @@ class Transport:
                 latest = deadline - now() - min(_LAST_ATTEMPT, self.timeout / 4)
                 if not may_pass or error.retry_after >= latest:
                     raise
-                await self.wire.wait(aborts, min(backoff.next(error), latest))
+                pause = min(backoff.next(error), latest)
+                pause = min(
+                    pause, max(self.routes.until_contact_warning(), error.retry_after, 0.05)
+                )
+                await self.wire.wait(aborts, pause)
                 if now() >= deadline and not any_set(aborts):
                     raise
             wait = max(wait_end - now(), 0.001) if request.wait else 0.0
@@ -160,7 +175,8 @@ class Transport:
         if wait:
             target = with_query(target, {"wait": milliseconds(wait)})
         headers = self._headers(route, request)
-        end = now() + timeout
+        start, tls_generation = now(), route.tls.generation
+        end = start + timeout
         may_replace_token = request.authenticated
         effect: Effect = "none"
         try:
@@ -177,7 +193,9 @@ class Transport:
                     route, request.method, target, headers, request.body, left, connect, aborts
                 )
                 attempt.is_stream = is_stream
-                response = await self.wire.exchange(attempt)
+                response = await self.routes.exchange(self.wire, attempt, is_wait=bool(wait))
+                if response.status != 401 and request.authenticated:
+                    self.credentials.were_accepted |= response.status < 500
                 response.sent = sent
                 response.effect = "none" if request.method == "GET" else "unknown"
                 if response.status < 300 or response.status == 304:
@@ -185,18 +203,27 @@ class Transport:
                         self.routes.fail_over(route)  # Decoding this page will fail the call.
                     return response
                 rejection = response.error(route.endpoint)
-                if not (
-                    response.status == 401 and may_replace_token and self.credentials.replace(token)
-                ):
+                if not (response.status == 401 and may_replace_token):
+                    raise rejection
+                if not (self.credentials.replace(token) | route.tls.is_newer_than(tls_generation)):
                     raise rejection
                 may_replace_token, effect = False, rejection.effect
         except CoracleError as error:
             if effect == "unknown":
                 error.effect = effect
-            if _needs_other_node(error) and not any_set(aborts):
+            if wait and now() > start + _ACCEPTED_AFTER:
+                self.credentials.were_accepted = True
+            if timeout < SILENCE_LIMIT and now() >= end and isinstance(error, UnreachableError):
+                if not wait:
+                    self.routes.abandon(route, start)
+            elif _needs_other_node(error) and not any_set(aborts):
                 self.routes.fail_over(route)
                 if isinstance(error, UnreachableError) and error.retry_after:
                     error.retry_after = self.routes.pause(route, error.retry_after)
+            raise
+        except BaseException:
+            if not wait:  # The caller's own deadline, such as `asyncio.timeout`, has passed.
+                self.routes.abandon(route, start)
             raise
 
     def _headers(self, route: Route, request: Request) -> dict[str, str]:

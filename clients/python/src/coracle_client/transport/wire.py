@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from ..errors import CoracleError, TlsError, UnreachableError
-from ..runtime.signal import OnAny, Signal, on_loop
+from ..runtime.signal import Signal
 from .endpoints import Route
 from .response import Response
 from .tls import tls_rejection
 
-T = TypeVar("T")
-
 MAX_IDLE_CONNECTIONS = 128
 """How many unused connections a pool keeps. The number in use has no limit."""
+
+
+class Reminder(NamedTuple):
+    """A function to call if an attempt is still running at the time `due`."""
+
+    due: float
+    callback: Callable[[], None]
 
 
 @dataclass(slots=True, repr=False)
@@ -34,6 +38,7 @@ class Attempt:
     aborts: Sequence[Signal]
     """Any of these makes the attempt fail immediately."""
     is_stream: bool = False
+    reminder: Reminder | None = None
 
 
 class Body(Protocol):
@@ -73,19 +78,3 @@ def failure(route: Route, error: BaseException, *, may_have_sent: bool) -> Corac
     return UnreachableError(
         f"cannot connect to {route.endpoint}: {detail}; check the URL and that the node is running"
     )
-
-
-async def within(work: Awaitable[T], timeout: float, aborts: Sequence[Signal]) -> T:
-    """Awaits `work`, and raises `TimeoutError` at the timeout or when a signal is set."""
-    is_running = True
-
-    def expire() -> None:
-        if is_running and not scope.expired():
-            scope.reschedule(0)
-
-    async with asyncio.timeout(timeout) as scope:
-        try:
-            with OnAny(aborts, on_loop(asyncio.get_running_loop(), expire)):
-                return await work
-        finally:
-            is_running = False

@@ -1,0 +1,119 @@
+"""Chooses the endpoint for each request, and accepts responses from only one cluster."""
+
+from __future__ import annotations
+
+import math
+
+from ..clock import now
+from ..config import Config
+from ..errors import UnreachableError
+from ..runtime.background import log
+from ..runtime.threads import Mutex
+from .affinity import Affinity, Cluster
+from .endpoints import Endpoint, Route
+from .response import Response
+from .tls import TlsContexts
+from .wire import Attempt, Reminder, Wire
+
+SILENCE_LIMIT = 1.0
+"""An endpoint is left if it responds to nothing for this long after an abandoned attempt began."""
+_FIRST_CONTACT_LIMIT = 2.0
+
+
+class ClusterSwitchedError(UnreachableError):
+    """The client has just switched to the endpoint's cluster, so a retry can succeed there."""
+
+
+class Routes:
+    """Stays with one endpoint until it fails, and then moves to the next."""
+
+    def __init__(self, config: Config) -> None:
+        self.endpoints = config.endpoints
+        self.affinity = Affinity([repr(it) for it in self.endpoints])
+        self.tls = TlsContexts(config)
+        self._current = Route(0, self.endpoints[0], self.tls)
+        self._mutex = Mutex()
+        self._paused_until: dict[Endpoint, float] = {}
+        self._contact_due: float | None = None
+        """When to warn that no node has responded yet. It is infinite once that is unnecessary."""
+
+    @property
+    def current(self) -> Route:
+        route = self._current
+        if route.silent_since is not None and now() >= route.silent_since + SILENCE_LIMIT:
+            self.fail_over(route)
+        return self._current
+
+    def pause(self, route: Route, delay: float) -> float:
+        """Records one endpoint's `Retry-After`. Returns how long the current one needs instead."""
+        start = now()
+        self._paused_until[route.endpoint] = start + delay
+        return max(self._paused_until.get(self._current.endpoint, start) - start, 0.0)
+
+    def fail_over(self, failed: Route) -> None:
+        """Leaves `failed`, unless a concurrent call has already done so."""
+        with self._mutex:
+            if self._current is failed:
+                number = failed.number + 1
+                endpoint = self.endpoints[number % len(self.endpoints)]
+                self._current = Route(number, endpoint, self.tls)
+                failed.has_failed = True
+
+    def abandon(self, route: Route, sent: float) -> None:
+        """Records an attempt whose caller stopped waiting too early to call it a failure."""
+        if route.last_response < sent and (route.silent_since is None or sent < route.silent_since):
+            route.silent_since = sent
+
+    def until_contact_warning(self) -> float:
+        return math.inf if self._contact_due is None else max(self._contact_due - now(), 0.0)
+
+    async def exchange(self, wire: Wire, attempt: Attempt, *, is_wait: bool = False) -> Response:
+        """Makes one attempt, and raises `UnreachableError` if another cluster responds."""
+        route, affinity, expected = attempt.route, self.affinity, self.affinity.chosen
+        if expected.header:
+            attempt.headers["Coracle-Cluster"] = expected.header
+        if self._contact_due is None:
+            self._contact_due = now() + _FIRST_CONTACT_LIMIT
+        if self._contact_due < math.inf and not is_wait:
+            attempt.reminder = Reminder(self._contact_due, self._warn_of_no_contact)
+        try:
+            response = await wire.exchange(attempt)
+        except UnreachableError as error:
+            if now() >= self._contact_due:
+                self._warn_of_no_contact(str(error))
+            if conflict := affinity.conflict:  # A call reports only its last attempt.
+                error.args = (f"{error.args[0]}; {conflict}",)
+            raise
+        route.last_response, route.silent_since = now(), None
+        header = response.headers.get("coracle-cluster", "")
+        if header or not 502 <= response.status <= 504:
+            self._contact_due = math.inf
+        if header != expected.header or not affinity.is_settled(route.number, header):
+            self._check_cluster(attempt, expected, Cluster.parse(header), response)
+        return response
+
+    def _check_cluster(
+        self, attempt: Attempt, expected: Cluster, seen: Cluster, response: Response
+    ) -> None:
+        if not seen.id:  # A proxy, or an older server.
+            return
+        route = attempt.route
+        was_rejected = response.status == 410 and expected.conflicts_with(seen)
+        is_accepted = self.affinity.accepts(route.number, seen, now())
+        if is_accepted and not was_rejected:
+            return
+        if response.stream:
+            response.stream.close()
+        if is_accepted:
+            raise ClusterSwitchedError(f"{route.endpoint} now belongs to a different cluster")
+        raise UnreachableError(
+            self.affinity.describe_conflict(route.number, seen),
+            "none" if was_rejected or attempt.method == "GET" else "unknown",
+        )
+
+    def _warn_of_no_contact(self, reason: str = "no response yet") -> None:
+        with self._mutex:
+            due, self._contact_due = self._contact_due, math.inf
+        if due != math.inf:
+            urls = ", ".join(map(repr, self.endpoints))
+            log.warning("no node has responded at %s, so the URL may be wrong: %s", urls, reason)
