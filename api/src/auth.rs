@@ -88,6 +88,20 @@ impl Secret {
         Ok(Self(token))
     }
 
+    /// Returns the path of a token or password file for an error message. It is hidden if it could be the secret
+    /// itself, which is if no such file exists and it does not start like a path.
+    #[must_use]
+    pub fn path_for_message(path: &std::path::Path) -> String {
+        let text = path.to_string_lossy();
+        let is_path = text.starts_with(['/', '.', '~', '\\'])
+            || matches!(text.as_bytes(), [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\' | b'/', ..]);
+        if is_path || text == "-" || path.exists() {
+            text.into_owned()
+        } else {
+            "(hidden, because it may be the secret itself)".to_owned()
+        }
+    }
+
     /// Returns whether this has the format of an access token: `cor_` followed by 43 to 200 letters, digits, `-` or
     /// `_`.
     #[must_use]

@@ -69,7 +69,8 @@ pub use recipes::service::{
     ServiceConfig, ServiceInstances, Status, authority,
 };
 pub use recipes::service_v2::{
-    INSTANCE_NOTE_BYTES, InstanceV2, PickedV2, RegistrationV2, ServiceInstancesV2,
+    DefaultStrategy, INSTANCE_NOTE_BYTES, InstanceV2, PickedV2, RegistrationV2, ServiceConfigV2,
+    ServiceInstancesV2, ServiceV2,
 };
 pub use recipes::topic::{
     DeadLetter, Gap, PublishBatch, PublishItem, Published, Subscription, SubscriptionConfig,

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
-    ByeReason, Code, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfig,
+    ByeReason, Code, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfigV2,
     SessionId, Span,
 };
 
@@ -138,7 +138,7 @@ impl<I: JsonSchema> JsonSchema for Frame<I> {
         let mut of_snapshot = vec![("more", flag)];
         if I::schema_id() == Instance::schema_id() {
             let config = described(
-                generator.subschema_for::<ServiceConfig>(),
+                generator.subschema_for::<ServiceConfigV2>(),
                 "The service's settings, if it has any.",
             );
             of_snapshot.extend([degraded.clone(), ("config", config)]);

@@ -247,7 +247,8 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     txn.check_quota(2 * size)?;
     let rank = rank(&candidacy);
     let (since, meta) = (txn.now(), "".into());
-    let waiter = WaitingClaim { session, owner, terms: candidacy, since, meta, together: Vec::new() };
+    let waiter =
+        WaitingClaim { session, owner, terms: candidacy, since, meta, together: Vec::new(), within: None };
     if leader.is_none() {
         return Ok(Outcome::Elected(elect(txn, &election, waiter)));
     }
@@ -346,7 +347,8 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
     let hold = current_term(txn.view(), &election, claim)?;
     end_term(txn, &election, &hold)?;
     let Hold { session, owner, terms, meta, .. } = hold;
-    let waiter = WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
+    let waiter =
+        WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
     // Elect a successor first, and only then put this session at the tail of the queue.
     let others = election.waiters(txn.view()).next().is_some();
     let successor = match (others, again) {
@@ -379,7 +381,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Ou
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let (terms, meta, since) = (hold.terms.clone(), hold.meta.clone(), txn.now());
     let waiter = match election.claim(view, to) {
-        None => WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new() },
+        None => WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new(), within: None },
         Some(SessionClaim::Hold(own)) => {
             return Ok(Outcome::Elected(leader_without_value(leader_from_hold(own))));
         }

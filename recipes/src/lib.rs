@@ -145,6 +145,7 @@ macro_rules! recipes {
                 ResourceType::CLUSTER => "cluster",
                 auth::SUBSCRIPTIONS => "subscriptions",
                 shared::timer::RESOURCE_TYPE => "timers",
+                lock::nesting::RESOURCE_TYPE => "nested_locks",
                 $($module::RESOURCE_TYPE => $module::NAME,)*
                 _ => "other",
             }

@@ -20,6 +20,7 @@ mod acquire;
 mod config;
 mod deadlock;
 mod grant;
+pub(crate) mod nesting;
 mod operation;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use coracle_store::limits::NAME_BYTES;
 
 pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
 pub use config::{ClosureRule, LockClosure, closure};
+pub use nesting::MAX_ENCLOSING_SESSIONS;
 pub use operation::{
     Acquire, AcquireMany, Config, DeadlockLink, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
     MultiLockClaimState, Operation, Outcome, Rejection,
@@ -72,6 +74,10 @@ impl ClaimTerms for Mode {
 
     fn is_compatible_with(&self, other: &Self) -> bool {
         (*self, *other) == (Self::Shared, Self::Shared)
+    }
+
+    fn on_waiter_deleted(txn: &mut Txn<'_>, key: &Key, record: &Record) {
+        nesting::unindex(txn, key, record);
     }
 }
 
@@ -309,8 +315,15 @@ fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Ou
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = lock.counts(view);
     let (terms, meta, since) = (hold.terms, hold.meta.clone(), txn.now());
-    let mut claimant =
-        wait_queue::WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new() };
+    let mut claimant = wait_queue::WaitingClaim {
+        session: to,
+        owner,
+        terms,
+        since,
+        meta,
+        together: Vec::new(),
+        within: None,
+    };
     match lock.claim(view, to) {
         None => {}
         Some(SessionClaim::Wait(_, waiter)) if !waiter.together.is_empty() => {

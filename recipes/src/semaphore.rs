@@ -275,7 +275,8 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
         set_limit(txn, &semaphore, limit);
     }
     let terms = Permits(permits);
-    let waiter = WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
+    let waiter =
+        WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new(), within: None };
     let outcome = if free {
         Outcome::Held(semaphore.grant(txn, &mut counts, waiter))
     } else {
@@ -394,8 +395,15 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = semaphore.counts(view);
     let (meta, since) = (hold.meta.clone(), txn.now());
-    let mut claimant =
-        WaitingClaim { session: to, owner, terms: hold.terms, since, meta, together: Vec::new() };
+    let mut claimant = WaitingClaim {
+        session: to,
+        owner,
+        terms: hold.terms,
+        since,
+        meta,
+        together: Vec::new(),
+        within: None,
+    };
     match semaphore.claim(view, to) {
         None => {}
         Some(SessionClaim::Wait(key, waiter)) if waiter.terms == hold.terms => {

@@ -65,6 +65,7 @@ impl Default for Settings {
             slow_start: Millis(0),
             eject_errors: 2,
             eject_for: Millis(30_000),
+            strategy: None,
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Building blocks that several recipes share: name encoding, timers, idle TTLs, declared members and batched work.
+//! Building blocks that several recipes share, such as name encoding, timers, idle TTLs and batched work.
 
 pub(crate) mod claim_state;
 pub(crate) mod declared_members;
 pub(crate) mod idle_ttl;
 pub(crate) mod incremental;
 pub(crate) mod names;
+pub(crate) mod suspects;
 pub(crate) mod timer;

@@ -100,6 +100,7 @@ impl SurveyedObject<'_> {
                 let is_broken = || queue::progress(view, name).is_some_and(|it| it.filling.broken.is_some());
                 dead_letters(view, name, &it, may_read_queue) > 0
                     || it.config.paused
+                    || it.overdue_since.is_some()
                     || (it.config.barrier.is_some() && is_broken())
             }),
             service::RESOURCE_TYPE => {

@@ -38,6 +38,7 @@ mod retention;
 mod subject;
 mod subscription;
 mod subscription_keys;
+mod suspects;
 
 use std::sync::Arc;
 

@@ -20,7 +20,8 @@ mod claims;
 use std::marker::PhantomData;
 
 use coracle_store::{
-    Cause, ContentType, Key, Rejection as StoreRejection, ResourceType, Revision, SessionId, Txn, View,
+    Cause, ContentType, Key, Record, Rejection as StoreRejection, ResourceType, Revision, SessionId, Txn,
+    View,
 };
 use minicbor::{Decode, Encode};
 
@@ -61,6 +62,9 @@ pub trait ClaimTerms: Clone + Encode<()> + for<'b> Decode<'b, ()> {
     fn is_compatible_with(&self, _: &Self) -> bool {
         false
     }
+
+    /// Called with the key and record of a waiter that was granted or has left the queue.
+    fn on_waiter_deleted(_: &mut Txn<'_>, _: &Key, _: &Record) {}
 }
 
 /// A session's claim on an object. A waiting claim includes its key.
@@ -314,8 +318,7 @@ impl<T: ClaimTerms> WaitQueue<T> {
         key: &Key,
         waiter: WaitingClaim<T>,
     ) -> Hold<T> {
-        txn.delete(key, Cause::Command);
-        counts.waiting = counts.waiting.saturating_sub(1);
+        self.dequeue(txn, counts, key);
         self.grant(txn, counts, waiter)
     }
 
@@ -362,7 +365,9 @@ impl<T: ClaimTerms> WaitQueue<T> {
     /// Removes a waiter from the queue.
     #[allow(clippy::unused_self, reason = "consistent with the other wait queue methods")]
     pub fn dequeue(&self, txn: &mut Txn<'_>, counts: &mut ClaimCounts, key: &Key) {
-        txn.delete(key, Cause::Command);
+        if let Some(record) = txn.take(key, Cause::Command) {
+            T::on_waiter_deleted(txn, key, &record);
+        }
         counts.waiting = counts.waiting.saturating_sub(1);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Instant, Liveness, Ratio, Registration, ServiceConfig, SessionId, Span, Status, authority};
+use crate::{Instant, Liveness, Ratio, Registration, SessionId, Span, Status, authority};
 
 /// Maximum length of an instance's note, in bytes.
 pub const INSTANCE_NOTE_BYTES: usize = 256;
@@ -176,7 +176,10 @@ pub struct ServiceInstancesV2 {
     pub dns_name: Option<String>,
     /// The service's configuration, if one was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub config: Option<ServiceConfig>,
+    pub config: Option<ServiceConfigV2>,
+    /// The strategy of picks that name none, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<DefaultStrategy>,
     /// The number of healthy instances among those that match the other filters.
     pub healthy: u64,
     /// True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
@@ -200,6 +203,89 @@ pub struct PickedV2 {
     pub items: Vec<InstanceV2>,
     /// True if no or too few instances were healthy, so that these are only the best available.
     pub degraded: bool,
+    /// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The revision at which the request was applied or read.
     pub revision: u64,
+}
+
+/// How the server and the client libraries pick an instance if the caller names no strategy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DefaultStrategy {
+    /// Each instance in turn.
+    RoundRobin,
+    /// Any instance, with equal probability.
+    Random,
+    /// In proportion to the weights.
+    Weighted,
+}
+
+impl DefaultStrategy {
+    /// Returns the name that the API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::RoundRobin => "round_robin",
+            Self::Random => "random",
+            Self::Weighted => "weighted",
+        }
+    }
+}
+
+/// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults, except
+/// `strategy`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceConfig"))]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct ServiceConfigV2 {
+    /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
+    /// disables this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect: Option<Ratio>,
+    /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
+    /// seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deregister_after: Option<Span>,
+    /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_start: Option<Span>,
+    /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_errors: Option<u16>,
+    /// How long an ejection lasts. The default is 30 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_for: Option<Span>,
+    /// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+    /// removes. Responses have it beside `config`, not inside. Requires feature level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<DefaultStrategy>,
+}
+
+/// A summary of a service, as returned in a list of services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Service"))]
+#[non_exhaustive]
+pub struct ServiceV2 {
+    /// The service's name.
+    pub name: String,
+    /// The number of registered instances.
+    pub instances: u64,
+    /// The number of instances that are passing or warning, and not ejected.
+    pub healthy: u64,
+    /// The number of ejected instances.
+    pub ejected: u64,
+    /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permanent: Option<u64>,
+    /// The service's configuration, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<ServiceConfigV2>,
+    /// The strategy of picks that name none, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<DefaultStrategy>,
 }

@@ -869,6 +869,7 @@ type LocksAcquireParams struct {
 	TTL       *Duration `query:"ttl"`
 	Claim     string    `query:"claim"`
 	IfHeld    []string  `query:"if_held"`
+	Within    string    `query:"within"`
 }
 
 // LocksAcquire sends POST /v1/locks/{name}/acquire. Acquire a lock, or wait for it.
@@ -885,6 +886,7 @@ type LocksCreateParams struct {
 	TTL     *Duration `query:"ttl"`
 	Claim   string    `query:"claim"`
 	IfHeld  []string  `query:"if_held"`
+	Within  string    `query:"within"`
 }
 
 // LocksCreate sends POST /v1/locks. Acquire several locks atomically.

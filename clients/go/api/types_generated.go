@@ -37,6 +37,16 @@ const (
 	ComparisonGreater  Comparison = "greater"
 )
 
+// DefaultStrategy is an enumeration. A newer server may add values.
+type DefaultStrategy string
+
+// The known values of DefaultStrategy.
+const (
+	DefaultStrategyRoundRobin DefaultStrategy = "round_robin"
+	DefaultStrategyRandom     DefaultStrategy = "random"
+	DefaultStrategyWeighted   DefaultStrategy = "weighted"
+)
+
 // InstanceStatus is an enumeration. A newer server may add values.
 type InstanceStatus string
 
@@ -2048,6 +2058,8 @@ type Picked struct {
 	Items []Instance `json:"items"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
+	// A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+	Warning string `json:"warning,omitzero"`
 }
 
 // Prefix: A common prefix of several keys up to a delimiter, like a directory in a list with delimiter=/.
@@ -2226,6 +2238,9 @@ type Queue struct {
 	OldestAge Duration `json:"oldest_age,omitzero"`
 	// What has happened to the queue's messages since it was created. Absent below feature level 7.
 	Totals *QueueTotals `json:"totals,omitzero"`
+	// When a delivery started that has now lasted over ten times the queue's visibility. Its handler may be stuck.
+	// Absent if there is none among the eight oldest messages in flight.
+	OverdueSince time.Time `json:"overdue_since,omitzero"`
 }
 
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
@@ -2969,10 +2984,12 @@ type Service struct {
 	Config *ServiceConfig `json:"config,omitzero"`
 	// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
 	Permanent int64 `json:"permanent,omitzero"`
+	// The strategy of picks that name none, if one was set.
+	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
 // ServiceConfig: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields take their
-// defaults.
+// defaults, except strategy.
 type ServiceConfig struct {
 	// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is
 	// 60 seconds.
@@ -2986,10 +3003,13 @@ type ServiceConfig struct {
 	Protect float64 `json:"protect,omitzero"`
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart Duration `json:"slow_start,omitzero"`
+	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+	// removes. Responses have it beside config, not inside. Requires feature level 8.
+	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
 // ServiceConfigRequest: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields
-// take their defaults.
+// take their defaults, except strategy.
 type ServiceConfigRequest struct {
 	// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is
 	// 60 seconds.
@@ -3003,6 +3023,9 @@ type ServiceConfigRequest struct {
 	Protect *float64 `json:"protect,omitzero"`
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart *Duration `json:"slow_start,omitzero"`
+	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+	// removes. Responses have it beside config, not inside. Requires feature level 8.
+	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
 // ServiceInstances: Response of GET /v1/services/{service}: the instances of a service.
@@ -3025,6 +3048,8 @@ type ServiceInstances struct {
 	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
 	// if DNS cannot serve the name.
 	DNSName string `json:"dns_name,omitzero"`
+	// The strategy of picks that name none, if one was set.
+	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
 // ServicePage: One page of a list, at one revision.

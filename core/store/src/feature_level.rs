@@ -247,5 +247,12 @@ rules! {
         /// A follower's request for the read index carries its term, which can save the leader a quorum round. Below,
         /// the leader may not know that request.
         confirms_reads_by_request,
+        /// A lock claim can name the sessions that enclose it. Below, one that does and must wait is rejected as
+        /// malformed.
+        nested_locks,
+        /// Messages whose deliveries were abandoned get their last one in turn. Below, they are requeued together.
+        isolates_suspects,
+        /// A service can have a default strategy for picks. Below, settings with one are rejected as malformed.
+        service_strategies,
     }
 }

@@ -13,6 +13,7 @@ pub(crate) const LIST: &str = "the revocation list";
 /// The first byte of a DER file.
 const DER_SEQUENCE: u8 = 0x30;
 const BEGIN: &str = "-----BEGIN ";
+const BEGIN_IN_BASE64: &str = "LS0tLS1";
 const ENCRYPTED: &str = "it is encrypted: remove the passphrase with `openssl pkey -in FILE -out plain.key`";
 
 /// Reads the certificates in a file. The result is never empty.
@@ -65,7 +66,8 @@ pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
 }
 
 fn read<T>(what: &str, path: &Path, take: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, TlsError> {
-    if path.to_string_lossy().contains(BEGIN) {
+    let name = path.to_string_lossy();
+    if name.contains(BEGIN) || name.starts_with(BEGIN_IN_BASE64) {
         // Do not echo the argument, because it may be a private key.
         return Err(TlsError(format!("cannot use {what}: expected a file name, but got PEM data")));
     }
@@ -114,7 +116,7 @@ impl Section<'_> {
 fn describe_contents(text: &str) -> String {
     let reason = match sections(text).map(|section| section.label).last() {
         None if text.trim().is_empty() => "the file is empty",
-        None if text.starts_with("LS0tLS1") => "it is base64-encoded PEM: decode it with `base64 -d`",
+        None if text.starts_with(BEGIN_IN_BASE64) => "it is base64-encoded PEM: decode it with `base64 -d`",
         None => {
             "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`"
         }

@@ -15,7 +15,17 @@ pub fn crowds(count: usize, meter: &mut Meter) {
     let acquire = |id: usize, mode| {
         let (attach, owner, meta) = (Attach::Session(SessionId(id as u64 + 1)), "".into(), "".into());
         let (wait, reentrant, convert) = (true, false, false);
-        let wanted = lock::Acquire { lock: "db".into(), mode, attach, owner, meta, wait, reentrant, convert };
+        let wanted = lock::Acquire {
+            lock: "db".into(),
+            mode,
+            attach,
+            owner,
+            meta,
+            wait,
+            reentrant,
+            convert,
+            within: None,
+        };
         Operation::Lock(lock::Operation::Acquire(wanted))
     };
     fixture.open(1);

@@ -35,6 +35,7 @@ const LOCK: RecipeOperations = RecipeOperations {
             wait,
             reentrant,
             convert,
+            within: None,
         }))
     },
     give_up: |name, session| {
@@ -216,7 +217,7 @@ pub fn held(count: usize, meter: &mut Meter) {
         let locks =
             (0..3).map(|part| (format!("{}-{part}", name(count + number)).into(), lock::Mode::Shared));
         let (locks, attach) = (locks.collect(), Attach::Session(SessionId(extra(0))));
-        let wanted = lock::AcquireMany { locks, attach, owner: "".into(), wait: false };
+        let wanted = lock::AcquireMany { locks, attach, owner: "".into(), wait: false, within: None };
         fixture.run(&Operation::Lock(lock::Operation::AcquireMany(wanted)));
     });
     meter.measure("list 50 names", few, |number| {

@@ -86,7 +86,8 @@ pub fn services(count: usize, meter: &mut Meter) {
         ("pick by key", Strategy::Sticky),
     ] {
         let (key, zone) = ("".into(), Some("zone-1".into()));
-        let mut pick_request = PickRequest { strategy, key, zone, count: 1, exclude: BTreeSet::new() };
+        let mut pick_request =
+            PickRequest { strategy: Some(strategy), key, zone, count: 1, exclude: BTreeSet::new() };
         // What is made at the first pick is not each pick's cost.
         pool.pick(&pick_request, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
         meter.measure(what, FEW, |number| {

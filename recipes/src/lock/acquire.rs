@@ -7,14 +7,14 @@ use coracle_store::{Cause, InjectedBug, Key, Rejection as StoreRejection, Sessio
 use super::grant::{self, RANK_NORMAL, RANK_UPGRADE};
 use super::{
     Acquire, AcquireMany, DeadlockLink, Hold, Lock, MAX_LOCKS_PER_CLAIM, MAX_WAITERS, Mode, Outcome,
-    Rejection, config, deadlock,
+    Rejection, config, deadlock, nesting,
 };
 use crate::ClaimState;
 use crate::check_bounds;
 use crate::wait_queue::{ClaimCounts, SessionClaim, WaitingClaim};
 
 pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
-    let Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert: _ } = request;
+    let Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert: _, within } = request;
     check_bounds("lock", name.len(), 1, NAME_BYTES)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
@@ -66,7 +66,8 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
     txn.check_quota(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
-    let waiter = WaitingClaim { session, owner, terms: mode, since: txn.now(), meta, together: Vec::new() };
+    let (since, together) = (txn.now(), Vec::new());
+    let mut waiter = WaitingClaim { session, owner, terms: mode, since, meta, together, within: None };
     if free {
         return Ok(Outcome::Held(if idle {
             lock.grant(txn, &mut counts, waiter)
@@ -75,9 +76,10 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         }));
     }
     let blockers = lock.blockers(txn.view(), &mode, None);
+    waiter.within = nesting::enclosing_sessions(txn, session, within)?;
     lock.enqueue(txn, &mut counts, &waiter, RANK_NORMAL);
     lock.set_counts(txn, counts);
-    deadlock::check(txn.view(), session)?;
+    check_deadlock(txn, &name, &waiter)?;
     let mut position = waiter.into_position(counts.waiting, blockers);
     position.closed_until = closed;
     Ok(Outcome::Waiting(position))
@@ -85,7 +87,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
 
 /// Changes the mode of a hold. A downgrade to shared is immediate. An upgrade waits until there are no other holders.
 pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
-    let Acquire { lock: name, mode, attach, owner, wait, .. } = request;
+    let Acquire { lock: name, mode, attach, owner, wait, within, .. } = request;
     let session = session(&attach)?;
     let (lock, view) = (Lock::new(&name), txn.view());
     let Some(SessionClaim::Hold(hold)) = lock.claim(view, session) else {
@@ -113,7 +115,8 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         lock.blockers(view, &mode, None).into_iter().filter(|other| other.session != session).collect();
     let owner = if owner.is_empty() { hold.owner.clone() } else { owner };
     let (since, meta) = (txn.now(), hold.meta.clone());
-    let waiter = WaitingClaim { session, owner, terms: mode, since, meta, together: Vec::new() };
+    let mut waiter =
+        WaitingClaim { session, owner, terms: mode, since, meta, together: Vec::new(), within: None };
     if others.is_empty() {
         lock.end_hold(txn, &mut counts, &hold, Cause::Command)?;
         let converted = lock.grant(txn, &mut counts, waiter);
@@ -134,15 +137,16 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     }
     txn.attach(&Attach::Session(session), None)?;
     txn.check_quota(2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len())?;
+    waiter.within = nesting::enclosing_sessions(txn, session, within)?;
     lock.enqueue(txn, &mut counts, &waiter, RANK_UPGRADE);
     lock.set_counts(txn, counts);
-    deadlock::check(txn.view(), session)?;
+    check_deadlock(txn, &name, &waiter)?;
     Ok(Outcome::Waiting(waiter.into_position(1, others)))
 }
 
 /// Acquires all of the locks atomically, or waits in all of their queues until that is possible.
 pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Outcome, StoreRejection> {
-    let AcquireMany { mut locks, attach, owner, wait } = request;
+    let AcquireMany { mut locks, attach, owner, wait, within } = request;
     check_bounds("locks", locks.len(), 1, MAX_LOCKS_PER_CLAIM)?;
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     locks.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -193,7 +197,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
         let (owner, together) = (owner.clone(), together.to_vec());
-        WaitingClaim { session, owner, terms, since, meta: "".into(), together }
+        WaitingClaim { session, owner, terms, since, meta: "".into(), together, within: None }
     };
     if free {
         let token = txn.next_token();
@@ -203,16 +207,24 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
         };
         return Ok(Outcome::HeldMany(locks.into_iter().map(grant).collect()));
     }
+    let within = nesting::enclosing_sessions(txn, session, within)?;
+    let entry = |mode| WaitingClaim { within: within.clone(), ..waiter(mode, &together) };
     for (name, mode) in &locks {
         let lock = Lock::new(name);
         let mut counts = lock.counts(txn.view());
-        lock.enqueue(txn, &mut counts, &waiter(*mode, &together), RANK_NORMAL);
+        lock.enqueue(txn, &mut counts, &entry(*mode), RANK_NORMAL);
         lock.set_counts(txn, counts);
     }
-    deadlock::check(txn.view(), session)?;
+    check_deadlock(txn, &locks[0].0, &entry(locks[0].1))?;
     let mut position = waiter(locks[0].1, &[]).into_position(waiting + 1, blockers);
     position.closed_until = closed;
     Ok(Outcome::Waiting(position))
+}
+
+/// Rejects a claim that has just joined its wait queues if that closes a cycle. `first` is the first of its locks.
+fn check_deadlock(txn: &mut Txn<'_>, first: &str, waiter: &WaitingClaim<Mode>) -> Result<(), StoreRejection> {
+    nesting::index(txn, &Lock::new(first), waiter)?;
+    Ok(deadlock::check_claim(txn.view(), first, waiter)?)
 }
 
 /// Returns the state of an identical earlier claim on these locks, if there is one.

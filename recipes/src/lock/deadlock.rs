@@ -3,7 +3,7 @@
 //! A session is treated as one actor that releases its holds once all of its waiting claims are granted. The graph has
 //! two kinds of nodes, sessions and claims, and these edges:
 //!
-//! - A session waits for each of its waiting claims.
+//! - A session waits for each of its waiting claims, and for the claims that it [encloses](super::nesting).
 //! - A claim waits for the sessions that hold one of its locks in an incompatible mode. It also waits for the sessions
 //!   ahead of it in a queue that want an incompatible mode, because they will hold the lock first.
 //! - A claim waits for a compatible claim on several locks that is ahead of it. That claim only has to be granted.
@@ -12,7 +12,7 @@
 //! does not also wait for.
 //!
 //! Edges are added when a claim starts to wait, when a hold becomes exclusive, and when a hold is transferred. Each of
-//! these concerns one session, so any new cycle passes through it. The search starts there, alternates between outgoing
+//! these concerns one node, so any new cycle passes through it. The search starts there, alternates between outgoing
 //! and incoming edges, and stops when either direction is exhausted. Its cost is therefore the smaller of the two
 //! reachable sets. Nothing waits for a session that holds nothing, so most searches end immediately.
 //!
@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use coracle_store::{Key, SessionId, View};
 
 use super::operation::DeadlockLink;
-use super::{Hold, Lock, Mode, RESOURCE_TYPE, Rejection};
+use super::{Hold, Lock, Mode, RESOURCE_TYPE, Rejection, nesting};
 use crate::wait_queue::{ClaimKeyKind, SessionClaim, WaitingClaim, decoded};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,26 +79,38 @@ struct ScannedRanges {
 
 /// Rejects the current operation if it has made `session` wait for itself.
 pub(super) fn check(view: View<'_>, session: SessionId) -> Result<(), Rejection> {
-    let start = GraphNode::Session(session);
-    let mut behind = GraphSearch::new(view, &start, incoming_edges);
-    let mut ahead = GraphSearch::new(view, &start, outgoing_edges);
+    check_node(view, &GraphNode::Session(session))
+}
+
+/// Rejects a claim that has just started to wait, first for the lock `first`, if it waits for itself.
+pub(super) fn check_claim(view: View<'_>, first: &str, waiter: &WaitingClaim<Mode>) -> Result<(), Rejection> {
+    match waiter.within {
+        // Any new cycle also passes through the session. Starting there keeps the cycles that older versions report.
+        None => check(view, waiter.session),
+        Some(_) => check_node(view, &waiter.node(first)),
+    }
+}
+
+fn check_node(view: View<'_>, start: &GraphNode) -> Result<(), Rejection> {
+    let mut behind = GraphSearch::new(view, start, incoming_edges);
+    let mut ahead = GraphSearch::new(view, start, outgoing_edges);
     let meeting = loop {
         match behind.step() {
             SearchStep::Done => return Ok(()),
-            SearchStep::New(node) if node == start || ahead.seen.contains_key(&node) => break node,
+            SearchStep::New(node) if node == *start || ahead.seen.contains_key(&node) => break node,
             _ => {}
         }
         match ahead.step() {
             SearchStep::Done => return Ok(()),
-            SearchStep::New(node) if node == start || behind.seen.contains_key(&node) => break node,
+            SearchStep::New(node) if node == *start || behind.seen.contains_key(&node) => break node,
             _ => {}
         }
     };
-    let mut path: Vec<_> = ahead.path_to_start(&start, &meeting).collect();
+    let mut path: Vec<_> = ahead.path_to_start(start, &meeting).collect();
     path.reverse();
     // The incoming search followed edges backwards, so each lock belongs to the preceding node.
     let mut at = &meeting;
-    for (next, lock) in behind.path_to_start(&start, &meeting) {
+    for (next, lock) in behind.path_to_start(start, &meeting) {
         path.push((at, lock));
         at = next;
     }
@@ -167,11 +179,12 @@ impl<'a> GraphSearch<'a> {
 fn outgoing_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges) -> Edges<'a> {
     let (session, first) = match node {
         GraphNode::Session(session) => {
-            let claim = move |key| match claim(view, key)? {
+            let edge = move |key: &Key| match claim(view, key)? {
                 (name, LockClaimKind::Waits(_, waiter)) => Some((waiter.node(&name), name.into())),
                 (_, LockClaimKind::Holds(_)) => None,
             };
-            return Box::new(view.attached_under(*session, &[RESOURCE_TYPE.0]).map(claim));
+            let enclosed = nesting::enclosed_claims(view, *session).map(move |key| edge(&key));
+            return Box::new(view.attached_under(*session, &[RESOURCE_TYPE.0]).map(edge).chain(enclosed));
         }
         GraphNode::Claim(session, first) => (*session, first),
     };
@@ -233,7 +246,9 @@ fn incoming_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
         }
         GraphNode::Claim(session, first) => (*session, first),
     };
-    edges.push(Box::new(std::iter::once(Some((GraphNode::Session(session), first.clone())))));
+    let enclosing = Lock::new(first).waiter(view, session).and_then(|(_, waiter)| waiter.within);
+    let (sessions, lock) = (std::iter::once(session).chain(enclosing.unwrap_or_default()), first.clone());
+    edges.push(Box::new(sessions.map(move |session| Some((GraphNode::Session(session), lock.clone())))));
     for (name, key, waiter) in
         queue_entries(view, session, first).filter(|(.., waiter)| !waiter.together.is_empty())
     {

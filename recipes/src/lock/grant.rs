@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coracle_store::{Cause, Key, Record, Rejection as StoreRejection, Revision, Txn, View};
 
-use super::{Hold, Lock, LockPosition, Mode, RESOURCE_TYPE, config};
+use super::{Hold, Lock, LockPosition, Mode, RESOURCE_TYPE, config, nesting};
 use crate::shared::incremental;
 use crate::wait_queue::ClaimTerms as _;
 use crate::wait_queue::{ClaimCounts, ClaimKeyKind, MAX_BLOCKERS, WAIT, WaitingClaim, decoded};
@@ -254,7 +254,10 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)],
         let Some((lock, name, part)) = Lock::parse_key(key) else { continue };
         let gone = locks.entry(name).or_insert(Gone { lock, waiters: 0, holds: Vec::new() });
         match part {
-            ClaimKeyKind::Wait => gone.waiters += 1,
+            ClaimKeyKind::Wait => {
+                gone.waiters += 1;
+                nesting::unindex(txn, key, record);
+            }
             // A hold that was already broken does not close the lock.
             ClaimKeyKind::Hold(token) if !gone.lock.is_hold_valid(txn.view(), token) => {}
             ClaimKeyKind::Hold(_) => gone.holds.push(decoded(&record.value)),

@@ -80,6 +80,9 @@ pub struct Acquire {
     /// upgrade to exclusive waits, ahead of all other waiters, until there are no other holders.
     #[n(7)]
     pub convert: bool,
+    /// The sessions of the locks that the caller holds while it waits, for deadlock detection. Requires feature level 8.
+    #[n(8)]
+    pub within: Option<Vec<SessionId>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -93,6 +96,9 @@ pub struct AcquireMany {
     pub owner: Box<str>,
     #[n(3)]
     pub wait: bool,
+    /// See [`Acquire::within`].
+    #[n(4)]
+    pub within: Option<Vec<SessionId>>,
 }
 
 /// The timing rules of a lock.

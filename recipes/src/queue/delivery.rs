@@ -13,6 +13,7 @@ use super::txn::QueueTxn;
 use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, read, timers};
 use crate::EventCause;
 use crate::event_detail::explain;
+use crate::shared::suspects::is_suspect;
 
 /// How a delivery failed.
 #[derive(Default)]
@@ -25,6 +26,13 @@ pub(super) struct DeliveryFailure<'f> {
     pub revoked: bool,
     /// What the message's `ready` or `delayed` event reports, together with `reason`.
     pub cause: Option<EventCause>,
+}
+
+impl DeliveryFailure<'_> {
+    /// Returns whether the consumer disappeared without settling the delivery.
+    fn is_abandoned(&self) -> bool {
+        matches!(self.cause, Some(EventCause::TimedOut | EventCause::SessionExpired))
+    }
 }
 
 impl QueueTxn<'_, '_> {
@@ -239,7 +247,14 @@ impl QueueTxn<'_, '_> {
         } else {
             let backoff = || self.config.retry.filter(|_| failure.counted);
             let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
-            if let Some(delay) = delay.filter(|delay| delay.0 > 0) {
+            let mut delay = delay.unwrap_or(Millis(0));
+            if mortal
+                && failure.is_abandoned()
+                && is_suspect(self.txn, history.deliveries.into(), most.into())
+            {
+                delay = self.add_suspect(id, &body, delay);
+            }
+            if delay.0 > 0 {
                 self.delay(id, history, self.txn.now().after(delay), true);
                 self.explain_failure(&self.keys.delayed(id), failure);
             } else {

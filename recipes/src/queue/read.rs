@@ -10,7 +10,9 @@ use super::state::{
     BarrierMessageRole, Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead,
     QueueReceiveOptions, ReceiverRecord,
 };
-use super::{Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Ticket, Totals, decoded};
+use super::{
+    Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Ticket, Totals, decoded, overdue,
+};
 
 /// The state of a receiver that had to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub struct Statistics {
     pub waiting: u64,
     /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
+    /// The start of a delivery that has lasted more than ten visibility timeouts.
+    pub overdue_since: Option<Timestamp>,
     /// The active consumer of a `single_active` queue.
     pub consumer: Option<SessionId>,
     /// `None` until the queue is first written at feature level 7.
@@ -71,6 +75,7 @@ impl Statistics {
             bytes: 0,
             waiting: 0,
             oldest: None,
+            overdue_since: None,
             consumer: None,
             totals: None,
         }
@@ -205,6 +210,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     let dead = dead_letter.as_ref().and_then(|dead| self::head(view, &QueueKeys::new(dead)));
     let oldest = view.forward_from_prefix(keys.bodies()).next();
     Some(Statistics {
+        overdue_since: if in_flight > 0 { overdue::since(view, &keys, &config) } else { None },
         configured,
         ready,
         blocked,

@@ -5,6 +5,7 @@ use minicbor::{Decode, Encode};
 
 use super::dropped::DroppedCount;
 use super::keys::{MessageId, ReadyPosition};
+use super::suspects::Suspect;
 use super::{DeadLetterOrigin, Header, Totals};
 
 /// The counts of a queue. The record exists while the queue has messages or waiters. A configured queue keeps it for its
@@ -65,6 +66,9 @@ pub(super) struct QueueHead {
     /// Set from feature level 7.
     #[n(17)]
     pub totals: Option<Totals>,
+    /// The messages that get their last delivery in turn, the current one first. Never an empty list.
+    #[n(18)]
+    pub suspects: Option<Vec<Suspect>>,
 }
 
 /// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.

@@ -63,6 +63,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         if self.config.kind == Kind::Barrier {
             self.release_if_ready();
         }
+        self.advance_suspects();
         self.assign();
         self.save();
     }

@@ -13,6 +13,7 @@ pub(super) struct CandidateSet {
     members: Vec<Arc<Candidate>>,
     indexes: BTreeMap<Box<str>, usize>,
     weights: WeightTree,
+    sum_of_squared_weights: u64,
     /// Built on first use.
     ring: Option<HashRing>,
 }
@@ -34,6 +35,12 @@ impl CandidateSet {
         &self.weights
     }
 
+    pub fn has_unequal_weights(&self) -> bool {
+        // The variance is 0 only if all are equal.
+        u128::from(self.sum_of_squared_weights) * self.len() as u128
+            != u128::from(self.weights.total()).pow(2)
+    }
+
     pub fn has_ring(&self) -> bool {
         self.ring.is_some()
     }
@@ -48,8 +55,10 @@ impl CandidateSet {
             self.remove(&candidate.id);
             return;
         }
+        self.sum_of_squared_weights += weight.pow(2);
         if let Some(index) = self.indexes.get(&candidate.id) {
             let was = std::mem::replace(&mut self.members[*index], candidate.clone());
+            self.sum_of_squared_weights -= u64::from(was.instance.description.weight).pow(2);
             self.weights.set(*index, was.instance.description.weight.into(), weight);
             if let Some(ring) = &mut self.ring {
                 ring.remove(&was);
@@ -69,6 +78,7 @@ impl CandidateSet {
         let Some(index) = self.indexes.remove(id) else { return };
         let gone = self.members.swap_remove(index);
         let weight = |candidate: &Candidate| u64::from(candidate.instance.description.weight);
+        self.sum_of_squared_weights -= weight(&gone).pow(2);
         let last = self.members.len();
         if let Some(moved) = self.members.get(index) {
             self.weights.set(last, weight(moved), 0);

@@ -184,11 +184,16 @@ pub fn configure(txn: &mut Txn<'_>, service: &str, settings: &Settings) -> Resul
         check_duration(what, length)?;
     }
     let keys = ServiceKeys::new(service);
-    let created = keys.settings(txn.view()).is_none();
+    if settings.strategy.is_some() && !txn.level().service_strategies() {
+        return Err(StoreRejection::Malformed);
+    }
+    let before = keys.settings(txn.view());
+    let created = before.is_none();
     if created {
         txn.check_quota(coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
     }
-    keys.set_settings(txn, Some(settings));
+    let strategy = settings.strategy.or(before.and_then(|before| before.strategy));
+    keys.set_settings(txn, Some(&Settings { strategy, ..settings.clone() }));
     Ok(Outcome::Configured(created))
 }
 

@@ -4,6 +4,7 @@ use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId};
 use minicbor::{Decode, Encode};
 
+use super::pool::Strategy;
 use super::{Instance, InstanceDescription, Status};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -99,6 +100,9 @@ pub struct Settings {
     /// How long an ejection lasts, and how long an error is remembered.
     #[n(4)]
     pub eject_for: Millis,
+    /// The strategy of picks that name none. A `Configure` without one keeps the stored one. Requires feature level 8.
+    #[n(5)]
+    pub strategy: Option<Strategy>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

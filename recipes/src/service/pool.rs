@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coracle_store::{Timestamp, View};
+use minicbor::{Decode, Encode};
 
 use super::candidate_set::CandidateSet;
 use super::hash_ring::{GOLDEN, mix};
@@ -28,24 +29,31 @@ pub struct Candidate {
     pub instance: Instance,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
 pub enum Strategy {
     /// Each instance in turn. The caller keeps the cursor, which is not replicated.
+    #[n(0)]
     RoundRobin,
     /// Uniformly at random.
+    #[n(1)]
     Random,
     /// In proportion to the weights, and evenly interleaved.
+    #[n(2)]
     Weighted,
     /// The less loaded of two random instances.
+    #[n(3)]
     Least,
     /// The same instance for the same key.
+    #[n(4)]
     Sticky,
 }
 
 /// The parameters of a pick.
 #[derive(Debug, Clone)]
 pub struct PickRequest {
-    pub strategy: Strategy,
+    /// `None` means the service's strategy, or else [`Strategy::RoundRobin`].
+    pub strategy: Option<Strategy>,
     /// The key for [`Strategy::Sticky`].
     pub key: Box<str>,
     /// The preferred zone. Other zones are used if it has too few instances.
@@ -71,6 +79,8 @@ pub struct PickResult {
     pub candidates: Vec<Arc<Candidate>>,
     /// Whether too few instances are healthy, so that unhealthy ones were eligible too.
     pub degraded: bool,
+    /// Whether the weights differ and were ignored, because neither the request nor the service has a strategy.
+    pub ignores_weights: bool,
     /// The cursor for the next pick.
     pub cursor: u64,
 }
@@ -207,7 +217,7 @@ impl Pool {
         };
         let zone = request.zone.as_ref().and_then(|zone| tier.zones.get(zone));
         let mut groups = [Some(&tier.all), zone].into_iter().flatten();
-        request.strategy != Strategy::Sticky
+        request.strategy != Some(Strategy::Sticky)
             || groups.all(|group| group.has_ring() || group.len() <= SMALL_POOL)
     }
 
@@ -271,8 +281,10 @@ impl Pool {
                 &mut self.healthy
             }
         };
+        let strategy = request.strategy.or(self.settings.strategy);
         let mut picker = Picker {
             request,
+            strategy: strategy.unwrap_or(Strategy::RoundRobin),
             context,
             slow_start: self.settings.slow_start.0,
             used: 0,
@@ -286,6 +298,7 @@ impl Pool {
         PickResult {
             candidates: picker.candidates,
             degraded: scope != PickScope::Healthy,
+            ignores_weights: strategy.is_none() && tier.all.has_unequal_weights(),
             cursor: context.cursor.wrapping_add(picker.used.max(1)),
         }
     }
@@ -322,6 +335,7 @@ impl PickScope {
 struct Picker<'a> {
     request: &'a PickRequest,
     context: PickContext,
+    strategy: Strategy,
     slow_start: u64,
     /// How far the cursor advances: past the last instance taken, so that skipped instances do not count as a turn.
     used: u64,
@@ -336,7 +350,7 @@ impl Picker<'_> {
         if missing == 0 || group.is_empty() {
             return;
         }
-        if self.request.strategy == Strategy::Sticky {
+        if self.strategy == Strategy::Sticky {
             let without = self.taken.union(&self.request.exclude).cloned().collect();
             for candidate in group.ring().order(&self.request.key, missing, &without) {
                 self.take(&candidate);
@@ -367,7 +381,7 @@ impl Picker<'_> {
                 self.take(&candidate);
             }
         }
-        let start = match self.request.strategy {
+        let start = match self.strategy {
             Strategy::RoundRobin => self.nth_index(group, 0),
             _ => self.scaled(mix(self.context.random), group.len()),
         };
@@ -386,7 +400,7 @@ impl Picker<'_> {
     fn nth_index(&self, group: &CandidateSet, n: u64) -> usize {
         let turn = self.context.cursor.wrapping_add(n);
         let random = |part: u64| mix(self.context.random.wrapping_add((2 * n + part).wrapping_mul(GOLDEN)));
-        match self.request.strategy {
+        match self.strategy {
             Strategy::RoundRobin => usize::try_from(turn % group.len() as u64).unwrap_or(0),
             Strategy::Random | Strategy::Sticky => self.scaled(random(0), group.len()),
             // Multiples of the golden ratio are spread evenly over the range, even if there are only a few.

@@ -15,7 +15,8 @@ use super::log::{decoded, put};
 use super::position::MessagePosition;
 use super::subscription::{Subscription, SubscriptionName, VISIBILITY_MS};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
-use super::{Message, Outcome, RESOURCE_TYPE, Rejection};
+use super::{Message, Outcome, RESOURCE_TYPE, Rejection, suspects};
+use crate::shared::suspects::MAX_WAIT;
 use crate::shared::timer;
 use crate::{check_bounds, encode_value, encoded};
 
@@ -183,6 +184,7 @@ pub(super) fn settle(
     };
     let settled: Vec<bool> = receipts.iter().map(one).collect();
     if settled.contains(&true) {
+        suspects::advance(txn, &keys, &mut subscription);
         keys.store(txn, &subscription);
     }
     Ok(Outcome::Settled(settled, visibility))
@@ -270,11 +272,7 @@ fn apply_nack(
             (receipt.position, &delivery, &nack.reason),
         );
     } else if nack.delay.0 > 0 && !is_out_of_attempts(subscription, delivery.deliveries) {
-        let at = txn.now().after(nack.delay);
-        let delayed = InFlight { delivered: Revision(0), until: Some(at), ..delivery };
-        put(txn, keys.in_flight(receipt.position), &delayed);
-        timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
-        subscription.in_flight += 1;
+        delay(txn, keys, subscription, (receipt.position, delivery), nack.delay);
     } else {
         requeue_or_dead_letter(
             txn,
@@ -285,6 +283,20 @@ fn apply_nack(
         );
     }
     true
+}
+
+/// Delays a message whose delivery has ended. It counts as in flight meanwhile.
+pub(super) fn delay(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    subscription: &mut Subscription,
+    (position, delivery): (MessagePosition, InFlight),
+    duration: Millis,
+) {
+    let at = txn.now().after(duration);
+    put(txn, keys.in_flight(position), &InFlight { delivered: Revision(0), until: Some(at), ..delivery });
+    timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
+    subscription.in_flight += 1;
 }
 
 fn renew(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, receipt: Receipt, visibility: Millis) -> bool {
@@ -309,8 +321,14 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, keys: SubscriptionKeys<'_>, position: 
     }
     txn.delete(&key, Cause::Command);
     subscription.in_flight -= 1;
-    let what = (position, delivery, "not acknowledged in time");
-    requeue_or_dead_letter(txn, &mut DeadLetters::for_timer(), &keys, &mut subscription, what);
+    let is_abandoned = delivery.delivered != Revision(0);
+    if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {
+        delay(txn, &keys, &mut subscription, (position, delivery), MAX_WAIT);
+    } else {
+        let what = (position, delivery, "not acknowledged in time");
+        requeue_or_dead_letter(txn, &mut DeadLetters::for_timer(), &keys, &mut subscription, what);
+    }
+    suspects::advance(txn, &keys, &mut subscription);
     keys.store(txn, &subscription);
 }
 
@@ -339,9 +357,15 @@ pub(super) fn on_sessions_ended(
                 timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
             }
             subscription.in_flight -= 1;
-            let what = (position, delivery, "the session of its receiver ended");
-            requeue_or_dead_letter(txn, &mut dead_letters, &keys, &mut subscription, what);
+            let is_abandoned = cause == Cause::SessionExpired;
+            if is_abandoned && suspects::add(txn, &keys, &mut subscription, position, delivery.deliveries) {
+                delay(txn, &keys, &mut subscription, (position, delivery), MAX_WAIT);
+            } else {
+                let what = (position, delivery, "the session of its receiver ended");
+                requeue_or_dead_letter(txn, &mut dead_letters, &keys, &mut subscription, what);
+            }
         }
+        suspects::advance(txn, &keys, &mut subscription);
         if subscription != before {
             keys.store(txn, &subscription);
         }

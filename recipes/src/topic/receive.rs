@@ -10,7 +10,7 @@ use super::delivery::{
 use super::read::{self, LocatedMessage, ScanLimits};
 use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
-use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, subject};
+use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, subject, suspects};
 use crate::shared::timer;
 use crate::{check_bounds, encode_value};
 
@@ -75,6 +75,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
             deliveries.push(receiving.deliver(txn, &mut subscription, found, 1)?);
         }
     }
+    suspects::advance(txn, &receiving.subscriber, &mut subscription);
     save_subscription(txn, &receiving.subscriber, &before, subscription);
     Ok(Outcome::Received(Received { deliveries, acks: acked, more, gap, session: receiving.session }))
 }

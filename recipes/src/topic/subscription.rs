@@ -74,6 +74,9 @@ pub struct Subscription {
     /// An unreported gap: the range of messages that retention removed after delivery but before they were settled.
     #[n(13)]
     pub(super) missed: Option<(u64, u64)>,
+    /// The messages that get their last delivery in turn, the current one first. Never an empty list.
+    #[n(14)]
+    pub(super) suspects: Option<Vec<MessagePosition>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -382,6 +385,7 @@ pub(super) fn subscribe(
         last_read: None,
         incarnation: None,
         missed: None,
+        suspects: None,
     };
     subscription.reset_gap_tracking(txn, name, start);
     if txn.level().subscription_incarnations() {

@@ -81,6 +81,9 @@ pub(crate) struct WaitingClaim<T> {
     /// The names of all objects that are claimed together, including this one. Empty for a claim on one object.
     #[n(5)]
     pub together: Vec<Box<str>>,
+    /// For a lock, the other sessions that cannot release their locks before this claim is granted.
+    #[n(6)]
+    pub within: Option<Vec<SessionId>>,
 }
 
 /// Running totals for one object, which avoid scanning its claims.

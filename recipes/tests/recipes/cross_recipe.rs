@@ -2,6 +2,7 @@
 
 mod bulk_operations;
 mod claim_races;
+mod crashing_jobs;
 mod delivery_races;
 mod edge_cases;
 mod enum_encoding;

@@ -3,4 +3,5 @@
 mod edge_cases;
 pub(crate) mod golden_commands;
 mod model;
+mod nesting;
 mod properties;

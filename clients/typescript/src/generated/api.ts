@@ -389,12 +389,12 @@ export class Api extends ApiBase {
   }
 
   /** Acquire a lock, or wait for it. */
-  locksAcquire(params: { name: string; mode?: 'exclusive' | 'shared'; reentrant?: boolean; convert?: boolean; wait?: Duration; keep?: boolean; owner?: string; note?: string; session?: string; ttl?: Duration; claim?: string }, options?: WriteOptions): Promise<api.AcquiredOrWaiting> {
+  locksAcquire(params: { name: string; mode?: 'exclusive' | 'shared'; reentrant?: boolean; convert?: boolean; wait?: Duration; keep?: boolean; owner?: string; note?: string; session?: string; ttl?: Duration; claim?: string; within?: string }, options?: WriteOptions): Promise<api.AcquiredOrWaiting> {
     return this.call('POST /v1/locks/{name}/acquire', params, options);
   }
 
   /** Acquire several locks atomically. */
-  locksCreate(params: { wait?: Duration; keep?: boolean; owner?: string; session?: string; ttl?: Duration; claim?: string; body: api.AcquireMany }, options?: WriteOptions): Promise<api.AcquiredManyOrWaiting> {
+  locksCreate(params: { wait?: Duration; keep?: boolean; owner?: string; session?: string; ttl?: Duration; claim?: string; within?: string; body: api.AcquireMany }, options?: WriteOptions): Promise<api.AcquiredManyOrWaiting> {
     return this.call('POST /v1/locks', params, options, { body: 'json' });
   }
 

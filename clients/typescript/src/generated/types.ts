@@ -9,6 +9,7 @@ export type Open<Known extends string> = Known | (string & {});
 export type BarrierKind = 'gate' | 'cyclic' | 'double';
 export type BarrierMode = 'all' | 'any';
 export type Comparison = 'equal' | 'not_equal' | 'less' | 'greater';
+export type DefaultStrategy = 'round_robin' | 'random' | 'weighted';
 export type InstanceStatus = 'passing' | 'critical' | 'starting' | 'warning' | 'draining' | 'maintenance';
 export type Liveness = 'permanent' | 'session' | 'ttl';
 export type MemberChange = 'unknown' | 'promotion' | 'removal';
@@ -1736,6 +1737,8 @@ export interface Picked {
   items: Instance[];
   /** The revision at which the request was applied or read. */
   revision: number;
+  /** A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen. */
+  warning?: string;
 }
 
 /** A common prefix of several keys up to a delimiter, like a directory in a list with `delimiter=/`. */
@@ -1857,6 +1860,11 @@ export interface Queue {
   oldest_age?: string;
   /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
   totals?: QueueTotals;
+  /**
+   * When a delivery started that has now lasted over ten times the queue's `visibility`. Its handler may be stuck.
+   * Absent if there is none among the eight oldest messages in flight.
+   */
+  overdue_since?: string;
 }
 
 /**
@@ -2560,9 +2568,14 @@ export interface Service {
   config?: ServiceConfig;
   /** The number of permanent instances, which keep their status even if their process has died. Absent if 0. */
   permanent?: number;
+  /** The strategy of picks that name none, if one was set. */
+  strategy?: Open<DefaultStrategy>;
 }
 
-/** A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults. */
+/**
+ * A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults,
+ * except `strategy`.
+ */
 export interface ServiceConfig {
   /**
    * How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
@@ -2580,9 +2593,17 @@ export interface ServiceConfig {
   protect?: number;
   /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
   slow_start?: string;
+  /**
+   * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+   * removes. Responses have it beside `config`, not inside. Requires feature level 8.
+   */
+  strategy?: Open<DefaultStrategy>;
 }
 
-/** A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults. */
+/**
+ * A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults,
+ * except `strategy`.
+ */
 export interface ServiceConfigRequest {
   /**
    * How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
@@ -2600,6 +2621,11 @@ export interface ServiceConfigRequest {
   protect?: number | undefined;
   /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
   slow_start?: Duration | undefined;
+  /**
+   * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+   * removes. Responses have it beside `config`, not inside. Requires feature level 8.
+   */
+  strategy?: DefaultStrategy | undefined;
 }
 
 /** Response of `GET /v1/services/{service}`: the instances of a service. */
@@ -2626,6 +2652,8 @@ export interface ServiceInstances {
    * if DNS cannot serve the name.
    */
   dns_name?: string;
+  /** The strategy of picks that name none, if one was set. */
+  strategy?: Open<DefaultStrategy>;
 }
 
 /** One page of a list, at one revision. */

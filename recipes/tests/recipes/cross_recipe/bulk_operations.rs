@@ -29,6 +29,7 @@ fn acquire(driver: &mut Driver, id: u64, mode: Mode) -> Outcome {
         wait: true,
         reentrant: false,
         convert: false,
+        within: None,
     };
     driver.run(&Operation::Lock(lock::Operation::Acquire(acquire))).unwrap()
 }
@@ -87,7 +88,8 @@ fn thousands_of_broken_holds_are_over_at_once() {
         let mode = Mode::Exclusive;
         let (attach, owner, meta) = (attach(id, false), "".into(), "".into());
         let (wait, reentrant, convert) = (true, false, false);
-        let acquire = Acquire { lock: "db".into(), mode, attach, owner, meta, wait, reentrant, convert };
+        let acquire =
+            Acquire { lock: "db".into(), mode, attach, owner, meta, wait, reentrant, convert, within: None };
         driver.run(&Operation::Lock(lock::Operation::Acquire(acquire))).unwrap()
     };
     assert!(matches!(again(&mut driver, 2), Outcome::Lock(lock::Outcome::Held(_))));

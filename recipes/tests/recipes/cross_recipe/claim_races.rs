@@ -39,8 +39,18 @@ fn locks() -> Recipe {
     let ask = |session, wait| {
         let (lock, owner, meta, attach) = ("x".into(), "".into(), "".into(), Attach::Session(session));
         let mode = lock::Mode::Exclusive;
-        Acquire(lock::Acquire { lock, mode, attach, owner, meta, wait, reentrant: false, convert: false })
-            .into()
+        Acquire(lock::Acquire {
+            lock,
+            mode,
+            attach,
+            owner,
+            meta,
+            wait,
+            reentrant: false,
+            convert: false,
+            within: None,
+        })
+        .into()
     };
     Recipe {
         name: "lock",

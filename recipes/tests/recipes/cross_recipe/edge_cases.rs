@@ -63,6 +63,7 @@ fn acquire(lock: &str) -> Operation {
         wait: true,
         reentrant: false,
         convert: false,
+        within: None,
     }))
 }
 

@@ -61,7 +61,17 @@ fn session(who: u8) -> SessionId {
 fn acquire(driver: &mut Driver, who: u8, name: &str, attach: Attach) {
     let (mode, owner, meta) = (lock::Mode::Exclusive, "".into(), "".into());
     let (wait, reentrant, convert) = (true, false, false);
-    let acquire = lock::Acquire { lock: name.into(), mode, attach, owner, meta, wait, reentrant, convert };
+    let acquire = lock::Acquire {
+        lock: name.into(),
+        mode,
+        attach,
+        owner,
+        meta,
+        wait,
+        reentrant,
+        convert,
+        within: None,
+    };
     by(driver, who, Action::One(Operation::from(lock::Operation::Acquire(acquire)).encode()));
 }
 

@@ -43,6 +43,7 @@ fn acquire(lock: &str, attach: Attach, mode: Mode) -> Operation {
         wait: true,
         reentrant: false,
         convert: false,
+        within: None,
     })
 }
 

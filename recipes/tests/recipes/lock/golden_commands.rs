@@ -61,6 +61,7 @@ impl GoldenCommands for Commands {
                 locks: words.list("locks").into_iter().map(name).collect(),
                 owner: words.maybe("owner").unwrap_or_default().into(),
                 wait: !words.flag("try"),
+                within: None,
                 attach: script.attach(words),
             })));
         }
@@ -76,6 +77,7 @@ impl GoldenCommands for Commands {
                 wait: !words.flag("try"),
                 reentrant: words.flag("reentrant"),
                 convert: words.flag("convert"),
+                within: None,
                 attach: script.attach(words),
             }),
             "release" => lock::Operation::Release(claim(script, words)),

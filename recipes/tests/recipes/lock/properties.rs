@@ -109,6 +109,7 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
         wait: true,
         reentrant: false,
         convert: false,
+        within: None,
     };
     Some(match step {
         Step::Acquire { lock, session, mode, owner, wait, private, reentrant } => {
@@ -124,6 +125,7 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
             attach: attach(*session, *private),
             owner: "".into(),
             wait: *wait,
+            within: None,
         }),
         Step::Release(lock, session, token) => {
             let current = match lock::poll(store.view(), LOCKS[*lock], SessionId(*session)) {

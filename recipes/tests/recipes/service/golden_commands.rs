@@ -192,6 +192,7 @@ fn settings(words: &mut script::CommandArgs) -> Settings {
         deregister_after,
         slow_start,
         eject_for,
+        strategy: None,
     }
 }
 
@@ -208,14 +209,14 @@ fn filter(words: &mut script::CommandArgs) -> Filter {
 
 fn pick_request(words: &mut script::CommandArgs) -> PickRequest {
     PickRequest {
-        strategy: match words.maybe("strategy").as_deref() {
-            None | Some("round_robin") => Strategy::RoundRobin,
-            Some("random") => Strategy::Random,
-            Some("weighted") => Strategy::Weighted,
-            Some("least") => Strategy::Least,
-            Some("sticky") => Strategy::Sticky,
-            Some(other) => panic!("{other} is no strategy"),
-        },
+        strategy: words.maybe("strategy").map(|name| match name.as_str() {
+            "round_robin" => Strategy::RoundRobin,
+            "random" => Strategy::Random,
+            "weighted" => Strategy::Weighted,
+            "least" => Strategy::Least,
+            "sticky" => Strategy::Sticky,
+            other => panic!("{other} is not a strategy"),
+        }),
         key: words.maybe("key").unwrap_or_default().into(),
         zone: words.maybe("zone").map(Into::into),
         count: words.number("n").map_or(1, |n| usize::try_from(n).expect("small")),

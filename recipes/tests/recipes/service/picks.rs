@@ -39,7 +39,7 @@ fn empty() -> Pool {
 }
 
 fn pick_request(strategy: Strategy) -> PickRequest {
-    PickRequest { strategy, key: "".into(), zone: None, count: 1, exclude: BTreeSet::new() }
+    PickRequest { strategy: Some(strategy), key: "".into(), zone: None, count: 1, exclude: BTreeSet::new() }
 }
 
 /// Counts how often each instance is picked.
@@ -242,7 +242,7 @@ proptest! {
             ] {
                 for count in [1, 3, 20] {
                     let pick_request = PickRequest {
-                        strategy,
+                        strategy: Some(strategy),
                         key: "k".into(),
                         zone: zone.clone().map(Into::into),
                         count,

@@ -48,6 +48,12 @@ pub struct LockConfigured {
     pub lock: Option<LockDetails>,
 }
 
+/// Whether the cluster's feature level accepts a claim's enclosing sessions.
+#[must_use]
+pub fn detects_nesting(app: &App) -> bool {
+    app.node.read(Store::level).nested_locks()
+}
+
 /// Releases a hold.
 ///
 /// # Errors

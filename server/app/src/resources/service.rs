@@ -175,6 +175,9 @@ pub async fn configure(
     name: &str,
     settings: Settings,
 ) -> Result<AppReply<ServiceConfigured>, ApiError> {
+    if settings.strategy.is_some() {
+        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+    }
     let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {

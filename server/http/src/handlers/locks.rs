@@ -6,10 +6,11 @@ use coracle_api::{self as api, Span};
 use coracle_app::resources::holder::HoldKind;
 use coracle_app::resources::lock::{self as app, LOCKS};
 use coracle_recipes::lock::{
-    Acquire, AcquireMany, Config, LockClaimRef, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, MAX_LOCKS_PER_CLAIM, Mode,
+    Acquire, AcquireMany, Config, LockClaimRef, MAX_ENCLOSING_SESSIONS, MAX_HOLD_MS, MAX_LOCK_DELAY_MS,
+    MAX_LOCKS_PER_CLAIM, Mode,
 };
-use coracle_store::Millis;
-use http::StatusCode;
+use coracle_store::{Millis, SessionId};
+use http::{HeaderName, StatusCode};
 
 use crate::handlers::shared::claims::{self, ClaimParams, note, owner};
 use crate::handlers::shared::objects::ResourceReader;
@@ -17,6 +18,8 @@ use crate::request::call::HttpCall;
 use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond;
+
+const WITHIN: HeaderName = HeaderName::from_static("coracle-within");
 
 static OBJECTS: ResourceReader<coracle_recipes::lock::LockDetails, api::Lock> =
     ResourceReader { resource: &LOCKS, to_json: body::lock, sessions: Some(body::holder_sessions) };
@@ -38,7 +41,7 @@ pub async fn acquire(mut call: HttpCall) -> HandlerResult {
     let mode = call.query.one_of("mode", &[("exclusive", Mode::Exclusive), ("shared", Mode::Shared)])?;
     let reentrant = call.query.flag("reentrant")?.unwrap_or(false);
     let convert = call.query.flag("convert")?.unwrap_or(false);
-    let (owner, note) = (owner(&mut call)?, note(&mut call)?);
+    let (owner, note, within) = (owner(&mut call)?, note(&mut call)?, within(&mut call)?);
     let params = ClaimParams::parse(&mut call)?;
     if convert && reentrant {
         return Err(bad_query("convert", "cannot be combined with reentrant"));
@@ -56,13 +59,14 @@ pub async fn acquire(mut call: HttpCall) -> HandlerResult {
         wait: params.waits(),
         reentrant,
         convert,
+        within,
     });
     claims::make_claim(call, params, &bytes, claim).await
 }
 
 /// `POST /v1/locks`: acquires several locks atomically, or joins the wait queues of all of them.
 pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
-    let owner = owner(&mut call)?;
+    let (owner, within) = (owner(&mut call)?, within(&mut call)?);
     let params = ClaimParams::parse(&mut call)?;
     let (body, bytes) = call.json::<api::AcquireMany>().await?;
     if body.items.is_empty() || body.items.len() > MAX_LOCKS_PER_CLAIM {
@@ -84,9 +88,19 @@ pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
         };
         locks.push((Box::from(name), mode));
     }
-    let many = AcquireMany { locks, attach: params.attach(), owner, wait: params.waits() };
+    let many = AcquireMany { locks, attach: params.attach(), owner, wait: params.waits(), within };
     let claim = app::MultiLockClaim::new(many)?;
     claims::make_claim(call, params, &bytes, claim).await
+}
+
+/// Parses the enclosing sessions. They only improve deadlock detection, so an older feature level ignores them.
+fn within(call: &mut HttpCall) -> HandlerResult<Option<Vec<SessionId>>> {
+    let Some(text) = call.query_or_header("within", &WITHIN)? else { return Ok(None) };
+    let sessions: Option<Vec<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
+    let sessions = sessions.filter(|sessions| sessions.len() <= MAX_ENCLOSING_SESSIONS).ok_or_else(|| {
+        bad_query("within", format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas"))
+    })?;
+    Ok(app::detects_nesting(&call.state).then_some(sessions))
 }
 
 /// `POST /v1/locks/{name}/release`

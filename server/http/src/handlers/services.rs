@@ -150,7 +150,7 @@ pub async fn report(mut call: HttpCall) -> HandlerResult {
 pub async fn configure(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
     let (config, bytes) = call
-        .settings_json::<api::ServiceConfig>(|view| {
+        .settings_json::<api::ServiceConfigV2>(|view| {
             settings(view, &name).is_some_and(|it| it != Settings::default())
         })
         .await?;

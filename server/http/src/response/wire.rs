@@ -103,14 +103,15 @@ pub fn waits_for(step: &DeadlockEdge) -> api::WaitsFor {
     api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
 }
 
-pub fn service_config(settings: &Settings) -> api::ServiceConfig {
-    api::ServiceConfig {
-        protect: api::Ratio::from_thousandths(settings.protect),
-        deregister_after: Some(span(settings.deregister_after)),
-        slow_start: Some(span(settings.slow_start)),
-        eject_errors: Some(settings.eject_errors),
-        eject_for: Some(span(settings.eject_for)),
-    }
+/// Converts a service's settings without the strategy, because released clients reject unknown settings.
+pub fn service_config(settings: &Settings) -> api::ServiceConfigV2 {
+    let mut config = api::ServiceConfigV2::default();
+    config.protect = api::Ratio::from_thousandths(settings.protect);
+    config.deregister_after = Some(span(settings.deregister_after));
+    config.slow_start = Some(span(settings.slow_start));
+    config.eject_errors = Some(settings.eject_errors);
+    config.eject_for = Some(span(settings.eject_for));
+    config
 }
 
 /// Pairs each receipt with whether it was current and, for a renewal, with its time left.

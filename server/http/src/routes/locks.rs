@@ -8,7 +8,7 @@ use coracle_api::{
 
 use crate::handlers::locks;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
-use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, ParamSpec, REASON, TO, WAIT};
+use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, ParamKind, ParamSpec, REASON, TO, WAIT};
 
 const MAX_TOKEN: ParamSpec = ParamSpec::number("max_token", 0).description(
     "Fail with `fence_stale` if a holder has a greater fencing token, because it acquired the lock later.",
@@ -22,6 +22,14 @@ const REENTRANT: ParamSpec = ParamSpec::flag("reentrant")
 const CONVERT: ParamSpec = ParamSpec::flag("convert").description(
     "Change the mode of the session's hold: to shared immediately, or to exclusive once there is no other holder.",
 );
+
+const WITHIN: ParamSpec = ParamSpec::new("within", ParamKind::Pattern("^[0-9a-f]{16}(, ?[0-9a-f]{16}){0,31}$"))
+    .description(
+        "The sessions of the locks that the caller holds while it waits, so that deadlock detection includes them. \
+         Ignored below feature level 8.",
+    )
+    .header("Coracle-Within", "7587d8aa00000001")
+    .example("7587d8aa00000001");
 
 pub fn group() -> RouteGroup {
     RouteGroup {
@@ -39,7 +47,7 @@ fn rows() -> Vec<Endpoint> {
             .paginated().with_long_poll().with_watch::<Lock>().responses::<PageV2<Lock>>(200),
         post("/v1/locks", locks::acquire_many).acquiring().summary("Acquire several locks atomically.")
             .description("The request joins the wait queue of every lock, and is granted when it is at the head of all of them.")
-            .params(&[WAIT, KEEP, OWNER]).with_lifetime().example_query("ttl=1m").json_required::<AcquireMany>().example_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).with_claim_name().mutating()
+            .params(&[WAIT, KEEP, OWNER, WITHIN]).with_lifetime().example_query("ttl=1m").json_required::<AcquireMany>().example_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).with_claim_name().mutating()
             .responses::<AcquiredMany>(200).responses::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[LockHeld, WouldDeadlock, TooManyWaiters]),
         get("/v1/locks/{name}", locks::show).summary("Get a lock with its holders and wait queue.")
@@ -50,7 +58,7 @@ fn rows() -> Vec<Endpoint> {
             .params(&[REASON, MAX_TOKEN]).mutating().responses::<Broken>(200).problems(&[LockNotFound]),
         post("/v1/locks/{name}/acquire", locks::acquire).acquiring().summary("Acquire a lock, or wait for it.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")
-            .params(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE]).with_lifetime().example_query("ttl=1m").with_claim_name().mutating()
+            .params(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE, WITHIN]).with_lifetime().example_query("ttl=1m").with_claim_name().mutating()
             .responses::<Acquired>(200).responses::<Waiting>(202).streams::<HoldFrame>("hold=true")
             .problems(&[LockHeld, NotHolder, WouldDeadlock, TooManyWaiters]),
         post("/v1/locks/{name}/release", locks::release).summary("Release a lock, or leave its wait queue.")

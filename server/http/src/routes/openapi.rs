@@ -414,7 +414,7 @@ fn success_response(status: u16, row: &Endpoint) -> Value {
     if takes("wait") && (takes("hold") && takes("claim") || takes("visibility")) {
         header("Coracle-Waited");
     }
-    if row.path == "/v1/txn" {
+    if matches!(row.path, "/v1/txn" | "/v1/services/{name}/pick") {
         header("Coracle-Warning");
     }
     if status == 201 {

@@ -93,7 +93,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/queues", queues::list).with_values().summary("List queues.")
-            .filtered().with_attention("Include only queues that have dead letters, are paused, or have a broken generation.")
+            .filtered().with_attention("Include only queues that have dead letters or an overdue delivery, are paused, or have a broken generation.")
             .paginated().with_long_poll().with_watch::<QueueV2>().responses::<PageV2<QueueV2>>(200).problems(&[CursorExpired]),
         get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),

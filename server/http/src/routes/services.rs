@@ -5,7 +5,7 @@ use coracle_api::Code::{
 };
 use coracle_api::{
     Deleted, HoldFrame, InstanceRenewed, InstanceV2, Page, PageV2, PickedV2, PrometheusGroup, RegistrationV2,
-    Service, ServiceConfig, ServiceInstancesV2, Span,
+    ServiceConfigV2, ServiceInstancesV2, ServiceV2, Span,
 };
 use coracle_recipes::service::{MAX_DURATION_MS, MAX_INSTANCES, SCALE};
 use schemars::JsonSchema;
@@ -75,7 +75,7 @@ const RESULT: ParamSpec = ParamSpec::word("result", &["ok", "error"])
     .required();
 const PICK_PARAMS: &[ParamSpec] = &[
     ParamSpec::word("strategy", &["round_robin", "random", "weighted", "least", "sticky"])
-        .description("The load-balancing strategy. Defaults to `round_robin`. `sticky` requires `key`."),
+        .description("The load-balancing strategy. Defaults to the service's `strategy`, or else `round_robin`. `sticky` requires `key`."),
     ParamSpec::text("key")
         .description("With `strategy=sticky`, the same key selects the same instance.")
         .requires("strategy=sticky"),
@@ -92,7 +92,7 @@ const PICK_PARAMS: &[ParamSpec] = &[
 #[schemars(inline)]
 #[allow(dead_code, reason = "for its schema only")]
 enum Listed {
-    Services(PageV2<Service>),
+    Services(PageV2<ServiceV2>),
     Prometheus(Vec<PrometheusGroup>),
 }
 
@@ -121,13 +121,13 @@ fn rows() -> Vec<Endpoint> {
             .description("`format=prometheus` returns the instances of all services for Prometheus HTTP service discovery, and \
                 accepts the instance filters.")
             .filtered().with_attention("Include only services that have no instances, or an instance that is not healthy or is ejected.")
-            .params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<Service>().responses::<Listed>(200),
+            .params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<ServiceV2>().responses::<Listed>(200),
         get("/v1/services/{name}", read::show).summary("Get the instances of a service.")
             .description("`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown service then gives an empty list.")
             .params(FILTERS).params(&[ZONE, MIN]).with_long_poll().formats(&["prometheus"]).with_watch::<InstanceV2>()
             .responses::<One>(200).problems(&[ServiceNotFound]),
         put("/v1/services/{name}", services::configure).summary("Configure a service.")
-            .params(&[MERGE]).json::<ServiceConfig>().mutating().responses::<Service>(200).responses::<Service>(201),
+            .params(&[MERGE]).json::<ServiceConfigV2>().mutating().responses::<ServiceV2>(200).responses::<ServiceV2>(201),
         delete("/v1/services/{name}", services::reset).summary("Reset a service's settings, keeping its instances.")
             .mutating().responses::<Deleted>(200).problems(&[ServiceNotFound]),
         get("/v1/services/{name}/pick", pick::pick).summary("Pick an instance to call.")

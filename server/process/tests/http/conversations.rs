@@ -347,6 +347,7 @@ conversations! {
     groups
     services
     service_health
+    service_strategy
     barriers
     topics
     topic_streams

@@ -3,6 +3,7 @@
 mod cancellation;
 mod deliveries;
 mod lock_break;
+mod lock_nesting;
 mod queues;
 mod service_watches;
 mod services;

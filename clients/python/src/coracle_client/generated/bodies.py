@@ -260,6 +260,7 @@ class ServiceConfigRequest(TypedDict, total=False):
     eject_for: Duration
     protect: float
     slow_start: Duration
+    strategy: str
 
 
 class SessionCreate(TypedDict, total=False):

@@ -787,25 +787,26 @@ class AsyncApi(PlainCalls):
         self, name: str, *, mode: str | None = None, reentrant: bool | None = None, convert: bool | None = None,
         wait: Duration | None = None, keep: bool | None = None, owner: str | None = None, note: str | None = None,
         session: str | None = None, ttl: Duration | None = None, claim: str | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, within: str | None = None,
     ) -> models.AcquiredOrWaiting:
         """Acquire a lock, or wait for it."""
         return await self._call(
             "POST", f"/v1/locks/{segment(name, 'name')}/acquire", models.AcquiredOrWaiting, {"mode": mode,
             "reentrant": reentrant, "convert": convert, "wait": wait, "keep": keep, "owner": owner, "note": note,
-            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held}, needs_key=True,
+            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held, "within": within},
+            needs_key=True,
         )
 
     async def locks_create(
         self, body: bodies.AcquireMany, *, wait: Duration | None = None, keep: bool | None = None,
         owner: str | None = None, session: str | None = None, ttl: Duration | None = None, claim: str | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, within: str | None = None,
     ) -> models.AcquiredManyOrWaiting:
         """Acquire several locks atomically."""
         return await self._call(
             "POST", "/v1/locks", models.AcquiredManyOrWaiting, {"wait": wait, "keep": keep, "owner": owner,
-            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held}, json=body,
-            needs_key=True,
+            "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim, "if_held": if_held, "within": within},
+            json=body, needs_key=True,
         )
 
     async def locks_delete(

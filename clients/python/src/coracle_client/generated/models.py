@@ -871,6 +871,7 @@ class Picked(Model):
     degraded: bool
     items: list[Instance]
     revision: int
+    warning: str | None
 
 
 class Prefix(Model):
@@ -925,6 +926,7 @@ class Queue(Model):
     oldest: datetime | None
     oldest_age: timedelta | None
     totals: QueueTotals | None
+    overdue_since: datetime | None
 
 
 class QueueBackoff(Model):
@@ -1231,6 +1233,7 @@ class Service(Model):
     name: str
     config: ServiceConfig | None
     permanent: int | None
+    strategy: str | None
 
 
 class ServiceConfig(Model):
@@ -1240,6 +1243,7 @@ class ServiceConfig(Model):
     eject_for: timedelta | None
     protect: float | None
     slow_start: timedelta | None
+    strategy: str | None
 
 
 class ServiceInstances(Model):
@@ -1252,6 +1256,7 @@ class ServiceInstances(Model):
     config: ServiceConfig | None
     warning: str | None
     dns_name: str | None
+    strategy: str | None
 
 
 class ServicePage(Model):

@@ -89,7 +89,7 @@ fn condition(family: &str) -> &'static str {
         "locks" => "has waiters or an overdue holder",
         "semaphores" => "has waiters",
         "elections" => "has no leader",
-        "queues" => "has dead letters, or is paused or broken",
+        "queues" => "has dead letters or an overdue delivery, or is paused or broken",
         "services" => "has an unhealthy or ejected instance, or no instance",
         "topics" => "has a subscription that lags or has dead letters",
         "sessions" => "is suspect or stalled",
@@ -109,11 +109,7 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
     let precise = match family {
         "locks" => waiters(lock::waiting(view, name)),
         "semaphores" => semaphore::read(view, name, 0).and_then(|it| waiters(it.waiting as u64)),
-        "queues" => dead_letters(view, name).map(|count| {
-            let letters = quantity(count, "dead letter");
-            let advice = "Find out why the messages failed, then redrive or delete them.";
-            warning("dead_letters", format!("The queue `{name}` has {letters}. {advice}"))
-        }),
+        "queues" => explain_queue(view, name),
         "services" => explain_service(view, name),
         _ => None,
     };
@@ -123,8 +119,20 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
     })
 }
 
-fn dead_letters(view: View<'_>, name: &str) -> Option<u64> {
-    Some(survey::dead_letters(view, name, &queue::read(view, name)?, |_| true)).filter(|count| *count > 0)
+fn explain_queue(view: View<'_>, name: &str) -> Option<AttentionItem> {
+    let statistics = queue::read(view, name)?;
+    let count = survey::dead_letters(view, name, &statistics, |_| true);
+    if count > 0 {
+        let letters = quantity(count, "dead letter");
+        let advice = "Find out why the messages failed, then redrive or delete them.";
+        return Some(warning("dead_letters", format!("The queue `{name}` has {letters}. {advice}")));
+    }
+    let since = coracle_api::Instant::from_unix_ms(statistics.overdue_since?.0);
+    let advice = "If its handler is stuck, restart that worker and give it a time limit.";
+    Some(warning(
+        "objects",
+        format!("A message of the queue `{name}` has been in flight since {since}. {advice}"),
+    ))
 }
 
 fn explain_service(view: View<'_>, name: &str) -> Option<AttentionItem> {

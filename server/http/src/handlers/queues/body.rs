@@ -264,6 +264,7 @@ pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {
     body.draining = progress.as_ref().and_then(draining);
     body.generations_waiting = progress.as_ref().map(|progress| progress.waiting);
     body.totals = seen.totals.map(totals);
+    body.overdue_since = seen.overdue_since.map(instant);
     body
 }
 

@@ -4,27 +4,31 @@ use coracle_api::{self as api, Ratio};
 use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
-    Instance, InstanceCounts, InstanceDescription, Liveness, changes_settings, instance_change,
+    Instance, InstanceCounts, InstanceDescription, Liveness, Settings, changes_settings, instance_change,
 };
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
 
+use super::parse::DEFAULT_STRATEGIES;
 use crate::response::{frame, json, wire};
 
 const PERMANENT_WARNING: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies; to have it \
     removed automatically, register with ttl=30s and renew it, or use hold=true or a session";
 
 /// Converts a service for a list. It may have neither instances nor settings.
-pub fn service(name: &str, service: ServiceOverview) -> api::Service {
+pub fn service(name: &str, service: ServiceOverview) -> api::ServiceV2 {
     let ServiceOverview { counts: InstanceCounts { instances, up, ejected, permanent }, settings } = service;
-    api::Service {
-        name: name.to_owned(),
-        instances,
-        healthy: up - ejected,
-        ejected,
-        permanent: permanent.filter(|count| *count > 0),
-        config: settings.as_ref().map(wire::service_config),
-    }
+    let mut body = api::ServiceV2::default();
+    name.clone_into(&mut body.name);
+    (body.instances, body.healthy, body.ejected) = (instances, up - ejected, ejected);
+    body.permanent = permanent.filter(|count| *count > 0);
+    body.config = settings.as_ref().map(wire::service_config);
+    body.strategy = settings.as_ref().and_then(strategy);
+    body
+}
+
+fn strategy(settings: &Settings) -> Option<api::DefaultStrategy> {
+    DEFAULT_STRATEGIES.iter().find(|(_, it)| Some(*it) == settings.strategy).map(|(it, _)| *it)
 }
 
 /// [`api::ServiceInstancesV2`], with items that are built while they are serialized.
@@ -34,7 +38,9 @@ struct ServiceInstances<I> {
     #[serde(skip_serializing_if = "Option::is_none")]
     dns_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    config: Option<api::ServiceConfig>,
+    config: Option<api::ServiceConfigV2>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    strategy: Option<api::DefaultStrategy>,
     healthy: u64,
     degraded: bool,
     items: I,
@@ -53,6 +59,7 @@ pub fn instances(
         name,
         dns_name,
         config: found.settings.as_ref().map(wire::service_config),
+        strategy: found.settings.as_ref().and_then(strategy),
         healthy: found.healthy as u64,
         degraded: found.degraded,
         items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),

@@ -2,7 +2,7 @@
 
 use coracle_api::{self as api, Ratio, Span};
 use coracle_recipes::service::{
-    Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status,
+    Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status, Strategy,
 };
 use coracle_store::{Millis, limits};
 
@@ -88,7 +88,13 @@ pub fn note(note: Option<&str>, invalid: fn(&'static str) -> HttpError) -> Handl
     Ok(Some(note.into()))
 }
 
-pub fn settings(config: &api::ServiceConfig, default: &Settings) -> HandlerResult<Settings> {
+pub const DEFAULT_STRATEGIES: [(api::DefaultStrategy, Strategy); 3] = [
+    (api::DefaultStrategy::RoundRobin, Strategy::RoundRobin),
+    (api::DefaultStrategy::Random, Strategy::Random),
+    (api::DefaultStrategy::Weighted, Strategy::Weighted),
+];
+
+pub fn settings(config: &api::ServiceConfigV2, default: &Settings) -> HandlerResult<Settings> {
     let most = Span::from_millis_saturating(MAX_DURATION_MS);
     let span = |name: &str, given: Option<Span>, default: Millis| match given {
         Some(span) if span > most => Err(bad_body(format!("{name}: out of range max={most} actual={span}"))),
@@ -104,6 +110,7 @@ pub fn settings(config: &api::ServiceConfig, default: &Settings) -> HandlerResul
         slow_start: span("slow_start", config.slow_start, default.slow_start)?,
         eject_errors: config.eject_errors.unwrap_or(default.eject_errors),
         eject_for: span("eject_for", config.eject_for, default.eject_for)?,
+        strategy: DEFAULT_STRATEGIES.iter().find(|(it, _)| Some(*it) == config.strategy).map(|(_, it)| *it),
     })
 }
 

@@ -5,7 +5,7 @@ use coracle_app::resources::service as app;
 use coracle_app::resources::service::SERVICES;
 use coracle_recipes::service::{PickRequest, PickResult, Strategy};
 use coracle_store::Revision;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 
 use super::body;
 use super::parse::filter;
@@ -17,6 +17,9 @@ use crate::response::respond;
 
 /// The most instances that one pick can return.
 pub const COUNT_MAX: u64 = 100;
+
+const WEIGHTS_WARNING: &str = "the instances have unequal weights, which the default strategy round_robin ignores; \
+    set the service's strategy, or pick with one";
 
 const STRATEGIES: [(&str, Strategy); 5] = [
     ("round_robin", Strategy::RoundRobin),
@@ -40,19 +43,25 @@ pub async fn pick(mut call: HttpCall) -> HandlerResult {
     let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
     Ok(respond::from_deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
         let items = picked.candidates.iter().map(|it| body::instance(&it.id, &it.instance));
-        if raw {
-            return respond::text(revision, items.map(|instance| instance.authority() + "\n").collect());
+        let mut response = if raw {
+            respond::text(revision, items.map(|instance| instance.authority() + "\n").collect())
+        } else {
+            let mut body = api::PickedV2::default();
+            (body.items, body.degraded, body.revision) = (items.collect(), picked.degraded, revision.0);
+            body.warning = picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned());
+            respond::json(StatusCode::OK, revision, &body)
+        };
+        if picked.ignores_weights {
+            response.headers_mut().insert(respond::WARNING, HeaderValue::from_static(WEIGHTS_WARNING));
         }
-        let mut body = api::PickedV2::default();
-        (body.items, body.degraded, body.revision) = (items.collect(), picked.degraded, revision.0);
-        respond::json(StatusCode::OK, revision, &body)
+        response
     }))
 }
 
 fn parse_pick_params(call: &mut HttpCall) -> HandlerResult<PickRequest> {
-    let strategy = call.query.one_of("strategy", &STRATEGIES)?.unwrap_or(Strategy::RoundRobin);
+    let strategy = call.query.one_of("strategy", &STRATEGIES)?;
     let key = call.query.text("key")?;
-    if (strategy == Strategy::Sticky) != key.is_some() {
+    if (strategy == Some(Strategy::Sticky)) != key.is_some() {
         return Err(bad_query(
             "key",
             "is required with strategy=sticky, and not allowed with other strategies",

@@ -24,7 +24,7 @@ use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 
-static OBJECTS: ResourceReader<ServiceOverview, api::Service> =
+static OBJECTS: ResourceReader<ServiceOverview, api::ServiceV2> =
     ResourceReader { resource: &SERVICES, to_json: body::service, sessions: None };
 
 /// `GET /v1/services`

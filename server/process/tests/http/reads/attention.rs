@@ -104,6 +104,19 @@ async fn queues_need_attention_if_they_are_paused_broken_or_have_dead_letters() 
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for ten visibility timeouts"]
+async fn a_queue_needs_attention_while_a_delivery_is_overdue() {
+    let running = start_in_real_time(|_| {}).await;
+    let configure = r#"PUT queues/q {"visibility":"1s"}"#;
+    run(&running, &[configure, "POST queues/q/messages x", "POST queues/q/receive?visibility=1h"]).await;
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    // Log time advances with writes, such as a worker's renewals.
+    run(&running, &["PUT kv/k x"]).await;
+    expect_attention(&running, "queues", &["q"]).await;
+    assert!(running.expect(200, "GET", "/v1/queues/q", "").await.json()["overdue_since"].is_string());
+}
+
+#[tokio::test]
 async fn topics_need_attention_if_a_subscription_lags_or_has_dead_letters() {
     let running = start_in_real_time(|_| {}).await;
     // The lagging subscription is not in the first batch that is read.

@@ -133,6 +133,7 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
             wait: true,
             reentrant: false,
             convert: false,
+            within: None,
         });
         let Deferred::Pending(mut answer) = app.claim(caller(&app, None), wait_options, claim).await.unwrap()
         else {

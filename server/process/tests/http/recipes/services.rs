@@ -45,7 +45,7 @@ async fn a_canceled_pick_leaves_no_stale_pool() {
     let mut client = Client::connect(running.address).await;
     let (app, filter) = (App::new(running.server.node().clone(), Config::default()), Filter::default());
     let pick_request = PickRequest {
-        strategy: Strategy::Random,
+        strategy: Some(Strategy::Random),
         key: "".into(),
         zone: None,
         count: 1,
@@ -92,6 +92,31 @@ async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
     let instance = running.expect(200, "GET", path, "").await;
     let instance = String::from_utf8_lossy(&instance.body);
     assert!(instance.contains(r#""status":"warning""#) && !instance.contains("slow"), "{instance}");
+}
+
+#[tokio::test]
+async fn a_low_feature_level_rejects_a_strategy() {
+    let running = start(|config| config.hold_level = true).await;
+    running.expect(501, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
+}
+
+#[tokio::test]
+async fn a_pick_follows_the_services_strategy_unless_it_names_one() {
+    let running = start(|_| {}).await;
+    for (id, weight) in [("main", 99), ("canary", 1)] {
+        let instance = format!(r#"{{"address":"{id}","weight":{weight}}}"#);
+        running.expect(201, "PUT", &format!("/v1/services/web/instances/{id}"), instance).await;
+    }
+    running.expect(201, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
+    let mut client = Client::connect(running.address).await;
+    for (query, expected) in [("", 0..=3), ("&strategy=round_robin", 50..=50)] {
+        let mut canaries = 0;
+        for _ in 0..100 {
+            let picked = client.get(&format!("/v1/services/web/pick?format=raw{query}")).await;
+            canaries += u32::from(picked.text() == "canary\n");
+        }
+        assert!(expected.contains(&canaries), "{query}: {canaries}");
+    }
 }
 
 /// The services are smaller than, as large as and larger than the batch in which instances are counted.

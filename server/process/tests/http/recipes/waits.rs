@@ -281,7 +281,17 @@ async fn at_the_door(
     let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());
     let (lock, mode, owner, meta) = ("door".into(), Mode::Exclusive, "".into(), "".into());
     let attach = wait_options.attach.clone();
-    let acquire = Acquire { lock, mode, attach, owner, meta, wait: true, reentrant: false, convert: false };
+    let acquire = Acquire {
+        lock,
+        mode,
+        attach,
+        owner,
+        meta,
+        wait: true,
+        reentrant: false,
+        convert: false,
+        within: None,
+    };
     let Ok(Deferred::Pending(answer)) = app.claim(caller, wait_options, lock::LockClaim(acquire)).await
     else {
         panic!("it has to wait")

@@ -47,7 +47,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
     let (rng, query_filter) = (&reader.client.rng, filter.clone());
     let (strategy, count, excluded) = (rng.pick(&STRATEGIES), rng.draw(1..=3), rng.pick(&IDS));
     let pick_request = PickRequest {
-        strategy,
+        strategy: Some(strategy),
         key: "ann".into(),
         zone: None,
         count,

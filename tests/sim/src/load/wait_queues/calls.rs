@@ -17,13 +17,28 @@ pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(
     match spec.terms {
         Terms::Lock(mode) if spec.names.len() > 1 => {
             let locks = spec.names.iter().map(|&name| (name.into(), mode)).collect();
-            let claim = lock::MultiLockClaim::new(recipes::lock::AcquireMany { locks, attach, owner, wait })?;
+            let claim = lock::MultiLockClaim::new(recipes::lock::AcquireMany {
+                locks,
+                attach,
+                owner,
+                wait,
+                within: None,
+            })?;
             serving.claim(claim, |holds| Ok((holds[0].1.session, holds[0].1.token))).await
         }
         Terms::Lock(mode) => {
             let (reentrant, convert) = (false, false);
-            let request =
-                recipes::lock::Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert };
+            let request = recipes::lock::Acquire {
+                lock: name,
+                mode,
+                attach,
+                owner,
+                meta,
+                wait,
+                reentrant,
+                convert,
+                within: None,
+            };
             serving.claim(lock::LockClaim(request), |hold| Ok((hold.session, hold.token))).await
         }
         Terms::Permits(permits) => {

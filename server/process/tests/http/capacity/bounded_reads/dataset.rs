@@ -119,6 +119,7 @@ impl Dataset {
                 wait: true,
                 reentrant: false,
                 convert: false,
+                within: None,
             };
             recipes::Operation::Lock(lock::Operation::Acquire(acquire))
         };

@@ -20,8 +20,17 @@ fn assert_bounded(pages: &[Value], total: usize) {
 fn acquire(name: &str, session: usize) -> recipes::Operation {
     let (lock, mode, attach) = (name.into(), lock::Mode::Exclusive, attached(session as u64));
     let (owner, meta) = ("".into(), "".into());
-    let acquire =
-        lock::Acquire { lock, mode, attach, owner, meta, wait: true, reentrant: false, convert: false };
+    let acquire = lock::Acquire {
+        lock,
+        mode,
+        attach,
+        owner,
+        meta,
+        wait: true,
+        reentrant: false,
+        convert: false,
+        within: None,
+    };
     recipes::Operation::Lock(lock::Operation::Acquire(acquire))
 }
 

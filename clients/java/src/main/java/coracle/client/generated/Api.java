@@ -588,14 +588,14 @@ public final class Api {
 
     /** Acquire a lock, or wait for it. <code>POST /v1/locks/{name}/acquire</code>. */
     public Model.AcquiredOrWaiting locksAcquire(String name) { return locksAcquire(name, new Query()); }
-    /** Accepts mode, reentrant, convert, wait, keep, owner, note, session, ttl, claim, if_held. */
+    /** Accepts mode, reentrant, convert, wait, keep, owner, note, session, ttl, claim, if_held, within. */
     public Model.AcquiredOrWaiting locksAcquire(String name, Query query) {
         return Blocking.await(() -> async.locksAcquire(name, query));
     }
 
     /** Acquire several locks atomically. <code>POST /v1/locks</code>. */
     public Model.AcquiredManyOrWaiting locksCreate(Requests.AcquireMany body) { return locksCreate(body, new Query()); }
-    /** Accepts wait, keep, owner, session, ttl, claim, if_held. */
+    /** Accepts wait, keep, owner, session, ttl, claim, if_held, within. */
     public Model.AcquiredManyOrWaiting locksCreate(Requests.AcquireMany body, Query query) {
         return Blocking.await(() -> async.locksCreate(body, query));
     }

@@ -1971,9 +1971,19 @@ public final class Model {
     public record Picked(boolean degraded, List<Instance> items, long revision) {
         public static Picked fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Picked(in.required("degraded", Fields.BOOLEAN),
+            var decoded = new Picked(in.required("degraded", Fields.BOOLEAN),
                     in.list("items", Fields.struct(Instance::fromJson)), in.required("revision", Fields.LONG));
+            WARNING.set(decoded, in.optional("warning", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> WARNING = new AddedField<>(null);
+
+        /**
+         * A human-readable warning, present if the pick ignored unequal weights because no strategy was chosen.
+         * It is not a component of this record.
+         */
+        public @Nullable String warning() { return WARNING.get(this); }
     }
 
     /**
@@ -2077,7 +2087,7 @@ public final class Model {
             @Nullable QueueTotals totals) {
         public static Queue fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
+            var decoded = new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
                     in.required("config", Fields.struct(QueueConfig::fromJson)),
                     in.required("configured", Fields.BOOLEAN), in.required("dead", Fields.LONG),
                     in.required("delayed", Fields.LONG), in.required("held", Fields.LONG),
@@ -2092,7 +2102,18 @@ public final class Model {
                     in.optional("generations_waiting", Fields.LONG), in.optional("oldest", Fields.INSTANT),
                     in.optional("oldest_age", Fields.DURATION),
                     in.optional("totals", Fields.struct(QueueTotals::fromJson)));
+            OVERDUE_SINCE.set(decoded, in.optional("overdue_since", Fields.INSTANT));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Instant> OVERDUE_SINCE = new AddedField<>(null);
+
+        /**
+         * When a delivery started that has now lasted over ten times the queue's <code>visibility</code>. Its
+         * handler may be stuck. Absent if there is none among the eight oldest messages in flight.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant overdueSince() { return OVERDUE_SINCE.get(this); }
     }
 
     /**
@@ -2757,16 +2778,27 @@ public final class Model {
             @Nullable ServiceConfig config, @Nullable Long permanent) {
         public static Service fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Service(in.required("ejected", Fields.LONG), in.required("healthy", Fields.LONG),
+            var decoded = new Service(in.required("ejected", Fields.LONG), in.required("healthy", Fields.LONG),
                     in.required("instances", Fields.LONG), in.required("name", Fields.STRING),
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
                     in.optional("permanent", Fields.LONG));
+            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+
+        /**
+         * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
+         * <code>random</code>, <code>weighted</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String strategy() { return STRATEGY.get(this); }
     }
 
     /**
      * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. Absent fields take
-     * their defaults.
+     * their defaults, except <code>strategy</code>.
      * @param deregisterAfter How long an instance whose session or TTL expired is listed as critical before it
      * is removed. The default is 60 seconds.
      * @param ejectErrors The number of consecutive reported errors that eject an instance. The default is 2,
@@ -2781,10 +2813,22 @@ public final class Model {
             @Nullable Duration ejectFor, @Nullable Double protect, @Nullable Duration slowStart) {
         public static ServiceConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ServiceConfig(in.optional("deregister_after", Fields.DURATION),
+            var decoded = new ServiceConfig(in.optional("deregister_after", Fields.DURATION),
                     in.optional("eject_errors", Fields.LONG), in.optional("eject_for", Fields.DURATION),
                     in.optional("protect", Fields.DOUBLE), in.optional("slow_start", Fields.DURATION));
+            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+
+        /**
+         * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
+         * reset removes. Responses have it beside <code>config</code>, not inside. Requires feature level 8. Known
+         * values: <code>round_robin</code>, <code>random</code>, <code>weighted</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String strategy() { return STRATEGY.get(this); }
     }
 
     /**
@@ -2808,6 +2852,7 @@ public final class Model {
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
                     in.optional("warning", Fields.STRING));
             DNS_NAME.set(decoded, in.optional("dns_name", Fields.STRING));
+            STRATEGY.set(decoded, in.optional("strategy", Fields.STRING));
             return decoded;
         }
 
@@ -2819,6 +2864,15 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String dnsName() { return DNS_NAME.get(this); }
+
+        private static final AddedField<@Nullable String> STRATEGY = new AddedField<>(null);
+
+        /**
+         * The strategy of picks that name none, if one was set. Known values: <code>round_robin</code>,
+         * <code>random</code>, <code>weighted</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String strategy() { return STRATEGY.get(this); }
     }
 
     /**

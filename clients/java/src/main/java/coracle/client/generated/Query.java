@@ -106,5 +106,6 @@ public final class Query {
     public Query visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
     public Query waitFor(@Nullable Duration waitFor) { set("wait", waitFor); return this; }
     public Query weight(long weight) { set("weight", weight); return this; }
+    public Query within(@Nullable String within) { set("within", within); return this; }
     public Query zone(@Nullable String zone) { set("zone", zone); return this; }
 }

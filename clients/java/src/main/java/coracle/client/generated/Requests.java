@@ -525,7 +525,7 @@ public final class Requests {
 
     /**
      * A service's configuration, and the body of <code>PUT /v1/services/{service}</code>. Absent fields take
-     * their defaults.
+     * their defaults, except <code>strategy</code>.
      */
     public static final class ServiceConfig extends RequestBody {
         public ServiceConfig() {}
@@ -548,6 +548,12 @@ public final class Requests {
         public ServiceConfig protect(double protect) { set("protect", protect); return this; }
         /** The time until a new instance gets its full share of traffic. The default is 0 (immediately). */
         public ServiceConfig slowStart(@Nullable Duration slowStart) { set("slow_start", slowStart); return this; }
+        /**
+         * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
+         * reset removes. Responses have it beside <code>config</code>, not inside. Requires feature level 8. Known
+         * values: <code>round_robin</code>, <code>random</code>, <code>weighted</code>.
+         */
+        public ServiceConfig strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
     }
 
     /** Body of <code>POST /v1/sessions</code>. */

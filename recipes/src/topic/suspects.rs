@@ -1,0 +1,52 @@
+//! Gives a subscription's [suspects](crate::shared::suspects) their last delivery one at a time.
+
+use coracle_store::{Millis, Revision, Txn};
+
+use super::RESOURCE_TYPE;
+use super::delivery::delay;
+use super::log::decoded;
+use super::position::MessagePosition;
+use super::subscription::Subscription;
+use super::subscription_keys::{InFlight, SubscriptionKeys};
+use crate::shared::suspects::{MAX_SUSPECTS, is_suspect};
+use crate::shared::timer;
+
+/// Records a message whose delivery was abandoned if it is a suspect. Returns whether it must wait for its turn.
+pub(super) fn add(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    subscription: &mut Subscription,
+    position: MessagePosition,
+    deliveries: u64,
+) -> bool {
+    if !is_suspect(txn, deliveries, subscription.settings.max_deliveries) {
+        return false;
+    }
+    advance(txn, keys, subscription);
+    let suspects = subscription.suspects.get_or_insert_default();
+    if suspects.len() == MAX_SUSPECTS || suspects.contains(&position) {
+        return false;
+    }
+    suspects.push(position);
+    suspects.len() > 1
+}
+
+/// Ends the wait of the next suspect if the first is settled.
+pub(super) fn advance(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, subscription: &mut Subscription) {
+    let Some(mut suspects) = subscription.suspects.take() else { return };
+    let is_settled = |position: &&MessagePosition| {
+        txn.get(&keys.in_flight(**position)).is_none() && txn.get(&keys.returned(**position)).is_none()
+    };
+    let settled = suspects.iter().take_while(is_settled).count();
+    suspects.drain(..settled);
+    let Some(&first) = suspects.first() else { return };
+    subscription.suspects = Some(suspects);
+    if settled > 0
+        && let Some(record) = txn.get(&keys.in_flight(first))
+        && let waiting @ InFlight { delivered: Revision(0), until: Some(at), .. } = decoded(&record.value)
+    {
+        timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(first));
+        subscription.in_flight -= 1;
+        delay(txn, keys, subscription, (first, waiting), Millis(1));
+    }
+}
