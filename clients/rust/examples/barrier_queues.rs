@@ -16,7 +16,7 @@ async fn main() -> anyhow::Result<()> {
     // After ten items have arrived, the queue delivers them as one batch message.
     let ten = Barrier { size: Some(10), delivery: Delivery::Batch, ..Barrier::default() };
     let config = QueueConfig { kind: QueueKind::Barrier, barrier: Some(ten), ..Default::default() };
-    squares.configure(&config).await?;
+    squares.configure_v2(&config).await?;
     for n in 1..=10_u64 {
         // This usually runs on ten machines. A part that is resent with the same ID counts once.
         squares.send((n * n).to_string()).id(format!("part-{n}")).await?;

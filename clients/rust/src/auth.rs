@@ -51,6 +51,8 @@ impl Auth {
     }
 
     /// Returns the caller's identity and permissions.
+    ///
+    /// Superseded by [`Self::me_v2`].
     #[doc(alias = "whoami")]
     pub async fn me(&self) -> Result<Me, Error> {
         self.client.request_json(ApiCall::get("/v1/auth/me")).await
@@ -157,20 +159,26 @@ impl Auth {
             .await
     }
 
+    /// Superseded by [`Self::roles_v2`].
     pub async fn roles(&self) -> Result<Vec<Role>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/auth/roles")).await
     }
 
+    /// Superseded by [`Self::role_v2`].
     pub async fn role(&self, name: &str) -> Result<Role, Error> {
         self.client.request_json(ApiCall::get(path("roles", name))).await
     }
 
     /// Creates a role, or replaces its rules and limits. It keeps the write rate, which [`Self::configure_role`] sets.
+    ///
+    /// Superseded by [`Self::set_role_v2`].
     pub async fn set_role(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<Role, Error> {
         self.client.request_json(put("roles", name, expect).json(role)?).await
     }
 
     /// Deletes a role and removes it from all principals.
+    ///
+    /// Superseded by [`Self::delete_role_v2`].
     pub async fn delete_role(&self, name: &str) -> Result<Deleted, Error> {
         self.client.request_json(ApiCall::write(Method::DELETE, path("roles", name))).await
     }
@@ -227,11 +235,14 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("users", name))).await
     }
 
+    /// Superseded by [`Self::tokens_v2`].
     pub async fn tokens(&self) -> Result<Vec<Token>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/auth/tokens")).await
     }
 
     /// Returns a token's details, without its secret.
+    ///
+    /// Superseded by [`Self::token_v2`].
     pub async fn token(&self, name: &str) -> Result<Token, Error> {
         self.client.request_json(ApiCall::get(path("tokens", name))).await
     }

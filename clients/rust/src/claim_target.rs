@@ -22,6 +22,10 @@ pub(crate) struct ClaimTarget {
 }
 
 impl ClaimTarget {
+    pub(crate) fn is_lock(&self) -> bool {
+        self.routes.name == "locks"
+    }
+
     pub fn new(family: &'static ClaimRoutes, name: impl Into<String>) -> Self {
         Self { routes: family, name: name.into() }
     }

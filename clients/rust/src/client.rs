@@ -254,6 +254,8 @@ impl Coracle {
     }
 
     /// Returns the API to list and watch queues.
+    ///
+    /// Superseded by [`Self::queues_v2`].
     #[must_use]
     pub fn queues(&self) -> All<api::queue::Queue> {
         All::new(self.clone(), "/v1/queues")

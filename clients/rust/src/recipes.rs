@@ -10,6 +10,7 @@ pub(crate) mod group;
 pub(crate) mod guard;
 pub(crate) mod latch;
 pub(crate) mod lock;
+pub(crate) mod nesting;
 pub(crate) mod queue;
 pub(crate) mod receive;
 pub(crate) mod registration;

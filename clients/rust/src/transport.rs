@@ -175,8 +175,9 @@ impl Transport {
             }
             before = Some(failure);
             tokio::time::sleep(pause).await;
-            // Repeat a write unchanged: older servers reject its idempotency key if `wait` differs.
-            if call.is_read() && !call.wait.is_zero() {
+            // Servers that predate incarnations can reject a write's idempotency key if `wait` differs.
+            let is_recent = || self.affinity.chosen().is_some_and(|cluster| cluster.incarnation.is_some());
+            if !call.wait.is_zero() && (call.is_read() || is_recent()) {
                 call.to_mut().shorten_wait(waits_until.saturating_duration_since(Instant::now()));
             }
         }
@@ -255,7 +256,9 @@ impl Transport {
         exchange: impl Future<Output = Result<T, AttemptError>>,
     ) -> Result<T, AttemptError> {
         let started = Instant::now();
+        let pending = self.routes.start_attempt(route, call);
         let result = tokio::time::timeout(timeout, exchange).await;
+        pending.finish();
         let mut result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
         if let Err(failure) = &mut result
             && self.routes.endpoints.len() > 1

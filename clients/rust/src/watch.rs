@@ -64,18 +64,24 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
     }
 
     /// Watches changes from now on. The first update is [`Update::Synced`].
+    ///
+    /// Superseded by [`Self::from_now_v2`].
     #[must_use]
     pub fn from_now(self) -> Watch<I> {
         self.start(ResumePosition::Now)
     }
 
     /// Watches changes after `revision`.
+    ///
+    /// Superseded by [`Self::after_v2`].
     #[must_use]
     pub fn after(self, revision: u64) -> Watch<I> {
         self.start(ResumePosition::After(revision))
     }
 
     /// Sends the current state, then watches its changes.
+    ///
+    /// Superseded by [`Self::from_snapshot_v2`].
     #[must_use]
     pub fn from_snapshot(self) -> Watch<I> {
         self.start(ResumePosition::Snapshot)

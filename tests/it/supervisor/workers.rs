@@ -52,6 +52,15 @@ async fn a_job_that_finishes_after_sigterm_is_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_job_that_exceeds_its_time_limit_fails_even_if_it_exits_cleanly() {
+    let fixture = fixture().await;
+    fixture.script("stuck", "trap 'exit 0' TERM; ./job & wait");
+    let mut worker = fixture.start("coracle queue work q --once --time-limit 1s -- ./stuck");
+    assert_ne!(worker.code().await, Some(0));
+    assert_eq!(fixture.queue("dead").await, 1);
+}
+
+#[tokio::test]
 async fn ctrl_c_waits_and_a_second_signal_kills() {
     let fixture = fixture().await;
     let (mut worker, step) = fixture.start_job("coracle queue work q -- ./job").await;

@@ -23,7 +23,10 @@ pub fn read(file: &Path) -> Result<Secret, Failure> {
         false => File::open(file).and_then(Secret::read),
     };
     password.map_err(|why| {
-        Failure::Usage(format!("cannot read a password from the file: {why} path={}", file.display()))
+        Failure::Usage(format!(
+            "cannot read a password from the file: {why} path={}",
+            Secret::path_for_message(file)
+        ))
     })
 }
 

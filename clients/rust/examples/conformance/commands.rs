@@ -70,12 +70,17 @@ impl Driver {
         Ok(match command.op.as_str() {
             "describe" => json!({ "text": format!("{:?}", self.client()?) }),
             "put" => json!({ "revision": self.put(command).await? }),
-            "get" => match self.client()?.kv().get(&command.key).await? {
-                Some(entry) => {
-                    with_value(json!({ "found": true, "revision": entry.mod_revision }), entry.value.as_ref())
+            "get" => {
+                match tokio::time::timeout(limit(command.deadline_ms), self.client()?.kv().get(&command.key))
+                    .await??
+                {
+                    Some(entry) => with_value(
+                        json!({ "found": true, "revision": entry.mod_revision }),
+                        entry.value.as_ref(),
+                    ),
+                    None => json!({ "found": false }),
                 }
-                None => json!({ "found": false }),
-            },
+            }
             "list" => {
                 let (entries, _) = self.client()?.kv().list(&command.prefix).entries().await?;
                 json!({ "items": entries.iter().map(entry_json).collect::<Vec<_>>() })
@@ -91,6 +96,13 @@ impl Driver {
                 SessionState::Lost(_) => "lost",
             } }),
             "pick" => json!({ "instance": self.resolver(&command.service).await?.pick().map(|it| it.id) }),
+            "picks" => {
+                let (resolver, mut counts) = (self.resolver(&command.service).await?, BTreeMap::new());
+                for instance in (0..command.count).filter_map(|_| resolver.pick()) {
+                    *counts.entry(instance.id).or_insert(0) += 1;
+                }
+                json!({ "counts": counts })
+            }
             _ => self.execute_without_result(command).await.map(|()| json!({}))?,
         })
     }
@@ -169,6 +181,10 @@ impl Driver {
         if let Some(session) = command.session {
             acquire = acquire.session(&self.session(session)?);
         }
+        if let Some(outer) = command.within {
+            acquire =
+                acquire.within(lock(&self.target(outer).claim).as_ref().context("the target has no claim")?);
+        }
         let claim = Arc::new(acquire.wait(Duration::from_millis(command.wait_ms)).acquire().await?);
         *lock(&own.claim) = Some(Arc::clone(&claim));
         let acquired = json!({ "token": claim.token(), "session": claim.session().id() });
@@ -219,14 +235,19 @@ impl Target {
     async fn work(&self, client: &Coracle, command: &Command) -> Result<(), Error> {
         let (visibility, stop) = (command.visibility_ms.map(Duration::from_millis), self.cancel.notified());
         if let Some(queue) = &command.queue {
-            let mut worker = client.queue(queue).worker().concurrency(command.concurrency);
+            let mut worker = client
+                .queue(queue)
+                .worker()
+                .concurrency(command.concurrency)
+                .time_limit(limit(command.time_limit_ms));
             if let Some(visibility) = visibility {
                 worker = worker.visibility(visibility);
             }
             return worker.run_until(stop, |it| self.handle(command, it.value, it.headers)).await;
         }
         let subscription = client.topic(&command.topic).subscription(&command.subscription);
-        let mut worker = subscription.worker().concurrency(command.concurrency);
+        let mut worker =
+            subscription.worker().concurrency(command.concurrency).time_limit(limit(command.time_limit_ms));
         if let Some(visibility) = visibility {
             worker = worker.visibility(visibility);
         }
@@ -260,6 +281,10 @@ impl Drop for CancellationNotice<'_> {
             self.command.emit("job_cancelled", json!({ "job": job }));
         }
     }
+}
+
+fn limit(milliseconds: Option<u64>) -> Duration {
+    milliseconds.map_or(Duration::MAX, Duration::from_millis)
 }
 
 fn ttl(command: &Command) -> Result<Duration> {

@@ -29,6 +29,10 @@ pub struct Command {
     pub session: Option<u64>,
     pub ttl_ms: Option<u64>,
     pub wait_ms: u64,
+    pub within: Option<u64>,
+    pub deadline_ms: Option<u64>,
+    pub time_limit_ms: Option<u64>,
+    pub count: usize,
     pub queue: Option<String>,
     pub topic: String,
     pub subscription: String,
@@ -82,6 +86,9 @@ pub fn entry_json(entry: &Entry) -> Json {
 }
 
 pub fn error_json(error: &anyhow::Error) -> Json {
+    if error.is::<tokio::time::error::Elapsed>() {
+        return json!({ "kind": "cancelled", "message": error.to_string() });
+    }
     let Some(error) = error.downcast_ref::<Error>() else {
         return json!({ "kind": "other", "message": format!("{error:?}") });
     };

@@ -8,6 +8,7 @@ use coracle_api::{Code, Mode};
 use crate::claim_target::ClaimTarget;
 use crate::fencing_token::Fence;
 use crate::recipes::claim_handle::ClaimHandle;
+use crate::recipes::nesting::EnclosingSessions;
 use crate::session_status::GrantToken;
 use crate::{Error, LossReason, Session};
 
@@ -26,6 +27,8 @@ pub struct ClaimGuard {
     session: Session,
     /// Whether the session was opened for this claim and is closed with it.
     own_session: bool,
+    /// The locks that were declared to enclose this one.
+    enclosing: EnclosingSessions,
 }
 
 impl ClaimGuard {
@@ -37,7 +40,15 @@ impl ClaimGuard {
         session: Session,
         own_session: bool,
     ) -> Self {
-        Self { handle, claim, grant, mode, session, own_session }
+        Self { handle, claim, grant, mode, session, own_session, enclosing: EnclosingSessions::default() }
+    }
+
+    pub(crate) fn nested_in(self, enclosing: EnclosingSessions) -> Self {
+        Self { enclosing, ..self }
+    }
+
+    pub(crate) fn enclosing(&self) -> &EnclosingSessions {
+        &self.enclosing
     }
 
     /// Returns the fencing token, which is greater than that of every earlier holder.
@@ -104,10 +115,13 @@ impl ClaimGuard {
         // This precedes the check, so that a concurrent close either waits for the block or prevents its start.
         let _running = self.session.enter_block();
         self.check()?;
+        // A session that was passed in may also hold the locks of independent tasks.
+        let own = (self.own_session && self.claim.is_lock()).then(|| self.session.id());
+        let enclosing = EnclosingSessions::current().with(self.enclosing.ids()).with(own);
         let done = tokio::select! {
             biased;
             reason = self.lost() => return Err(self.loss_error(reason).into()),
-            done = block(self.fence()) => done,
+            done = enclosing.scope(block(self.fence())) => done,
         };
         self.check()?;
         done

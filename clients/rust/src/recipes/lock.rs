@@ -15,6 +15,7 @@ use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};
 use crate::escape::escape;
 use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
+use crate::recipes::nesting::EnclosingSessions;
 use crate::session::all_pages;
 use crate::session_status::GrantToken;
 use crate::{ClaimGuard, Coracle, Error, ListQuery, Session, WatchBuilder};
@@ -56,6 +57,7 @@ pub struct Acquire {
     owner: Option<String>,
     wait: Duration,
     on_waiting: Option<OnWaiting>,
+    within: EnclosingSessions,
 }
 
 impl Acquire {
@@ -70,6 +72,7 @@ impl Acquire {
             owner: None,
             wait: Duration::ZERO,
             on_waiting: None,
+            within: EnclosingSessions::default(),
         }
     }
 
@@ -83,6 +86,19 @@ impl Acquire {
     /// Sets the TTL of the dedicated session that is opened if none is given. The server's default is 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// Declares that the lock `outer` is not released while this one is awaited, so that a deadlock fails with
+    /// `would_deadlock`. Inside [`ClaimGuard::run`], that is automatic for a lock with a dedicated session.
+    pub fn within(mut self, outer: &ClaimGuard) -> Self {
+        self.within = self.within.with(outer.enclosing().ids()).with([outer.session().id()]);
+        self
+    }
+
+    /// Like [`Self::within`], for a lock that another process holds with this session.
+    pub fn within_session(mut self, session: SessionId) -> Self {
+        self.within = self.within.with([session]);
         self
     }
 
@@ -180,7 +196,8 @@ impl Acquire {
             Ok(GrantResponse { token, mode, revision }) => {
                 handle.set_release_call(&self.claim.release(session.id()).query("token", token.to_string()));
                 let grant = GrantToken { token, revision: revision.unwrap_or(token) };
-                Ok(ClaimGuard::new(handle, self.claim.clone(), grant, mode, session, own))
+                Ok(ClaimGuard::new(handle, self.claim.clone(), grant, mode, session, own)
+                    .nested_in(self.within.clone()))
             }
             Err(error) if own => {
                 handle.cancel_cleanup();
@@ -220,6 +237,9 @@ impl Acquire {
                 .query_some("owner", self.owner.as_deref());
             for (name, what) in &self.parameters {
                 call = call.query(name, what);
+            }
+            if self.claim.is_lock() {
+                call = EnclosingSessions::current().with(self.within.ids()).apply_to(call);
             }
             if let Some(value) = &self.value {
                 call = call.body(value.bytes.clone(), &value.content_type);
@@ -327,7 +347,7 @@ impl Locks {
     ) -> Result<AcquiredMany, Error> {
         let call =
             ApiCall::write(Method::POST, "/v1/locks").query("session", session.to_string()).waiting(wait);
-        let call = call.json(locks)?;
+        let call = EnclosingSessions::current().apply_to(call.json(locks)?);
         let releases =
             locks.items.iter().map(|lock| ClaimTarget::new(&LOCKS, &*lock.name).release(session)).collect();
         let mut handle = ClaimHandle::new(

@@ -66,11 +66,11 @@ impl DeliverySource {
             .query_some("reason", nack.reason.as_deref().map(truncate_text))
     }
 
-    pub(crate) async fn renew(
+    pub(crate) async fn renew<T: DeserializeOwned>(
         &self,
         receipts: Vec<String>,
         visibility: Option<Duration>,
-    ) -> Result<SettledMany, Error> {
+    ) -> Result<T, Error> {
         let call = self.write_call("renew").query_some("visibility", visibility.map(Span::from));
         self.client.request_json(call.json(&Receipts { receipts })?).await
     }
@@ -178,7 +178,7 @@ impl DeliverySource {
     ) -> Result<BootInstant, Error> {
         let requested = BootInstant::now();
         let Some(giving_back) = self.requeue(batch.receipts()) else { return Ok(requested) };
-        let renewed = match self.renew(batch.receipts(), visibility).await {
+        let renewed = match self.renew::<SettledMany>(batch.receipts(), visibility).await {
             Err(error) if error.is_stale_receipt() => Vec::new(),
             renewed => renewed?.items,
         };

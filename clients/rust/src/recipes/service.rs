@@ -45,6 +45,8 @@ impl Service {
     }
 
     /// Registers an instance once, without renewing it. Without a `ttl`, it stays until it is deregistered.
+    ///
+    /// Superseded by [`Self::put_v2`].
     pub async fn put(
         &self,
         id: &str,
@@ -68,6 +70,8 @@ impl Service {
     }
 
     /// Reports whether a call to an instance succeeded. Consecutive errors eject the instance for all callers.
+    ///
+    /// Superseded by [`Self::report_v2`].
     pub async fn report(&self, id: &str, succeeded: bool) -> Result<Instance, Error> {
         self.client.request_json(self.report_call(id, succeeded)).await
     }
@@ -78,11 +82,15 @@ impl Service {
     }
 
     /// Returns all instances, regardless of their status.
+    ///
+    /// Superseded by [`Self::show_v2`].
     pub async fn show(&self) -> Result<ServiceInstances, Error> {
         self.client.request_json(ApiCall::get(service_path(&self.name))).await
     }
 
     /// Returns the healthy instances, or all instances if the response is `degraded`.
+    ///
+    /// Superseded by [`Self::healthy_v2`].
     pub async fn healthy(&self) -> Result<ServiceInstances, Error> {
         self.client.request_json(ApiCall::get(service_path(&self.name)).flag("healthy", true)).await
     }
@@ -93,11 +101,14 @@ impl Service {
         Ok(self.client.send(call).await?.status == reqwest::StatusCode::OK)
     }
 
+    /// Superseded by [`Self::instance_v2`].
     pub async fn instance(&self, id: &str) -> Result<Instance, Error> {
         self.client.request_json(ApiCall::get(instance_path(&self.name, id))).await
     }
 
     /// Stops picking an instance, and removes it after `deadline`.
+    ///
+    /// Superseded by [`Self::drain_v2`].
     pub async fn drain(&self, id: &str, deadline: Duration) -> Result<Instance, Error> {
         self.client.request_json(self.drain_call(id, deadline)).await
     }
@@ -112,11 +123,15 @@ impl Service {
     }
 
     /// Replaces the service's configuration.
+    ///
+    /// Superseded by [`Self::configure_v2`].
     pub async fn configure(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, service_path(&self.name)).json(config)?).await
     }
 
     /// Like [`Self::configure`], but settings that are `None` stay as they are.
+    ///
+    /// Superseded by [`Self::amend_v2`].
     pub async fn amend(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
         self.client
             .request_json(
@@ -131,6 +146,8 @@ impl Service {
     }
 
     /// Watches the instances. Use [`Seen`] to maintain the current set from the updates.
+    ///
+    /// Superseded by [`Self::watch_v2`].
     pub fn watch(&self) -> WatchBuilder<Instance> {
         WatchBuilder::new(self.client.clone(), ApiCall::get(service_path(&self.name)))
     }
@@ -165,6 +182,8 @@ impl Services {
     }
 
     /// Starts a request to filter or count services.
+    ///
+    /// Superseded by [`Self::query_v2`].
     pub fn query(&self) -> ListQuery<ServiceView> {
         ListQuery::new(&self.client, "/v1/services")
     }
@@ -182,6 +201,11 @@ impl Pick {
     fn with(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.call = self.call.query(name, value);
         self
+    }
+
+    /// Picks each instance in turn. This is the default unless the service has a `strategy`.
+    pub fn round_robin(self) -> Self {
+        self.with("strategy", "round_robin")
     }
 
     /// Picks at random.
@@ -231,6 +255,8 @@ impl Pick {
     }
 
     /// Picks up to `count` distinct instances.
+    ///
+    /// Superseded by [`Self::several_v2`].
     ///
     /// # Errors
     /// `no_healthy_instance` if there is none. See [`Error`] for other failures.

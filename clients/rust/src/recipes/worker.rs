@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_api::queue::{Message, ReceivedV2};
-use coracle_api::{Code, Effect, Gap, TopicDelivery, TopicReceivedV2};
+use coracle_api::{Code, Effect, Gap, Span, TopicDelivery, TopicReceivedV2};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -23,7 +23,7 @@ use self::source::{Settings, WorkBatch};
 use crate::backoff::Backoff;
 use crate::cleanup::wait_for_pending_cleanups;
 use crate::recipes::receive::{DeliverySource, ReceiveOptions};
-use crate::{Error, Nack, Queue, Subscription};
+use crate::{Error, Nack, Queue, Session, Subscription};
 
 /// The most messages in one receive, and the most receipts in one renewal.
 const MAX_BATCH: usize = 100;
@@ -35,7 +35,7 @@ type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 /// | The handler | Its message is |
 /// |---|---|
 /// | Returns `Ok` | Acknowledged |
-/// | Returns `Err`, or panics | Requeued with the error as its reason. It is redelivered after the queue's `retry` backoff, or else after 1 s, doubling up to a minute |
+/// | Returns `Err`, panics, or exceeds the [time limit](Self::time_limit) | Requeued with the error as its reason. It is redelivered after the queue's `retry` backoff, or else after 1 s, doubling up to a minute |
 /// | Is still running when its delivery is lost | Left to the next receiver, and the handler is cancelled |
 /// | Is cancelled by a shutdown | Requeued at once, without counting as a delivery |
 ///
@@ -47,6 +47,8 @@ pub struct Worker<M> {
     concurrency: usize,
     visibility: Option<Duration>,
     owner: Option<String>,
+    session: Option<Session>,
+    time_limit: Duration,
     grace: Duration,
     on_error: Callback<Error>,
     on_gap: Callback<Gap>,
@@ -74,6 +76,8 @@ impl<M> Worker<M> {
             concurrency: 1,
             visibility: None,
             owner: None,
+            session: None,
+            time_limit: Duration::MAX,
             grace: Duration::from_secs(10),
             on_error: None,
             on_gap: None,
@@ -94,6 +98,19 @@ impl<M> Worker<M> {
         self
     }
 
+    /// Receives with `session`, which a `single_active` queue and an exclusive subscription require. Its deliveries end
+    /// with the session, and the worker then fails.
+    pub fn session(mut self, session: &Session) -> Self {
+        self.session = Some(session.clone());
+        self
+    }
+
+    /// Sets how long one handler may run before it is cancelled and its delivery fails. By default there is no limit.
+    pub fn time_limit(mut self, time_limit: Duration) -> Self {
+        self.time_limit = time_limit;
+        self
+    }
+
     /// Sets how long running handlers may continue once the worker has been told to stop. The default is 10 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
@@ -101,6 +118,7 @@ impl<M> Worker<M> {
     }
 
     /// Sets a callback for the errors that the worker survives, such as an unreachable cluster or a lost delivery.
+    /// Without one, they are logged.
     pub fn on_error(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
         self.on_error = Some(Arc::new(callback));
         self
@@ -172,17 +190,28 @@ impl<M> Worker<M> {
         if self.concurrency == 0 {
             return Err(Error::Invalid("a worker's concurrency must be at least 1".to_owned()));
         }
+        if self.time_limit.is_zero() {
+            return Err(Error::Invalid("a worker's time limit must be greater than zero".to_owned()));
+        }
         let client = &self.source.client;
         client.lifecycle.check_open()?;
         let result = tokio::select! {
             biased;
             () = client.lifecycle.closing() => Err(Error::Closed { effect: Effect::None }),
+            error = self.session_lost() => Err(error),
             result = self.work::<B, F, E>(stop, handler) => result,
         };
         // The cancelled receive and handlers settle their messages in the background.
         let calls = ["receive", "ack", "nack"].map(|verb| self.source.write_call(verb));
         futures::future::join_all(calls.iter().map(|call| wait_for_pending_cleanups(client, call))).await;
         result
+    }
+
+    async fn session_lost(&self) -> Error {
+        match &self.session {
+            Some(session) => Error::SessionLost(session.wait_for_loss(None).await),
+            None => std::future::pending().await,
+        }
     }
 
     async fn work<B, F, E>(&self, stop: impl Future, mut handler: impl FnMut(M) -> F) -> Result<(), Error>
@@ -242,7 +271,7 @@ impl<M> Worker<M> {
             max: u32::try_from(max).unwrap_or(1),
             wait: Duration::MAX,
             visibility: Some(renewer.visibility()),
-            session: None,
+            session: self.session.as_ref().map(Session::id),
             owner: self.owner.clone(),
         };
         let on_gap = self.on_gap.clone();
@@ -275,6 +304,11 @@ impl<M> Worker<M> {
                 Ok(result) => result.err().map(|error| reason(&error)),
                 Err(_) => Some("the handler panicked".to_owned()),
             },
+            () = tokio::time::sleep(self.time_limit) => {
+                let reason = format!("the handler exceeded its time limit of {}", Span::from(self.time_limit));
+                tracing::warn!(source = self.source.path, "{reason}");
+                Some(reason)
+            }
         };
         let nack = failure.map(|reason| Nack {
             reason: Some(reason),
@@ -306,8 +340,9 @@ impl<M> Worker<M> {
     }
 
     fn report(&self, error: &Error) {
-        if let Some(callback) = &self.on_error {
-            callback(error);
+        match &self.on_error {
+            Some(callback) => callback(error),
+            None => tracing::warn!(source = self.source.path, %error, "a worker continues after an error"),
         }
     }
 }

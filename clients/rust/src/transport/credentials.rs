@@ -137,12 +137,16 @@ impl Credentials {
 
 fn read_token(path: &Path) -> Result<Secret, String> {
     let token = std::fs::File::open(path).and_then(Secret::read_token);
-    token.map_err(|error| format!("cannot read the token file: {error} path={}", path.display()))
+    token.map_err(|error| {
+        format!("cannot read the token file: {error} path={}", Secret::path_for_message(path))
+    })
 }
 
 fn read_password(path: &Path) -> Result<Secret, String> {
     let password = std::fs::File::open(path).and_then(Secret::read);
-    password.map_err(|error| format!("cannot read the password file: {error} path={}", path.display()))
+    password.map_err(|error| {
+        format!("cannot read the password file: {error} path={}", Secret::path_for_message(path))
+    })
 }
 
 impl Transport {

@@ -42,10 +42,11 @@ impl FirstContact {
         self.on_waiting.is_some() && !self.is_made()
     }
 
-    /// Reports why a call avoids an endpoint that responds.
+    /// Reports why a call has not reached a node, or avoids an endpoint that responds.
     pub(super) fn report(&self, reason: &str) {
-        if let Some(callback) = self.on_waiting {
-            callback(reason);
+        match self.on_waiting {
+            Some(callback) => callback(reason),
+            None => tracing::warn!("{reason}"),
         }
     }
 
@@ -108,8 +109,8 @@ impl ConnectFailures {
         if contact.fails_fast && !is_silent {
             return Err(most_useful.clone());
         }
-        if let Some(callback) = contact.on_waiting.filter(|_| !contact.has_reported.swap(true, Relaxed)) {
-            callback(&most_useful.detail());
+        if !contact.has_reported.swap(true, Relaxed) {
+            contact.report(&most_useful.detail());
         }
         Ok(pause)
     }

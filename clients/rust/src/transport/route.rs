@@ -10,12 +10,16 @@ use coracle_tls::Refusal;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::call::ApiCall;
 use crate::transport::dns::DnsResolver;
 use crate::transport::tls::ReloadableTls;
+
+/// How long an endpoint may leave abandoned attempts without any response before the client leaves it.
+const MAX_SILENCE: Duration = Duration::from_secs(1);
 
 /// Identifies a route by the number of failovers that preceded it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,6 +50,42 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
+    last_finished: Option<Instant>,
+    /// The start of the first attempt that was abandoned after `last_finished`.
+    silent_since: Option<Instant>,
+}
+
+/// An attempt in progress. If its caller abandons it, that counts against the endpoint, because a caller whose deadline
+/// is shorter than the attempt's timeout would otherwise never leave a frozen node.
+pub(super) struct PendingAttempt<'a> {
+    routes: &'a Routes,
+    route: Route,
+    /// `None` once it has finished, and for a call that waits.
+    started: Option<Instant>,
+}
+
+impl PendingAttempt<'_> {
+    pub(super) fn finish(mut self) {
+        self.started = None;
+        let mut current = self.routes.current();
+        if current.route == self.route {
+            (current.last_finished, current.silent_since) = (Some(Instant::now()), None);
+        }
+    }
+}
+
+impl Drop for PendingAttempt<'_> {
+    fn drop(&mut self) {
+        let Some(started) = self.started else { return };
+        let mut current = self.routes.current();
+        if current.route == self.route
+            && current.last_finished.is_none_or(|finished| finished <= started)
+            && current.silent_since.get_or_insert(started).elapsed() >= MAX_SILENCE
+        {
+            drop(current);
+            self.routes.fail_over(self.route);
+        }
+    }
 }
 
 impl Routes {
@@ -76,12 +116,16 @@ impl Routes {
 
     /// Returns the current route and its connection pool for this kind of call.
     pub(super) fn pool_for(&self, call: &ApiCall) -> Result<(Route, reqwest::Client), Error> {
-        let CurrentRoute { route, calls, renewals } = &mut *self.current();
+        let CurrentRoute { route, calls, renewals, .. } = &mut *self.current();
         let pool = match if call.is_renewal() { renewals } else { calls } {
             Some(pool) => pool,
             none => none.insert(self.new_pool()?),
         };
         Ok((*route, pool.clone()))
+    }
+
+    pub(super) fn start_attempt(&self, route: Route, call: &ApiCall) -> PendingAttempt<'_> {
+        PendingAttempt { routes: self, route, started: call.wait.is_zero().then(Instant::now) }
     }
 
     /// Switches to the next endpoint with new connections, unless another call has already failed over from `route`.

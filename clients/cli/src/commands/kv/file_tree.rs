@@ -44,6 +44,10 @@ pub struct ScannedTree {
 pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<ScannedTree> {
     let mut tree = ScannedTree::default();
     let top = root.canonicalize().map_err(|error| with_path(root, &error))?;
+    if !top.is_dir() {
+        let hint = "expected a directory with one file per key; to convert another system's export, see the manual's migration pages";
+        return Err(with_path(root, &io::Error::new(io::ErrorKind::NotADirectory, hint)));
+    }
     // Each pending directory carries its ancestors. A link to one of them is a cycle.
     let mut folders = vec![(top.clone(), prefix.to_vec(), Vec::new())];
     while let Some((folder, base, mut ancestors)) = folders.pop() {

@@ -1,6 +1,7 @@
 //! The `lock` command, which holds a lock, optionally while a command runs, and inspects, breaks and transfers locks.
 
 use clap::Subcommand;
+use coracle_client::Acquire;
 use coracle_client::api::SessionId;
 
 use crate::commands::recipes::claim;
@@ -15,6 +16,7 @@ const EXAMPLES: &str = "Examples:
   coracle lock deploy -- ./deploy.sh              run the script while holding the lock
   coracle lock deploy --wait 0 -- ./deploy.sh     run it only if the lock is free; otherwise exit with code 4
   coracle lock deploy                             hold the lock until Ctrl-C
+  coracle lock a -- sh -c 'coracle lock b --within $CORACLE_LOCK_SESSION -- ./job'
   coracle lock show deploy
   coracle lock hold show -- true                  hold a lock that has the same name as a subcommand
 
@@ -87,6 +89,9 @@ pub struct LockHoldArgs {
     /// Free-form description of this claim, visible to clients that inspect the lock
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
+    /// Session of a lock that stays held while this one is awaited, so that a deadlock is detected; can be repeated
+    #[arg(long, value_name = "SESSION")]
+    pub within: Vec<SessionId>,
     #[command(flatten)]
     pub claim: claim::ClaimArgs,
 }
@@ -119,12 +124,14 @@ pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure>
 async fn hold(connection: &Connection, args: LockHoldArgs) -> Result<(), Failure> {
     let name = args.name.unwrap_or_default();
     if connection.curl {
+        let within: Vec<_> = args.within.iter().map(ToString::to_string).collect();
         let request = CurlRequest::new("POST", &["locks", &name, "acquire"])
             .with("mode", args.shared.then_some("shared"))
+            .with("within", (!within.is_empty()).then(|| within.join(",")))
             .with("note", args.note);
         return claim::print_curl(connection, request, args.claim);
     }
-    let mut lock = connection.client()?.lock(name);
+    let mut lock = args.within.into_iter().fold(connection.client()?.lock(name), Acquire::within_session);
     if args.shared {
         lock = lock.shared();
     }

@@ -1,6 +1,7 @@
 //! The `service` command, which registers, lists, picks, watches and drains service instances.
 
 mod check;
+mod config;
 mod dns;
 mod exec;
 
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use coracle_client::api::{self, InstanceV2, Ratio, Span};
+use coracle_client::api::{self, InstanceV2, Span};
 use coracle_client::{Coracle, Pick};
 
 use self::check::{CheckedInstance, HealthCheckArgs};
@@ -61,7 +62,7 @@ pub enum ServiceCommand {
     },
     /// Show or change a service's settings; settings that you do not specify are kept
     #[command(after_help = "Example:\n  coracle service config web --protect 0.5 --deregister-after 5m")]
-    Config(ServiceConfigArgs),
+    Config(config::ServiceConfigArgs),
 }
 
 const REGISTER: &str = "Examples:
@@ -152,7 +153,7 @@ pub struct ServiceRegisterArgs {
 pub struct PickArgs {
     /// Name of the service
     pub name: String,
-    /// Load balancing strategy [default: `round_robin`]
+    /// Load balancing strategy [default: the service's, or else `round_robin`]
     #[arg(long, value_enum)]
     pub strategy: Option<PickStrategyArg>,
     /// Key for --strategy sticky; the same key picks the same instance
@@ -208,30 +209,6 @@ pub struct ServiceWatchArgs {
     pub command: Vec<OsString>,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct ServiceConfigArgs {
-    /// Name of the service
-    pub name: String,
-    /// Protection threshold from 0 to 1: if a smaller fraction of the instances is healthy, all are returned
-    #[arg(long, value_name = "FRACTION")]
-    pub protect: Option<Ratio>,
-    /// How long an expired instance is shown as critical before it is deregistered
-    #[arg(long, value_name = "DURATION")]
-    pub deregister_after: Option<Span>,
-    /// Time over which a new instance ramps up to its full share of the traffic
-    #[arg(long, value_name = "DURATION")]
-    pub slow_start: Option<Span>,
-    /// Number of consecutive reported errors that eject an instance; 0 disables ejection
-    #[arg(long, value_name = "N")]
-    pub eject_errors: Option<u16>,
-    /// How long an instance stays ejected
-    #[arg(long, value_name = "DURATION")]
-    pub eject_for: Option<Span>,
-    /// Reset the settings that you do not specify to their defaults
-    #[arg(long)]
-    reset: bool,
-}
-
 fn parse_pair(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as owner=ann")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -268,7 +245,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
             connection.output().item(&draining, &[("leaves", leaves)])
         }
-        ServiceCommand::Config(args) => configure(connection, args).await,
+        ServiceCommand::Config(args) => config::configure(connection, args).await,
     }
 }
 
@@ -325,7 +302,7 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
 }
 
 async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), Failure> {
-    let query = connection.client()?.services().query();
+    let query = connection.client()?.services().query_v2();
     let header = ["SERVICE", "INSTANCES", "HEALTHY", "EJECTED", "PERMANENT"];
     args.print(connection, query, &header, |service| {
         vec![
@@ -368,6 +345,9 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
         return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
     }
     let picked = build_pick(&connection.client()?, &args).several_v2(args.n).await?;
+    if let Some(warning) = &picked.warning {
+        report!("coracle: {warning}");
+    }
     if picked.degraded {
         report!("coracle: too few instances are healthy, so the pick may be an unhealthy one");
     }
@@ -381,7 +361,8 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
 fn build_pick(client: &Coracle, args: &PickArgs) -> Pick {
     let pick = client.service(args.name.clone()).pick();
     let pick = match args.strategy {
-        None | Some(PickStrategyArg::RoundRobin) => pick,
+        None => pick,
+        Some(PickStrategyArg::RoundRobin) => pick.round_robin(),
         Some(PickStrategyArg::Random) => pick.random(),
         Some(PickStrategyArg::Weighted) => pick.weighted(),
         Some(PickStrategyArg::Least) => pick.least(),
@@ -391,46 +372,4 @@ fn build_pick(client: &Coracle, args: &PickArgs) -> Pick {
     let pick = args.tag.iter().fold(pick, |pick, tag| pick.tag(tag));
     let pick = args.exclude.iter().fold(pick, |pick, id| pick.exclude(id));
     args.wait.iter().fold(pick, |pick, wait| pick.wait((*wait).into()))
-}
-
-async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(), Failure> {
-    let config = api::ServiceConfig {
-        protect: args.protect,
-        deregister_after: args.deregister_after,
-        slow_start: args.slow_start,
-        eject_errors: args.eject_errors,
-        eject_for: args.eject_for,
-    };
-    let service = connection.client()?.service(args.name);
-    let service_info = match (config == api::ServiceConfig::default(), args.reset) {
-        (true, true) => return show_config(connection, &service.reset().await?, None),
-        (true, false) => {
-            let config = service.show().await?.config;
-            return show_config(connection, &config.clone().unwrap_or_default(), config.as_ref());
-        }
-        (false, true) => service.configure(&config).await?,
-        (false, false) => service.amend(&config).await?,
-    };
-    show_config(connection, &service_info, service_info.config.as_ref())
-}
-
-fn show_config(
-    connection: &Connection,
-    service_info: &impl serde::Serialize,
-    config: Option<&api::ServiceConfig>,
-) -> Result<(), Failure> {
-    let Some(config) = config else {
-        return connection.output().item(service_info, &[("settings", "default".to_owned())]);
-    };
-    let text = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();
-    connection.output().item(
-        service_info,
-        &[
-            ("protect", config.protect.unwrap_or_default().to_string()),
-            ("deregister after", text(config.deregister_after)),
-            ("slow start", text(config.slow_start)),
-            ("eject errors", config.eject_errors.unwrap_or_default().to_string()),
-            ("eject for", text(config.eject_for)),
-        ],
-    )
 }

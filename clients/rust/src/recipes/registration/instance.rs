@@ -28,6 +28,8 @@ impl Instance {
     }
 
     /// Creates an instance from an API request body.
+    ///
+    /// Superseded by [`Self::from_registration_v2`].
     pub fn from_registration(body: RegistrationBody) -> Self {
         Self::from_registration_v2(body.into())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::{Code, InstanceRenewed, Status};
+use coracle_api::{Code, Effect, InstanceRenewed, Status};
 use tokio::time::Instant;
 
 use super::{InstanceUpdates, RegistrationEnd, RegistrationShared, RegistrationState, lock};
@@ -25,6 +25,8 @@ pub(super) async fn renew_loop(
     // The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
     // `maintenance` that an operator set since the previous renewal.
     let mut correction = None;
+    // A registration of unknown effect may have replaced the generation, so a renewal would look like a takeover.
+    let mut must_register = false;
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
         let started = Instant::now();
@@ -36,7 +38,11 @@ pub(super) async fn renew_loop(
         let timeout = transport.attempt_timeout.min(third);
         let sent = BootInstant::now();
         // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
-        let renewal = clock::timeout_at(sent + timeout + TICK, renew(&shared, &updates, timeout)).await;
+        let renewal = if must_register {
+            Some(Err(InstanceRenewalError::Gone))
+        } else {
+            clock::timeout_at(sent + timeout + TICK, renew(&shared, &updates, timeout)).await
+        };
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
             // The instance's session may belong to the principal of earlier credentials. Registering again takes it
@@ -68,15 +74,21 @@ pub(super) async fn renew_loop(
                 });
                 continue;
             }
-            Err(InstanceRenewalError::Ended(end)) => return shared.end(end),
+            Err(InstanceRenewalError::Ended(end)) => {
+                tracing::warn!(reason = ?end, "a service registration has ended");
+                return shared.end(end);
+            }
             Err(InstanceRenewalError::Gone) => match shared.register().await {
                 Ok(first) => {
                     backoff.reset();
                     rejections.reset();
-                    due = first;
+                    (due, must_register) = (first, false);
                     continue;
                 }
-                Err(error) => (error.auth_rejection(), error.retry_delay(backoff.next())),
+                Err(error) => {
+                    must_register |= error.effect() == Effect::Unknown;
+                    (error.auth_rejection(), error.retry_delay(backoff.next()))
+                }
             },
             Err(InstanceRenewalError::Rejected(reason)) => {
                 (Some(reason), third.min(ROTATION_POLL).max(backoff.next().min(third)))
@@ -85,6 +97,7 @@ pub(super) async fn renew_loop(
         };
         *lock(&shared.refusal) = rejection;
         if let Err(reason) = rejections.check(rejection, started) {
+            tracing::warn!(%reason, "a service registration has ended");
             return shared.end(RegistrationEnd::Refused(reason));
         }
         if !is_draining {
@@ -116,7 +129,7 @@ async fn renew(
     let error =
         match shared.client.transport.send_hedged(&shared.renew_call(updates), shared.ttl, timeout).await {
             Ok(Ok(response)) => return response.json().map_err(|_| FAILED),
-            Ok(Err(failure)) => failure.into_error(coracle_api::Effect::None),
+            Ok(Err(failure)) => failure.into_error(Effect::None),
             Err(error) => error,
         };
     if let Some(reason) = error.auth_rejection() {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coracle_api::Code;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, IteratorRandom};
 use reqwest::StatusCode;
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -26,6 +27,7 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct Resolver {
     copy: watch::Receiver<LocalCopy>,
+    turn: Arc<AtomicUsize>,
     _task: Arc<PollTask>,
 }
 
@@ -64,12 +66,15 @@ impl ResolvedInstance {
 #[derive(Deserialize)]
 struct HealthyInstances {
     items: Vec<ResolvedInstance>,
+    strategy: Option<String>,
     revision: u64,
 }
 
 #[derive(Debug, Default)]
 struct LocalCopy {
     instances: Vec<ResolvedInstance>,
+    /// The service's strategy as text, because a newer server may have others.
+    strategy: Option<String>,
     error: Option<Arc<Error>>,
 }
 
@@ -91,7 +96,8 @@ impl Service {
         let (sender, copy) = watch::channel(LocalCopy::default());
         let after = self.poll(None, &sender).await?;
         let task = tokio::spawn(self.clone().poll_loop(after, sender));
-        Ok(Resolver { copy, _task: Arc::new(PollTask(task.abort_handle())) })
+        let turn = Arc::new(usize::from(rand::random::<u16>()).into());
+        Ok(Resolver { copy, turn, _task: Arc::new(PollTask(task.abort_handle())) })
     }
 
     async fn poll_loop(self, mut after: Option<u64>, copy: watch::Sender<LocalCopy>) {
@@ -106,6 +112,9 @@ impl Service {
                 Err(error) => {
                     let pause = error.retry_delay(backoff.next());
                     let is_closed = matches!(error, Error::Closed { .. });
+                    if !is_closed && copy.borrow().error.is_none() {
+                        tracing::warn!(service = self.name, %error, "a resolver's instances may be out of date");
+                    }
                     copy.send_modify(|copy| copy.error = Some(Arc::new(error)));
                     if is_closed {
                         return;
@@ -125,32 +134,42 @@ impl Service {
         if let Some(after) = after {
             call = call.query("after", after.to_string()).waiting(MAX_LONG_POLL);
         }
-        let (instances, revision) = match self.client.send(call).await {
+        let (instances, strategy, revision) = match self.client.send(call).await {
             Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
                 return Ok(response.number_header("coracle-revision").max(after));
             }
             Ok(response) => {
-                let HealthyInstances { items, revision } = response.json()?;
-                (items, Some(revision))
+                let HealthyInstances { items, strategy, revision } = response.json()?;
+                (items, strategy, Some(revision))
             }
             Err(Error::Problem(problem)) if problem.code == Code::ServiceNotFound => {
-                (Vec::new(), problem.revision)
+                (Vec::new(), None, problem.revision)
             }
             Err(error) => return Err(error),
         };
-        copy.send_replace(LocalCopy { instances, error: None });
+        copy.send_replace(LocalCopy { instances, strategy, error: None });
         Ok(revision)
     }
 }
 
 impl Resolver {
-    /// Picks an instance at random, in proportion to the weights. Returns `None` if none has a weight above 0.
+    /// Picks an instance by the service's `strategy`, or else at random in proportion to the weights. Returns `None` if
+    /// none has a weight above 0.
     ///
     /// The service's `slow_start` does not apply. Use [`Service::pick`] for that and for the other strategies.
     #[must_use]
     pub fn pick(&self) -> Option<ResolvedInstance> {
-        let instances = &self.copy.borrow().instances;
-        instances.choose_weighted(&mut rand::rng(), |instance| u64::from(instance.weight)).ok().cloned()
+        let LocalCopy { instances, strategy, .. } = &*self.copy.borrow();
+        let mut usable = instances.iter().filter(|instance| instance.weight > 0);
+        let picked = match strategy.as_deref() {
+            Some("round_robin") => {
+                let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+                usable.nth(turn.checked_rem(usable.clone().count())?)
+            }
+            Some("random") => usable.choose(&mut rand::rng()),
+            _ => instances.choose_weighted(&mut rand::rng(), |instance| u64::from(instance.weight)).ok(),
+        };
+        picked.cloned()
     }
 
     /// Returns all instances in the copy.

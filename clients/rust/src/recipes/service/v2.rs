@@ -1,12 +1,13 @@
-//! The counterparts of the service calls that use the successor types, whose instances have `note` and `unverified`.
+//! The counterparts of the service calls that use the successor types, which have all fields.
 
 use std::time::Duration;
 
-use coracle_api::{InstanceV2, PickedV2, RegistrationV2, ServiceInstancesV2};
+use coracle_api::{InstanceV2, PickedV2, RegistrationV2, ServiceConfigV2, ServiceInstancesV2, ServiceV2};
+use reqwest::Method;
 
-use super::{Pick, Service, instance_path, service_path};
+use super::{Pick, Service, Services, instance_path, service_path};
 use crate::call::ApiCall;
-use crate::{Error, WatchBuilder};
+use crate::{Error, ListQuery, WatchBuilder};
 
 #[allow(clippy::missing_errors_doc, reason = "documented on the type")]
 impl Service {
@@ -45,9 +46,27 @@ impl Service {
         self.client.request_json(self.drain_call(id, deadline)).await
     }
 
+    /// Like [`Self::configure`], with the strategy. A strategy of `None` keeps the current one.
+    pub async fn configure_v2(&self, config: &ServiceConfigV2) -> Result<ServiceV2, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, service_path(&self.name)).json(config)?).await
+    }
+
+    /// Like [`Self::amend`], with the strategy.
+    pub async fn amend_v2(&self, config: &ServiceConfigV2) -> Result<ServiceV2, Error> {
+        let call = ApiCall::write(Method::PUT, service_path(&self.name)).flag("merge", true);
+        self.client.request_json(call.json(config)?).await
+    }
+
     /// Like [`Self::watch`], with the instances' notes. Use [`SeenV2`](crate::SeenV2) to maintain the current set.
     pub fn watch_v2(&self) -> WatchBuilder<InstanceV2> {
         WatchBuilder::new(self.client.clone(), ApiCall::get(service_path(&self.name)))
+    }
+}
+
+impl Services {
+    /// Like [`Self::query`], with the services' strategies.
+    pub fn query_v2(&self) -> ListQuery<ServiceV2> {
+        ListQuery::new(&self.client, "/v1/services")
     }
 }
 

@@ -84,11 +84,22 @@ impl Subscription {
     }
 
     /// Restarts the visibility timeout of deliveries. `visibility` defaults to the subscription's setting.
+    ///
+    /// Superseded by [`Self::renew_v2`].
     pub async fn renew(
         &self,
         receipts: Vec<String>,
         visibility: Option<Duration>,
     ) -> Result<SettledMany, Error> {
+        self.delivery_source().renew(receipts, visibility).await
+    }
+
+    /// Like [`Self::renew`], with the time for which each delivery is now valid.
+    pub async fn renew_v2(
+        &self,
+        receipts: Vec<String>,
+        visibility: Option<Duration>,
+    ) -> Result<coracle_api::SettledManyV2, Error> {
         self.delivery_source().renew(receipts, visibility).await
     }
 

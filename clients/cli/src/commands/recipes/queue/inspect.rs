@@ -124,6 +124,9 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
     ];
     fields
         .extend(queue.dropped.map(|count| ("dropped", format!("{count} (past their ttl or the retention)"))));
+    fields.extend(
+        queue.overdue_since.map(|since| ("overdue", format!("a message is in flight since {since}"))),
+    );
     if let Some(Totals { sent, acked, failed, dead, since, .. }) = queue.totals {
         fields.push((
             "totals",

@@ -52,7 +52,10 @@ pub struct QueueWorkArgs {
     /// Delay before a message is retried after exit code 75
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     retry_delay: Span,
-    /// Time between SIGTERM and SIGKILL for the commands when the worker is stopped
+    /// Time after which a command is stopped and its delivery fails [default: no limit]
+    #[arg(long, value_name = "DURATION")]
+    time_limit: Option<Span>,
+    /// Time between SIGTERM and SIGKILL for a command that is stopped
     #[arg(long, value_name = "DURATION", default_value = "7s")]
     grace: Span,
     /// Name of this worker, shown on its messages while they are in flight
@@ -78,6 +81,9 @@ enum WorkerStage {
 }
 
 pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Failure> {
+    if work.time_limit == Some(Span::ZERO) {
+        return Err(Failure::Usage("--time-limit must be greater than 0; omit it for no limit".to_owned()));
+    }
     if connection.curl {
         return print_curl(connection, &work);
     }
@@ -132,6 +138,11 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
 
 fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failure> {
     reject_dot_segment(&work.queue)?;
+    if work.time_limit.is_some() {
+        return Err(Failure::Usage(
+            "--curl cannot print a time limit; run the command under `timeout` instead".to_owned(),
+        ));
+    }
     report!("coracle: the printed command processes one message at a time, and does not renew its delivery");
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();

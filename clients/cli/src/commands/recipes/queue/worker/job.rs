@@ -1,5 +1,6 @@
 //! Processes one message for `queue work`: runs the command, then acknowledges or requeues the message.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::Code;
@@ -38,8 +39,8 @@ pub async fn process(
     work: &QueueWorkArgs,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
-    let end = match run(queue, &job, work, &mut stages).await {
-        Ok(Some(end)) => end,
+    let (end, is_over_time) = match run(queue, &job, work, &mut stages).await {
+        Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(&job, work, "the message was deleted"),
         Err(failure) => {
             settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
@@ -47,7 +48,7 @@ pub async fn process(
         }
     };
     let nack = match end.code() {
-        0 => None,
+        0 if !is_over_time => None,
         _ if end.is_lost => {
             let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
             return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
@@ -57,6 +58,12 @@ pub async fn process(
                 reason => report_lost(&job, work, &reason.to_string()),
             };
         }
+        // A command that handles SIGTERM may exit with 0 although its work is incomplete.
+        _ if is_over_time => Some(Nack {
+            delay: backoff(queue, job.message().deliveries).await,
+            reason: Some("the command exceeded its time limit".to_owned()),
+            ..Nack::default()
+        }),
         // Shells and `env` use the same codes for a program that they cannot start.
         code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
             settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
@@ -73,7 +80,7 @@ pub async fn process(
     ) {
         end.kill_leftovers();
     }
-    if work.once && end.code() != 0 { Err(Failure::Exit(end.code())) } else { Ok(()) }
+    if work.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
 }
 
 fn report_lost(job: &Job, work: &QueueWorkArgs, reason: &str) -> Result<(), Failure> {
@@ -81,13 +88,14 @@ fn report_lost(job: &Job, work: &QueueWorkArgs, reason: &str) -> Result<(), Fail
     if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
 }
 
-/// Runs the command to its end. Returns `None` if it was killed because its message was deleted.
+/// Runs the command to its end, and also returns whether it exceeded the time limit. Returns `None` if it was killed
+/// because its message was deleted.
 async fn run(
     queue: &Queue,
     job: &Job,
     work: &QueueWorkArgs,
     stages: &mut watch::Receiver<WorkerStage>,
-) -> Result<Option<CommandExit>, Failure> {
+) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for();
     let mut running = SupervisedCommand::new(&work.command)
         .env("CORACLE_QUEUE", queue.name())
@@ -104,9 +112,16 @@ async fn run(
         job.deleted().await;
         tokio::time::sleep(SHORT_JOB).await;
     });
+    let mut time_limit = pin!(tokio::time::sleep(work.time_limit.map_or(Duration::MAX, Into::into)));
+    let mut is_over_time = false;
     loop {
         tokio::select! {
-            end = running.wait() => return Ok(Some(end)),
+            end = running.wait() => return Ok(Some((end, is_over_time))),
+            () = &mut time_limit, if !is_over_time => {
+                report!("coracle: the command exceeded its time limit, stopping it message={}", job.message().id);
+                is_over_time = true;
+                running.stop();
+            }
             () = &mut deleted => {
                 running.forward(Signal::SIGKILL);
                 running.wait().await;
