@@ -51,7 +51,7 @@ export class Value {
     }
   }
 
-  /** Makes `JSON.stringify` show the value as `text`, or as `base64` if it is not UTF-8. */
+  /** Makes `JSON.stringify` show the value as `text`, or as `base64` if it is not UTF-8. @internal */
   toJSON(): { contentType: string; text?: string; base64?: string } {
     const { contentType } = this;
     try {

@@ -15,7 +15,7 @@ test('a client warns once if its first calls reach no node, but not during a lon
   await until(() => logged.length > 0);
   controller.abort();
   await Promise.allSettled(calls);
-  assert.equal(logged.length, 1);
+  assert.equal(logged.length, 1, logged.join('\n'));
   assert.ok(logged[0].includes(`no node has responded yet at ${url}`));
 });
 

@@ -45,13 +45,14 @@ for (const keepAlive of ['event-loop', 'thread']) {
 
 test('awaiting a loss or a change keeps the process alive', async (t) => {
   const c = connect(t);
-  const output = runProgram(`
+  const source = `
     const held = await coracle.lock('awaited').acquire();
     console.log((await held.lost()).reason);
     const mirror = await coracle.kv.mirror('awaited/');
     await coracle.kv.put('ready', '');
     for await (const copy of mirror.changes()) if (copy.size > 0) break;
-    console.log('changed');`);
+    console.log('changed');`;
+  const output = runProgram(source, { log: /its claim was revoked/ });
   await until(async () => (await c.api.locksList({ prefix: 'awaited' })).items.length > 0);
   await c.lock('awaited').break();
   await until(() => c.kv.get('ready'));

@@ -72,7 +72,7 @@ export function warnings(t) {
 }
 
 /** Runs a module in a new process, with a `coracle` client, and returns its output once it has ended by itself. */
-export async function runProgram(source, { options = {}, flags = [] } = {}) {
+export async function runProgram(source, { options = {}, flags = [], log = /^$/ } = {}) {
   const prelude = `
     import assert from 'node:assert/strict';
     import { Coracle, Value } from 'coracle-client';
@@ -80,6 +80,6 @@ export async function runProgram(source, { options = {}, flags = [] } = {}) {
   const args = [...flags, '--input-type=module', '--eval', prelude + source];
   const cwd = new URL('..', import.meta.url);
   const { stdout, stderr } = await promisify(execFile)(process.execPath, args, { cwd, timeout: PATIENCE });
-  assert.equal(stderr, '');
+  assert.match(stderr, log);
   return stdout.trim();
 }

@@ -100,10 +100,7 @@ export class Resolver extends LocalCopy {
         const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
         if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
         if (reply.data) [this.#instances, this.#isDegraded] = [reply.data.items, reply.data.degraded];
-        if (reply.data)
-          this.#strategy = STRATEGIES.find(
-            (known) => known === (reply.data?.config as { strategy?: string } | undefined)?.strategy,
-          );
+        if (reply.data) this.#strategy = STRATEGIES.find((known) => known === reply.data?.strategy);
         after = revisionOf(reply) ?? reply.data?.revision ?? after;
         this.updated(after ?? 0, reply.data !== undefined);
       } catch (error) {

@@ -17,6 +17,7 @@ export class FirstContact {
   readonly #done = new AbortController();
   #failure: string | undefined;
   #isWatching = false;
+  #steps = 0;
 
   constructor(endpoints: readonly string[], closed: AbortSignal) {
     this.#endpoints = endpoints;
@@ -29,6 +30,8 @@ export class FirstContact {
     if (!this.#isWatching) this.#watch().catch(() => undefined);
     return (failure) => {
       this.#attempts.delete(isWaiting);
+      // A long poll that its caller has ended was no failure to reach a node.
+      if (failure === undefined && isWaiting()) this.#steps = 0;
       this.#failure = failure ?? this.#failure;
     };
   }
@@ -40,7 +43,9 @@ export class FirstContact {
 
   async #watch(): Promise<void> {
     this.#isWatching = true;
-    for (let step = 0; step < STEPS; step++) await sleep(PATIENCE / STEPS, [this.#done.signal, this.#closed], true);
+    for (this.#steps = 0; this.#steps < STEPS; this.#steps++) {
+      await sleep(PATIENCE / STEPS, [this.#done.signal, this.#closed], true);
+    }
     const isIdle = this.#attempts.size === 0 && this.#failure === undefined;
     if (isIdle || [...this.#attempts].some((isWaiting) => isWaiting())) {
       this.#isWatching = false;
