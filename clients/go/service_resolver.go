@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strconv"
@@ -15,6 +16,8 @@ import (
 type Resolver struct {
 	localCopy
 	instances []api.Instance
+	// strategy is the service's setting, which may be empty or unknown.
+	strategy string
 	// credit is how many picks each instance is owed, for a smooth weighted round robin.
 	credit map[string]int64
 }
@@ -37,10 +40,13 @@ func (s *Service) Resolver(ctx context.Context, options ...Option) (*Resolver, e
 }
 
 func (r *Resolver) replace(service *api.ServiceInstances) {
-	previous := r.credit
-	r.instances, r.credit = nil, map[string]int64{}
+	previous, strategy := r.credit, r.strategy
+	r.instances, r.strategy, r.credit = nil, "", map[string]int64{}
 	if service != nil {
-		r.instances = service.Items
+		r.instances, r.strategy = service.Items, string(service.Strategy)
+	}
+	if r.strategy != strategy {
+		previous = nil
 	}
 	for _, instance := range r.instances {
 		r.credit[instance.ID] = previous[instance.ID]
@@ -54,8 +60,9 @@ func (r *Resolver) Instances() []api.Instance {
 	return slices.Clone(r.instances)
 }
 
-// Pick returns the instances in turn, in proportion to their weights, except for those with the excluded IDs. It
-// reports false if there is none. It sends no request, and ignores the service setting slow_start.
+// Pick returns an instance that has none of the excluded IDs and a weight above 0, or false if there is none. It follows
+// the service's strategy, and by default returns the instances in turn, in proportion to their weights. It sends no
+// request, and ignores the service setting slow_start.
 func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,8 +75,19 @@ func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 		if instance.Weight == 0 || slices.Contains(exclude, instance.ID) {
 			continue
 		}
-		total += instance.Weight
-		r.credit[instance.ID] += instance.Weight
+		if r.strategy == "random" {
+			// Keeping the nth candidate with a probability of 1/n gives each the same chance.
+			if total++; rand.N(total) == 0 {
+				best = instance
+			}
+			continue
+		}
+		share := instance.Weight
+		if r.strategy == "round_robin" {
+			share = 1
+		}
+		total += share
+		r.credit[instance.ID] += share
 		if best == nil || r.credit[instance.ID] > r.credit[best.ID] {
 			best = instance
 		}
@@ -77,7 +95,9 @@ func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 	if best == nil {
 		return api.Instance{}, false
 	}
-	r.credit[best.ID] -= total
+	if r.strategy != "random" {
+		r.credit[best.ID] -= total
+	}
 	return *best, true
 }
 

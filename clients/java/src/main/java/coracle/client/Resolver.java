@@ -133,7 +133,7 @@ public final class Resolver implements AutoCloseable {
                         return completedFuture(null);
                     }
                     source = context.transport().cluster();
-                    service.ifPresent(found -> replace(found.items(), found.degraded(), null));
+                    service.ifPresent(found -> replace(found.items(), found.degraded(), found.strategy()));
                     after = service.map(Model.ServiceInstances::revision)
                             .or(response::revision)
                             .orElse(position);
