@@ -1,0 +1,1 @@
+"""Compares the client libraries with `api/openapi.json`."""
