@@ -18,24 +18,25 @@ const maxSecretBytes = 16 << 10
 
 var pathPrefix = regexp.MustCompile(`^([/.~\\]|[A-Za-z]:[/\\])`)
 
-// ReadPassword returns the only line of a file that is not blank, including its spaces.
+// ReadPassword returns the only line of a file that is not blank, including its spaces. Several such lines are one
+// password, because programs may rely on that.
 func ReadPassword(path string) (string, error) {
 	password, err := readLine(path)
 	return password, secretError("password", path, err)
 }
 
-// ReadToken returns the only word of a file.
+// ReadToken returns the only line of a file, trimmed.
 func ReadToken(path string) (string, error) {
 	token, err := readLine(path)
 	if token = strings.TrimSpace(token); err == nil && !IsToken(token) {
-		token, err = "", errors.New("it is not one word of ASCII")
+		token, err = "", errors.New("it is not one line of printable ASCII")
 	}
 	return token, secretError("token", path, err)
 }
 
-// IsToken reports whether text is one word of printable ASCII.
+// IsToken reports whether text is printable ASCII.
 func IsToken(text string) bool {
-	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 func readLine(path string) (string, error) {
@@ -62,7 +63,7 @@ func readLine(path string) (string, error) {
 			continue
 		}
 		if found != "" {
-			return "", errors.New("it has several lines")
+			return strings.TrimRight(text, "\r\n"), nil
 		}
 		found = line
 	}

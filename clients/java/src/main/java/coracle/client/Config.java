@@ -59,11 +59,10 @@ public final class Config {
             Path password = file.apply("PASSWORD_FILE")
                     .orElseThrow(() -> new InvalidException("CORACLE_USER is set, so set CORACLE_PASSWORD_FILE too"));
             config.credentials = new Credentials.Login(
-                    Text.checked("the user", variable.apply("USER").get()),
-                    new SecretFile("password", password, false));
+                    Text.checked("the user", variable.apply("USER").get()), new SecretFile("password", password));
         } else if (variable.apply("TOKEN_FILE").isPresent()) {
             config.credentials = new Credentials.TokenFile(
-                    new SecretFile("token", file.apply("TOKEN_FILE").get(), false));
+                    new SecretFile("token", file.apply("TOKEN_FILE").get()));
         }
         file.apply("CACERT").ifPresent(config::caFile);
         Optional<Path> key = file.apply("KEY");
@@ -148,15 +147,14 @@ public final class Config {
         if (Text.checked("the access token", token).isBlank()) {
             throw new InvalidException("the access token is blank; pass a token, or set none");
         }
-        String secret = SecretFile.trimToken(token, "the access token is not one word of ASCII");
+        String secret = SecretFile.trimToken(token, "the access token is not one line of printable ASCII");
         credentials = new Credentials.Token(() -> secret);
         return this;
     }
 
     /** Authenticates with the token in a file, which is read again whenever the cluster rejects the token. */
     public Config tokenFile(Path file) {
-        credentials =
-                new Credentials.TokenFile(new SecretFile("token", Arguments.required("the token file", file), true));
+        credentials = new Credentials.TokenFile(new SecretFile("token", Arguments.required("the token file", file)));
         return this;
     }
 
@@ -170,8 +168,7 @@ public final class Config {
     /** Logs in with the password in the first line of a file. */
     public Config login(String user, Path passwordFile) {
         Arguments.required("the password file", passwordFile);
-        credentials =
-                new Credentials.Login(Text.checked("the user", user), new SecretFile("password", passwordFile, true));
+        credentials = new Credentials.Login(Text.checked("the user", user), new SecretFile("password", passwordFile));
         return this;
     }
 

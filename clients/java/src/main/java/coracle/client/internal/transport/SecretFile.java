@@ -3,7 +3,9 @@ package coracle.client.internal.transport;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import coracle.client.errors.InvalidException;
+import coracle.client.internal.Engine;
 import java.io.IOException;
+import java.lang.System.Logger.Level;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.nio.file.AccessDeniedException;
@@ -16,17 +18,17 @@ import java.util.Objects;
 import java.util.regex.Pattern;
 
 /**
- * A token or password file, which is read as the command line reads it. Its path is shown only if it cannot be the
- * secret itself.
+ * A token or password file, which is read as the command line reads it, except that further lines are ignored. Its
+ * path is shown only if it cannot be the secret itself.
  *
  * @param what "token" or "password"
- * @param allowsMoreLines whether lines after the secret are ignored, which the methods of {@code Config} promise
  */
-public record SecretFile(String what, Path path, boolean allowsMoreLines) {
+public record SecretFile(String what, Path path) {
     private static final int MAX_BYTES = 16 * 1024;
     private static final Pattern PATH_START = Pattern.compile("[/.~\\\\]|[A-Za-z]:[/\\\\]");
     private static final Pattern BLANK = Pattern.compile("\\p{IsWhite_Space}*");
-    private static final Pattern TOKEN = Pattern.compile("\\p{IsWhite_Space}*([!-~]+)\\p{IsWhite_Space}*");
+    private static final Pattern TOKEN =
+            Pattern.compile("\\p{IsWhite_Space}*([!-~](?:[ -~]*[!-~])?)\\p{IsWhite_Space}*");
 
     /** Returns the token without surrounding white space, or fails with {@code error}. */
     public static String trimToken(String text, String error) {
@@ -38,18 +40,21 @@ public record SecretFile(String what, Path path, boolean allowsMoreLines) {
     }
 
     String readToken() {
-        return trimToken(readLine(), describe("it is not one word of ASCII"));
+        return trimToken(readLine(), describe("it is not printable ASCII"));
     }
 
-    /** Returns the line that is not blank, including its spaces. */
+    /** Returns the first line that is not blank, including its spaces. */
     String readLine() {
         List<String> all = readText().lines().filter(line -> !line.isEmpty()).toList();
         // A password can consist of spaces, if the file has nothing else.
         List<String> lines = all.stream()
                 .filter(line -> all.size() == 1 || !BLANK.matcher(line).matches())
                 .toList();
-        if (lines.isEmpty() || (lines.size() > 1 && !allowsMoreLines)) {
-            throw new InvalidException(describe(lines.isEmpty() ? "it is empty" : "it has several lines"));
+        if (lines.isEmpty()) {
+            throw new InvalidException(describe("it is empty"));
+        }
+        if (lines.size() > 1) {
+            Engine.LOG.log(Level.WARNING, "the {0} file {1} has several lines; only the first is used", what, this);
         }
         return lines.get(0);
     }

@@ -1,9 +1,7 @@
 package coracle.client.internal.transport;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import coracle.client.errors.InvalidException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
@@ -13,13 +11,12 @@ class CredentialsTest {
     @Test
     void aByteOrderMarkAndALineEndAreNotPartOfASecret(@TempDir Path folder) throws Exception {
         Path file = Files.writeString(folder.resolve("password"), "\ufeff two words \r\n");
-        assertEquals(" two words ", new SecretFile("password", file, false).readLine());
+        assertEquals(" two words ", new SecretFile("password", file).readLine());
     }
 
     @Test
-    void laterLinesAreIgnoredOnlyWhereThatIsPromised(@TempDir Path folder) throws Exception {
+    void laterLinesAreIgnored(@TempDir Path folder) throws Exception {
         Path file = Files.writeString(folder.resolve("password"), "secret\na remark\n");
-        assertEquals("secret", new SecretFile("password", file, true).readLine());
-        assertThrows(InvalidException.class, new SecretFile("password", file, false)::readLine);
+        assertEquals("secret", new SecretFile("password", file).readLine());
     }
 }
