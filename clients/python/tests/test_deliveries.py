@@ -73,7 +73,7 @@ def test_a_running_worker_follows_a_new_visibility(coracle):
 
 def test_a_guard_controls_a_barrier_queue(coracle):
     queue = coracle.queue("q")
-    queue.configure(barrier={"size": 9, "guard": "locks/boss"})
+    queue.configure(kind="barrier", barrier={"size": 9, "guard": "locks/boss"})
     with coracle.lock("boss") as boss:
         queue.send("1")
         with pytest.raises(cc.ProblemError):
@@ -82,9 +82,9 @@ def test_a_guard_controls_a_barrier_queue(coracle):
         queue.receive(wait="1m")[0].ack()
         queue.send("2")
         queue.break_generation(token=boss.token, items="drop")
-        assert queue.messages() == []
+        until(lambda: not queue.messages())
         queue.pause()
-        queue.resume(token=boss.token)
+        queue.resume()
 
 
 def test_one_message_can_be_read_and_deleted(coracle):

@@ -173,9 +173,9 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """Stops delivery. The queue still accepts messages."""
         (await self._core.send(write("POST", f"{self._path}/close"))).decode(models.QueueControlled)
 
-    async def resume(self, *, token: int | None = None) -> models.QueueControlled:
-        """Resumes delivery. `token` is the fencing token of a barrier queue's guard."""
-        return await _open(self, {"token": token})
+    async def resume(self) -> None:
+        """Resumes delivery after `pause`."""
+        await _open(self, {})
 
     async def signal(self, name: str, *, token: int | None = None) -> models.QueueControlled:
         """Sends a signal to the filling generation of a barrier queue."""
@@ -184,7 +184,10 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         return await _open(self, {"signal": name, "token": token})
 
     async def release_generation(self, *, token: int | None = None) -> models.QueueControlled:
-        """Releases the filling generation of a barrier queue now, whatever its conditions."""
+        """Releases the filling generation of a barrier queue now, whatever its conditions.
+
+        `token` is the fencing token of the queue's guard, as in `signal` and `break_generation`.
+        """
         return await _open(self, {"now": True, "token": token})
 
     async def open(

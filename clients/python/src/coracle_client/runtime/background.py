@@ -16,7 +16,7 @@ from ..clock import TICK, now
 from ..errors import ClosedError, CoracleError
 from .signal import Signal, wait_in_os_thread
 from .starvation import Starvation
-from .threads import Mutex, patching_gevent, start_os_thread, unpatched
+from .threads import Mutex, start_os_thread, unpatched
 
 T = TypeVar("T")
 log = logging.getLogger("coracle_client")
@@ -55,11 +55,12 @@ class Task(Generic[T]):
 
 
 def _new_selector() -> Any:
-    if patching_gevent() and sys.platform != "win32":
-        # gevent has removed or replaced every selector, and its own need a hub in this thread.
-        poll = unpatched("select", "poll")
-        return type("PollSelector", (selectors.PollSelector,), {"_selector_cls": poll})()
-    return selectors.DefaultSelector()
+    """Prefers `poll`, which registers a socket without a system call that gives up the GIL."""
+    if sys.platform == "win32":
+        return selectors.DefaultSelector()
+    # gevent's replacement would need a hub in this thread.
+    poll = unpatched("select", "poll")
+    return type("PollSelector", (selectors.PollSelector,), {"_selector_cls": poll})()
 
 
 class _Loop(asyncio.SelectorEventLoop):

@@ -56,6 +56,7 @@ class Engine:
         self.caller.traceparent = config.traceparent
         self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
         """The transport for the background thread, which keeps working during `close()`."""
+        self.keepalive.own_delay = self.background.starvation.worst_delay
 
     def inherit(self, parent: Engine) -> None:
         """Continues with the cluster and credentials of the parent process."""

@@ -1,8 +1,8 @@
 """Keeps the keep-alive thread running while other threads compete for the GIL.
 
 A thread gives up the GIL at every system call, and then waits about one switch interval (5 ms) for
-each computing thread. A renewal makes a dozen such calls, so the renewals of 16 computing threads
-would take longer than their TTL. A keep-alive thread that wakes up late therefore shortens the
+each computing thread. A renewal makes several such calls, so the renewals of 16 computing threads
+can take longer than their TTL. A keep-alive thread that wakes up late therefore shortens the
 switch interval of the process, but only until it sleeps again.
 """
 
@@ -15,7 +15,8 @@ from collections import deque
 
 from ..clock import TICK, now
 
-_SHORT_INTERVAL = 0.0001
+_SHORT_INTERVAL = 0.0005
+"""Every waiting thread wakes up once per interval, so a shorter one costs more than it gains."""
 _LATE = 0.02
 """A thread that wakes up this many seconds late is probably competing for the GIL."""
 _MEMORY = 15.0
@@ -76,12 +77,15 @@ class Starvation:
         self._due = math.inf
         self.on_sleep()
 
-    def describe(self) -> str:
-        """Returns the cause of a missed renewal if that is in this process, or an empty string."""
+    def worst_delay(self) -> float:
+        """Returns the longest time for which the thread recently could not run."""
         time = now()
         recent = [delay for at, delay in self._delays.copy() if time < at + _MEMORY]
-        delay = max(time - self._due, *recent, 0.0)
-        if delay < _NOTABLE_DELAY:
+        return max(time - self._due, *recent, 0.0)
+
+    def describe(self) -> str:
+        """Returns the cause of a missed renewal if that is in this process, or an empty string."""
+        if (delay := self.worst_delay()) < _NOTABLE_DELAY:
             return ""
         return (
             f"the keep-alive thread could not run for {delay:.1f} s, because other threads held "

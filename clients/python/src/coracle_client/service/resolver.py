@@ -54,8 +54,7 @@ class InstanceCopy(LocalCopy[_ServiceState]):
                 response = await engine.keepalive.send(request, aborts=aborts)
                 if response.status != 304:
                     service = response.decode(ServiceInstances)
-                    strategy = service.config.raw.get("strategy") if service.config else None
-                    publish(_ServiceState(tuple(service.items), strategy))
+                    publish(_ServiceState(tuple(service.items), service.strategy))
                 after = after if response.revision is None else response.revision
             except CoracleError as error:
                 if isinstance(error, ProblemError) and error.code == codes.SERVICE_NOT_FOUND:

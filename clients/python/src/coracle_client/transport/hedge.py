@@ -51,7 +51,15 @@ async def send_hedged(
         nonlocal route, running, timer
         route, running = routes.current, running + 1
         attempts.append(loop.create_task(attempt(route, end - now())))
-        timer = loop.call_later(delay, hedge)
+        timer = loop.call_later(delay, hedge_unless_starved)
+
+    def hedge_unless_starved() -> None:
+        nonlocal timer
+        # A response may be waiting unread, and more connections would starve this thread further.
+        if (own_delay := transport.own_delay()) > delay / 4:
+            timer = loop.call_later(min(4 * own_delay, 1.5 * delay), hedge)
+        else:
+            hedge()
 
     def hedge(*, may_postpone: bool = True) -> None:
         nonlocal timer

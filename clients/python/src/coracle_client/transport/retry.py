@@ -99,6 +99,8 @@ class Transport:
         self.wire, self.routes, self.keys, self.credentials = wire, routes, keys, credentials
         self._timeout = timeout
         self.aborts = (closed,) if closed else ()
+        self.own_delay: Callable[[], float] = lambda: 0.0
+        """Returns how long this process recently kept the transport's thread from running."""
         self.traceparent: Callable[[], str | None] | None = None
 
     @property
