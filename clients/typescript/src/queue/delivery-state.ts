@@ -10,6 +10,7 @@ import { ClaimLostError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
 import { CLIENT_CLOSED } from '../session/lease.js';
+import type { Lease } from '../session/lease.js';
 import type { Validity } from '../session/validity.js';
 import { withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
@@ -27,6 +28,8 @@ export class DeliveryState {
   renewal: { readonly validity: Validity; stop(): void } | undefined;
   readonly #core: Core;
   readonly #path: string;
+  /** The session that the delivery ends with, if it has one. */
+  readonly #lease: Lease | undefined;
   readonly #stopListening: () => void;
   #controller: AbortController | undefined;
   #loss: Loss | undefined;
@@ -38,14 +41,18 @@ export class DeliveryState {
   #isSettling = false;
   #lossWhileSettling: Loss | undefined;
 
-  constructor(core: Core, path: string, origin: Origin, receipt: string) {
+  constructor(core: Core, path: string, origin: Origin, receipt: string, lease: Lease | undefined) {
     this.receipt = receipt;
     this.origin = origin;
     this.#core = core;
     this.#path = path;
-    this.#stopListening = onAbort([core.closing], () => {
-      if (this.#hasHandler) this.interrupt(CLIENT_CLOSED);
-      else void this.giveBack(CLIENT_CLOSED);
+    this.#lease = lease;
+    this.#stopListening = onAbort([core.closing, lease?.signal], () => {
+      const loss = lease?.loss ?? CLIENT_CLOSED;
+      if (loss.reason !== 'closed') this.lose(loss);
+      else if (this.#hasHandler) this.interrupt(loss);
+      else if (this.#isSettling && lease?.loss) this.#end(loss);
+      else void this.giveBack(loss);
     });
   }
 
@@ -79,6 +86,7 @@ export class DeliveryState {
 
   /** Returns why the application should stop, if it should. */
   observe(): Loss | undefined {
+    this.#lease?.remaining();
     this.renewal?.validity.remaining();
     const loss = this.#loss ?? this.#interruption;
     this.#hasNoticed ||= loss !== undefined;
@@ -88,6 +96,9 @@ export class DeliveryState {
   /** Keeps the message in flight while `handling` runs, also during a shutdown. It must settle the message. */
   async handleWith(handling: Promise<void>): Promise<void> {
     this.#hasHandler = true;
+    // Closing the session ends its deliveries, so it has to wait for their handlers.
+    const block: Promise<unknown> = Promise.allSettled([handling]).then(() => this.#lease?.blocks.delete(block));
+    this.#lease?.blocks.add(block);
     // Closing the client waits for this, for a bounded time.
     await this.#core.track(abortable(handling, [this.#core.transport.closed])).catch(() => {
       if (!this.#loss) warn(`the client is closed under a running handler, so a message of ${this.source} times out`);
@@ -109,7 +120,7 @@ export class DeliveryState {
     this.interrupt(loss);
   }
 
-  /** Ends the delivery because its renewals have failed. A worker reports that when the handler ends. */
+  /** Ends the delivery because its renewals have failed or its session is lost. A worker reports that when the handler ends. */
   lose(loss: Loss): void {
     if (!this.#hasHandler && !this.#isSettling && !this.#loss) warn(this.errorFor(loss).message);
     this.#end(loss);

@@ -13,6 +13,10 @@ import { CoracleError, ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
 import type { KeepAlive } from '../session/keep-alive.js';
+import { EXPIRED, SESSION_GONE } from '../session/lease.js';
+import type { Lease } from '../session/lease.js';
+import { leaseOf, liveId } from '../session/session.js';
+import type { Session } from '../session/session.js';
 import { header, respondedAt } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
@@ -30,6 +34,11 @@ export interface InboxOptions extends CallOptions {
   visibility?: Duration | undefined;
   /** Names the receiver on its messages in flight. Only a queue accepts it. */
   owner?: string | undefined;
+  /**
+   * Deliveries also end with this session, and the call then rejects with a `SessionLostError`. A `single_active`
+   * queue and an exclusive subscription need one.
+   */
+  session?: Session | undefined;
   /** Called when retention has removed messages that a subscription had not received. Default: `console.warn`. */
   onGap?: ((gap: api.Gap) => void) | undefined;
 }
@@ -95,7 +104,7 @@ export class Inbox<M extends Message> {
   }
 
   async receive(options: ReceiveOptions): Promise<Delivery<M>[]> {
-    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'owner', 'onGap']);
+    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'owner', 'session', 'onGap']);
     if (options.onGap !== undefined) callable(options.onGap, 'onGap');
     const end = waitEnd(options);
     for (;;) {
@@ -108,7 +117,12 @@ export class Inbox<M extends Message> {
   async prepare(wait: number, options: ReceiveOptions): Promise<Receive> {
     const max = integer(options.max ?? 1, 'max', 1);
     const visibility = milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
-    const query = { max, visibility: formatDuration(visibility, 'visibility'), owner: options.owner };
+    const query = {
+      max,
+      visibility: formatDuration(visibility, 'visibility'),
+      owner: options.owner,
+      session: liveId(options.session),
+    };
     const call: Call = { method: 'POST', target: withQuery(`${this.#path}/receive`, query), wait };
     return { call: this.core.prepare(call, options), visibility };
   }
@@ -119,7 +133,8 @@ export class Inbox<M extends Message> {
 
   async #send({ call, visibility }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     const { core } = this;
-    const signals = [core.closing, options.signal];
+    const lease = options.session && leaseOf(options.session);
+    const signals = [core.closing, options.signal, lease?.signal];
     const keepAlive = await core.keepAlive(options.signal);
     const timeout = core.timeoutOf(options);
     let reply: Reply<Received<M> | undefined> | undefined;
@@ -129,13 +144,18 @@ export class Inbox<M extends Message> {
       if (!Array.isArray(items)) throw new ProtocolError('the response to a receive has no items', 'unknown');
       if (gap) (options.onGap ?? this.#warnOfGap)(gap);
       const deadlines = await this.#deadlines(reply, items, visibility, options);
+      lease?.remaining();
       throwIfAborted(signals);
-      return items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility) ?? []);
+      return items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility, lease) ?? []);
     } catch (error) {
+      // Another session was the exclusive consumer for the whole wait.
+      if (isProblem(error, 'subscription_busy')) return [];
+      if (isProblem(error, ...SESSION_GONE)) lease?.end(EXPIRED);
       const mayHaveReceived = error instanceof CoracleError && error.effect === 'unknown';
       if (reply || (mayHaveReceived && isAborted(signals))) {
         await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
       }
+      if (!isAborted([core.closing, options.signal])) lease?.check();
       throw error;
     }
   }
@@ -165,11 +185,17 @@ export class Inbox<M extends Message> {
     return deadlines;
   }
 
-  #open(item: M, deadlines: Map<string, number>, keepAlive: KeepAlive, visibility: number): Delivery<M> | undefined {
+  #open(
+    item: M,
+    deadlines: Map<string, number>,
+    keepAlive: KeepAlive,
+    visibility: number,
+    lease: Lease | undefined,
+  ): Delivery<M> | undefined {
     const { receipt } = item;
     const until = deadlines.get(receipt ?? '') ?? -Infinity;
     if (receipt === undefined || until <= now()) return undefined;
-    const state = new DeliveryState(this.core, this.#path, this.#origin, receipt);
+    const state = new DeliveryState(this.core, this.#path, this.#origin, receipt, lease);
     this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
     let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
     if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.#path, visibility)));

@@ -160,7 +160,8 @@ export class Queue {
 
   /**
    * Runs `handler` for each message until `signal` aborts. A delivery is renewed while its handler runs. The call
-   * rejects only if the client is closed, or with an error that retrying cannot fix, such as a missing permission.
+   * rejects only if the client is closed, if its `session` ends, or with an error that retrying cannot fix, such as a
+   * missing permission.
    */
   work(handler: Handler<api.QueueMessage>, options: WorkOptions<api.QueueMessage> = {}): Promise<void> {
     return work(this.#inbox, handler, options);

@@ -1,6 +1,6 @@
 /** Runs a handler for each message of a queue or subscription, and outlasts outages of the cluster. */
 
-import { abortable, isAborted, throwIfAborted } from '../abort.js';
+import { abortable, isAborted, throwIfAborted, unwrapSessionLoss } from '../abort.js';
 import { callable, checkOptions, integer } from '../arguments.js';
 import { Alarm, inForeground, now, settlesWithin, sleep } from '../clock.js';
 import { CALL } from '../core.js';
@@ -9,6 +9,7 @@ import type { Duration } from '../duration.js';
 import { UnreachableError, isProblem, messageOf } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
+import { leaseOf } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
 import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
@@ -51,6 +52,7 @@ export async function work<M extends Message>(
     ...CALL,
     'visibility',
     'owner',
+    'session',
     'onGap',
     'concurrency',
     'gracePeriod',
@@ -84,7 +86,7 @@ class Worker<M extends Message> {
     try {
       await this.#receive(concurrency);
     } catch (error) {
-      if (!signal?.aborted) throw error;
+      if (!signal?.aborted) throw unwrapSessionLoss(error);
     } finally {
       const finished = Promise.all(this.#running.values());
       await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
@@ -94,7 +96,8 @@ class Worker<M extends Message> {
   }
 
   async #receive(concurrency: number): Promise<never> {
-    const signals = [this.#inbox.core.closing, this.#options.signal];
+    const { signal, session } = this.#options;
+    const signals = [this.#inbox.core.closing, signal, session === undefined ? undefined : leaseOf(session).signal];
     const backoff = new Backoff();
     let receive: Receive | undefined;
     for (;;) {
