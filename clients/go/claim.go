@@ -22,6 +22,9 @@ type Claim struct {
 	releaseOnce func() *outcome
 	// isSessionShared is set once the caller has the session, and may have attached more to it.
 	isSessionShared atomic.Bool
+	// transfers counts the transfers in progress. Their responses decide what a missing hold means.
+	transfers     atomic.Int32
+	isTransferred atomic.Bool
 }
 
 // Fence returns the option that makes a write conditional on this claim.
@@ -88,12 +91,43 @@ func (c *Claim) Release(ctx context.Context) error {
 	return c.releaseOnce().wait(ctx, "releasing "+c.bid.label)
 }
 
+// Transfer passes the claim to the session with the ID to, and ends it here as a release does. If the cluster rejects
+// that, the claim stays held. After an error with an unknown effect, it is lost, and still has to be released.
+func (c *Claim) Transfer(ctx context.Context, to string) error {
+	if len(c.fence.holds) > 1 {
+		return invalid("locks that were acquired together cannot be transferred")
+	}
+	if err := c.Check(); err != nil {
+		return err
+	}
+	held := c.fence.holds[0]
+	request := object{c.bid.client, held.family, held.name}.write("POST", "/transfer")
+	c.transfers.Add(1)
+	err := c.bid.client.do(ctx, request.Param("session", c.bid.session.id).Param("token", held.token).Param("to", to))
+	if err == nil {
+		c.isTransferred.Store(true)
+		c.releaseOnce()
+	}
+	c.transfers.Add(-1)
+	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown {
+		// The new holder may have started.
+		c.lose(err)
+	}
+	return err
+}
+
 func (c *Claim) startRelease() *outcome {
 	lost := c.Check()
 	c.end(closed(c.bid.label + " is released"))
 	c.unlink()
 	c.bid.session.untrack(c)
-	released, result := c.bid.withdraw(), newOutcome()
+	result := newOutcome()
+	if c.isTransferred.Load() {
+		c.bid.closeOwnSession()
+		result.set(nil)
+		return result
+	}
+	released := c.bid.withdraw()
 	if lost != nil {
 		result.set(lost)
 		return result
@@ -111,6 +145,9 @@ func (c *Claim) startRelease() *outcome {
 }
 
 func (c *Claim) lose(cause error) {
+	if c.transfers.Load() > 0 && c.bid.session.alive.Err() == nil {
+		return
+	}
 	lost := claimLost(c.bid.label, cause)
 	isPrivate := c.bid.ownsSession && !c.isSessionShared.Load()
 	c.end(lost)

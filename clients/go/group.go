@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"iter"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -25,6 +26,25 @@ func (g *Group) Get(ctx context.Context, slots int) (*api.Group, error) {
 		request.Param("slots", slots)
 	}
 	return fetch[api.Group](ctx, g.client, request)
+}
+
+// WaitForSize waits until the group has at least size members, and returns them. It takes [Wait].
+func (g *Group) WaitForSize(ctx context.Context, size int, options ...Option) (*api.Group, error) {
+	if size < 1 {
+		return nil, invalid("the size to wait for must be at least 1, not %d", size)
+	}
+	request := g.read("").Param("min", size)
+	s := parseOptions(request, options, "Wait")
+	for steps := s.steps(); ; {
+		wait, isLast := steps.next()
+		response, err := g.client.send(ctx, request.Clone().Param("wait", max(wait, 1)))
+		if err != nil || response.status != http.StatusNotModified {
+			return decoded[api.Group](response, err)
+		}
+		if isLast {
+			return nil, notAcquired(fmt.Sprintf("%s with %d members", g.label(), size), "", *s.wait, 0, nil)
+		}
+	}
 }
 
 // Watch streams the group's members, then each join and leave. It takes [After] and [Heartbeat].

@@ -26,8 +26,8 @@ func listParam(name, parameter string, values []string) Option {
 // outlives a crashed process, 15 s by default. A key or message is deleted after it.
 func TTL(ttl time.Duration) Option { return setting("TTL", func(s *settings) { s.ttl = &ttl }) }
 
-// InSession attaches a key, item or claim to a session. Claims of one session share a hold, so they do not exclude each
-// other. Without this option, each claim has its own session.
+// InSession attaches a key, item, claim or worker to a session. Claims of one session share a hold, so they do not
+// exclude each other. Without this option, each claim has its own session.
 func InSession(session *Session) Option {
 	return setting("InSession", func(s *settings) { s.session = cmp.Or(session, &Session{}) })
 }

@@ -115,6 +115,11 @@ func (q *Queue) Messages(ctx context.Context, options ...Option) iter.Seq2[api.Q
 	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, accepted))
 }
 
+// Message returns one message without receiving it.
+func (q *Queue) Message(ctx context.Context, id string) (*api.QueueMessage, error) {
+	return fetch[api.QueueMessage](ctx, q.client, q.read("/messages/{id}", id).Param("format", "json"))
+}
+
 // DeleteMessage deletes one message.
 func (q *Queue) DeleteMessage(ctx context.Context, id string, options ...Option) error {
 	return q.client.do(ctx, withOptions(q.write("DELETE", "/messages/{id}", id), options, "Fence"))

@@ -32,8 +32,8 @@ func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionCon
 	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
 }
 
-// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner] and
-// [InSession].
+// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner]. An
+// exclusive subscription needs [InSession].
 func (s *Subscription) Work(
 	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
 ) error {
@@ -52,7 +52,7 @@ func (s *Subscription) Work(
 			return subscription.Visibility, nil
 		},
 	}
-	return work(ctx, s.topic.client, source, handle, options, " OnGap")
+	return work(ctx, s.topic.client, source, handle, options, " OnGap InSession")
 }
 
 // Get returns the subscription's position and lag.

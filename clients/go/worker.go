@@ -194,7 +194,10 @@ func (w *worker[M]) receive(limit int) error {
 		}
 	}
 	received, err := decoded[batch[M]](response, err)
-	if err != nil {
+	if isAny(err, ErrSubscriptionBusy) {
+		// Another session was the exclusive consumer for the whole wait.
+		return nil
+	} else if err != nil {
 		return err
 	}
 	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
