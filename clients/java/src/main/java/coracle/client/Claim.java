@@ -1,17 +1,24 @@
 package coracle.client;
 
+import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.ClaimLostException;
+import coracle.client.errors.CoracleException;
+import coracle.client.errors.Effect;
+import coracle.client.errors.InvalidException;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
 import coracle.client.internal.Names;
 import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
@@ -38,6 +45,9 @@ public final class Claim implements AutoCloseable {
     private final long grantRevision;
     private final Cancellation ended = new Cancellation();
     private final AtomicReference<@Nullable CompletableFuture<Void>> releasing = new AtomicReference<>();
+    /** The number of transfers in progress. Their responses decide what a missing hold means. */
+    private final AtomicInteger transfers = new AtomicInteger();
+
     private volatile Nesting nesting;
     private volatile Runnable leaveBlock = () -> {};
 
@@ -118,6 +128,47 @@ public final class Claim implements AutoCloseable {
         return context.observe(release());
     }
 
+    /**
+     * Passes the claim to the session with the ID {@code to}, and ends it here as a release does. If the cluster rejects
+     * that, the claim stays held. After an error with an unknown effect, it is lost, and still has to be closed.
+     *
+     * @throws ClaimLostException if the claim was lost or released before
+     */
+    public void transfer(String to) {
+        Blocking.await(() -> transferAsync(to));
+    }
+
+    public CompletableFuture<Void> transferAsync(String to) {
+        if (holds.size() > 1) {
+            throw new InvalidException("locks that were acquired together cannot be transferred");
+        }
+        Call call = Call.post("/v1/" + target.family() + "/"
+                        + Text.segment(holds.get(0).name()) + "/transfer")
+                .query("session", session().id())
+                .query("token", token())
+                .required("to", to);
+        return context.start(cancellation -> {
+            if (!isHeld()) {
+                return failedFuture(loss());
+            }
+            transfers.incrementAndGet();
+            return Futures.then(context.send(call, cancellation), response -> endTransferred(), error -> {
+                transfers.decrementAndGet();
+                if (!(error instanceof CoracleException known && known.effect() == Effect.NONE)) {
+                    lose("it may have been transferred", error);
+                }
+                return failedFuture(error);
+            });
+        });
+    }
+
+    private CompletableFuture<Void> endTransferred() {
+        releasing.compareAndSet(null, completedFuture(null));
+        ended.cancel(new ClaimLostException(target + " was transferred", null));
+        leaveBlock.run();
+        return Futures.ended(release.closeOwnSession());
+    }
+
     boolean isLock() {
         return target.family().equals("locks");
     }
@@ -184,6 +235,9 @@ public final class Claim implements AutoCloseable {
     }
 
     private void inspect(KeepAlive.Report report) {
+        if (transfers.get() > 0) {
+            return;
+        }
         for (Hold hold : holds) {
             for (Model.Lost lost : report.renewed().lost()) {
                 if (hold.is(lost.family(), lost.name(), lost.token())) {

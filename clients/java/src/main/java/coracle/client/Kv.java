@@ -31,6 +31,11 @@ public final class Kv {
         return await(() -> async().get(key));
     }
 
+    /** Reads a key as it was at a past revision, or nothing if it did not exist then. */
+    public Optional<Model.Entry> get(String key, long revision) {
+        return await(() -> async().get(key, revision));
+    }
+
     /** Reads a key's value as text, or nothing if the key does not exist. */
     public Optional<String> getText(String key) {
         return await(() -> async().getText(key));
@@ -140,6 +145,13 @@ public final class Kv {
         public CompletableFuture<Optional<Model.Entry>> get(String key) {
             return context.find(
                     Call.forKey("GET", key).query("format", "json"), Model.Entry::fromJson, ErrorCode.KEY_NOT_FOUND);
+        }
+
+        public CompletableFuture<Optional<Model.Entry>> get(String key, long revision) {
+            return context.find(
+                    Call.forKey("GET", key).query("format", "json").query("revision", revision),
+                    Model.Entry::fromJson,
+                    ErrorCode.KEY_NOT_FOUND);
         }
 
         public CompletableFuture<Optional<String>> getText(String key) {

@@ -56,6 +56,25 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().sendAll(messages, options));
     }
 
+    /**
+     * Adds an item to a barrier queue with the delivery {@code self}, and waits for its turn. The result then has an
+     * {@code ordinal}, and a {@code receipt} for {@link #ack}. If {@code wait} ends first, it has neither, and the item
+     * stays in the queue.
+     */
+    public Model.QueueSent sendAndWait(Message message, Duration wait, WriteOption... options) {
+        return await(() -> async().sendAndWait(message, wait, options));
+    }
+
+    /** Acknowledges the receipt from {@link #sendAndWait}. A {@link Job} has its own {@code ack}. */
+    public void ack(String receipt, WriteOption... options) {
+        await(() -> async().ack(receipt, options));
+    }
+
+    /** Returns one message without receiving it, or nothing if it does not exist. */
+    public Optional<Model.QueueMessage> message(String id) {
+        return await(() -> async().message(id));
+    }
+
     /** Replaces all settings. Those that are not set return to their defaults. */
     public Model.Queue configure(Requests.QueueConfig config) {
         return await(() -> async().configure(config));
@@ -195,6 +214,35 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
             return context.call(
                     WriteOption.apply(Message.batch(path + "/messages", messages), options),
                     json -> Model.QueueSentMany.fromJson(json).items());
+        }
+
+        public CompletableFuture<Model.QueueSent> sendAndWait(Message message, Duration wait, WriteOption... options) {
+            if (Arguments.required("the message", message).needsBatch()) {
+                throw new InvalidException(
+                        "a message that waits can only have headers with lowercase names and ASCII values");
+            }
+            Context.Deadline deadline = context.deadline(wait);
+            // Each step keeps the first one's key, so it waits for the same item, even if that is released in between.
+            Call call = WriteOption.apply(message.toCall(path + "/messages"), options);
+            return context.start(cancellation -> Futures.repeat(() -> {
+                // A request without a wait would not ask for its turn.
+                Duration step = deadline.step(Context.WAIT_STEP);
+                return context.send(call.waiting(step.toMillis() == 0 ? Duration.ofMillis(1) : step), cancellation)
+                        .thenApply(response -> response.status() != 202 || deadline.hasPassed()
+                                ? Optional.of(response.decode(Model.QueueSent::fromJson))
+                                : Optional.empty());
+            }));
+        }
+
+        public CompletableFuture<Void> ack(String receipt, WriteOption... options) {
+            return context.run(WriteOption.apply(Call.post(path + "/ack").required("receipt", receipt), options));
+        }
+
+        public CompletableFuture<Optional<Model.QueueMessage>> message(String id) {
+            Call call = Call.get(path + "/messages/" + Text.segment(id)).query("format", "json");
+            return context.start(cancellation -> context.sendUnless(
+                            call, cancellation, ErrorCode.MESSAGE_NOT_FOUND, ErrorCode.QUEUE_NOT_FOUND)
+                    .thenApply(response -> response.map(found -> found.decode(Model.QueueMessage::fromJson))));
         }
 
         public CompletableFuture<Model.Queue> configure(Requests.QueueConfig config) {

@@ -52,6 +52,11 @@ public final class Semaphore extends Claimable<Semaphore> {
         return await(() -> async().show());
     }
 
+    /** Ends every hold, including those of other clients. */
+    public Model.PermitsBroken breakHolds(String reason) {
+        return await(() -> async().breakHolds(reason));
+    }
+
     public Watch<Update<Model.Semaphore>> watch(WatchOption... options) {
         return ChangeFrames.watch(context, () -> Call.get(path), Model.Semaphore::fromJson, options);
     }
@@ -86,6 +91,10 @@ public final class Semaphore extends Claimable<Semaphore> {
 
         public CompletableFuture<Optional<Model.Semaphore>> show() {
             return context.find(Call.get(path), Model.Semaphore::fromJson, ErrorCode.SEMAPHORE_NOT_FOUND);
+        }
+
+        public CompletableFuture<Model.PermitsBroken> breakHolds(String reason) {
+            return context.call(Call.delete(path).query("reason", reason), Model.PermitsBroken::fromJson);
         }
     }
 }

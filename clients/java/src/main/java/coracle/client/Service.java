@@ -12,7 +12,9 @@ import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
@@ -23,17 +25,11 @@ public final class Service {
     private final String path;
     private final Duration ttl;
     private final Duration linger;
-    private final List<String> tags;
+    private final Map<String, Object> filters;
     private final @Nullable HealthCheck check;
 
     Service(Context context, String name) {
-        this(
-                context,
-                "/v1/services/" + Text.segment(name),
-                Session.DEFAULT_TTL,
-                Duration.ofSeconds(1),
-                List.of(),
-                null);
+        this(context, "/v1/services/" + Text.segment(name), Session.DEFAULT_TTL, Duration.ofSeconds(1), Map.of(), null);
     }
 
     private Service(
@@ -41,35 +37,61 @@ public final class Service {
             String path,
             Duration ttl,
             Duration linger,
-            List<String> tags,
+            Map<String, Object> filters,
             @Nullable HealthCheck check) {
         this.context = context;
         this.path = path;
         this.ttl = ttl;
         this.linger = linger;
-        this.tags = tags;
+        this.filters = filters;
         this.check = check;
     }
 
     /** Sets how long a crashed instance can still be picked, 15 s by default. */
     public Service ttl(Duration duration) {
-        return new Service(context, path, Durations.positive("the TTL", duration), linger, tags, check);
+        return new Service(context, path, Durations.positive("the TTL", duration), linger, filters, check);
     }
 
     /** Sets how long closing a registration waits for callers to notice, 1 s by default. */
     public Service linger(Duration duration) {
-        return new Service(context, path, ttl, Durations.checked("the linger time", duration), tags, check);
+        return new Service(context, path, ttl, Durations.checked("the linger time", duration), filters, check);
     }
 
     /** Lets a health check decide the status of the instances that {@link #register} registers. */
     public Service check(HealthCheck healthCheck) {
-        return new Service(context, path, ttl, linger, tags, Arguments.required("the health check", healthCheck));
+        return new Service(context, path, ttl, linger, filters, Arguments.required("the health check", healthCheck));
     }
 
     /** Restricts {@link #resolver}, {@link #instances} and {@link #watch} to instances that have all these tags. */
     public Service tagged(String... required) {
         var checked = Arrays.stream(Arguments.required("the tags", required)).map(tag -> Text.checked("a tag", tag));
-        return new Service(context, path, ttl, linger, checked.toList(), check);
+        return where("tag", checked.toList());
+    }
+
+    /** Like {@link #tagged}, for the instances in this zone. It does not affect {@link #register}. */
+    public Service zone(String zone) {
+        return where("zone", Text.checked("the zone", zone));
+    }
+
+    /** Like {@link #tagged}, for the instances with this version. It does not affect {@link #register}. */
+    public Service version(String version) {
+        return where("version", Text.checked("the version", version));
+    }
+
+    /** Like {@link #tagged}, for the instances whose metadata has this entry. It can be repeated with other names. */
+    public Service meta(String name, String value) {
+        var entries = new LinkedHashMap<Object, Object>();
+        if (filters.get("meta") instanceof Map<?, ?> earlier) {
+            entries.putAll(earlier);
+        }
+        entries.put(Text.checked("the metadata's name", name), Text.checked("the metadata's value", value));
+        return where("meta", entries);
+    }
+
+    private Service where(String parameter, Object value) {
+        var changed = new LinkedHashMap<>(filters);
+        changed.put(parameter, value);
+        return new Service(context, path, ttl, linger, changed, check);
     }
 
     /** Registers an instance with a random ID. Without a {@link #check}, call this once the port is listening. */
@@ -116,7 +138,7 @@ public final class Service {
     }
 
     private Call read() {
-        return Call.get(path).query("tag", tags);
+        return Call.get(path).queries(filters);
     }
 
     /** The same calls, returning futures. */
