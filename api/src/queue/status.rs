@@ -125,7 +125,7 @@ pub struct QueueV2 {
     /// What has happened to the queue's messages since it was created. Absent below feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<Totals>,
-    /// When a delivery started that has now lasted over ten times the queue's `visibility`. Its handler may be stuck.
+    /// When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck.
     /// Absent if there is none among the eight oldest messages in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue_since: Option<Instant>,

@@ -2238,8 +2238,8 @@ type Queue struct {
 	OldestAge Duration `json:"oldest_age,omitzero"`
 	// What has happened to the queue's messages since it was created. Absent below feature level 7.
 	Totals *QueueTotals `json:"totals,omitzero"`
-	// When a delivery started that has now lasted over ten times the queue's visibility. Its handler may be stuck.
-	// Absent if there is none among the eight oldest messages in flight.
+	// When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck. Absent if
+	// there is none among the eight oldest messages in flight.
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
 }
 

@@ -12,7 +12,7 @@
 //! does not also wait for.
 //!
 //! Edges are added when a claim starts to wait, when a hold becomes exclusive, and when a hold is transferred. Each of
-//! these concerns one node, so any new cycle passes through it. The search starts there, alternates between outgoing
+//! these concerns one session or claim, so any new cycle passes through it. The search starts there, alternates between outgoing
 //! and incoming edges, and stops when either direction is exhausted. Its cost is therefore the smaller of the two
 //! reachable sets. Nothing waits for a session that holds nothing, so most searches end immediately.
 //!
@@ -84,11 +84,9 @@ pub(super) fn check(view: View<'_>, session: SessionId) -> Result<(), Rejection>
 
 /// Rejects a claim that has just started to wait, first for the lock `first`, if it waits for itself.
 pub(super) fn check_claim(view: View<'_>, first: &str, waiter: &WaitingClaim<Mode>) -> Result<(), Rejection> {
-    match waiter.within {
-        // Any new cycle also passes through the session. Starting there keeps the cycles that older versions report.
-        None => check(view, waiter.session),
-        Some(_) => check_node(view, &waiter.node(first)),
-    }
+    // An upgrade also adds edges to its session, from the waiters that it overtakes.
+    check(view, waiter.session)?;
+    if waiter.within.is_some() { check_node(view, &waiter.node(first)) } else { Ok(()) }
 }
 
 fn check_node(view: View<'_>, start: &GraphNode) -> Result<(), Rejection> {

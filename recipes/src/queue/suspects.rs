@@ -22,6 +22,10 @@ impl QueueTxn<'_, '_> {
     /// Records a suspect, and returns its delay. That is just the `backoff` if it is its turn.
     pub fn add_suspect(&mut self, id: MessageId, body: &MessageBody<'_>, backoff: Millis) -> Millis {
         self.advance_suspects();
+        // A suspect that is blocked behind this message must not be waited for.
+        if body.group.is_some_and(|group| self.has_suspect_in(group)) {
+            return backoff;
+        }
         let now = self.txn.now();
         let suspects = self.head.suspects.get_or_insert_default();
         if suspects.len() == MAX_SUSPECTS || suspects.iter().any(|suspect| suspect.id == id) {
@@ -47,6 +51,11 @@ impl QueueTxn<'_, '_> {
         if gone > 0 {
             self.end_wait(first);
         }
+    }
+
+    fn has_suspect_in(&self, group: &str) -> bool {
+        let mut records = self.head.suspects.iter().flatten().filter_map(|suspect| self.record(suspect.id));
+        records.any(|record| decoded::<MessageBody<'_>>(&record.value).group == Some(group))
     }
 
     fn end_wait(&mut self, Suspect { id, not_before }: Suspect) {

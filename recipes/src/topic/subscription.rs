@@ -412,7 +412,7 @@ pub(super) fn seek(
     }
     subscription.cursor = start_position(txn.view(), name, start);
     subscription.reset_gap_tracking(txn, name, start);
-    (subscription.in_flight, subscription.returned) = (0, 0);
+    (subscription.in_flight, subscription.returned, subscription.suspects) = (0, 0, None);
     keys.store(txn, &subscription);
     Ok(Outcome::Subscribed(false, subscription))
 }

@@ -219,3 +219,46 @@ async fn peek_continues_after_a_page_of_large_messages() {
     }
     assert_eq!(client.queue("q").peek(None, 11).await.unwrap().len(), 11);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_is_nested_in_a_run_block_unless_another_task_acquires_it() {
+    let (_cluster, client, other) = start().await;
+    let outer = client.lock("a").ttl(LONG).acquire().await.unwrap();
+    let held = client.lock("b").session(&other).acquire().await.unwrap();
+    let rival = tokio::spawn(client.lock("a").session(&other).wait(LONG).acquire());
+    has(&client, &other, (1, 1)).await;
+    let inner = || client.lock("b").wait(Duration::from_millis(100)).acquire();
+    let block = async |_| Ok::<_, Error>((inner().await, tokio::spawn(inner()).await.unwrap()));
+    let (nested, independent) = outer.run(block).await.unwrap();
+    assert_eq!(nested.unwrap_err().code(), Some(Code::WouldDeadlock));
+    assert!(matches!(independent, Err(Error::NotAcquired { .. })), "{independent:?}");
+    rival.abort();
+    drop(held);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broadcast_is_received_once_per_generation() {
+    let (cluster, client, _) = start().await;
+    let config = r#"{"kind":"barrier","barrier":{"size":1,"delivery":"broadcast"}}"#;
+    cluster.nodes[0].http().put("/v1/queues/q", config).expect(201).await;
+    let queue = client.queue("q");
+    queue.send("x").await.unwrap();
+    let received = queue.receive_broadcast(0, PATIENCE).await.unwrap().unwrap();
+    let generation = received.generation.unwrap();
+    assert_eq!((received.items.len(), queue.search().generation(generation).await.unwrap().len()), (1, 1));
+    assert!(queue.receive_broadcast(generation, Duration::from_millis(10)).await.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_with_a_session_processes_a_single_active_queue() {
+    let (cluster, client, session) = start().await;
+    cluster.nodes[0].http().put("/v1/queues/q", r#"{"single_active":true}"#).expect(201).await;
+    let (queue, done) = (client.queue("q"), tokio::sync::Notify::new());
+    queue.send("x").await.unwrap();
+    let handler = |_| async {
+        done.notify_one();
+        Ok::<_, Error>(())
+    };
+    queue.worker().session(&session).run_until(done.notified(), handler).await.unwrap();
+    assert_eq!(queue.show_v2().await.unwrap().length, 0);
+}

@@ -61,6 +61,16 @@ async fn a_job_that_exceeds_its_time_limit_fails_even_if_it_exits_cleanly() {
 }
 
 #[tokio::test]
+async fn a_worker_opens_a_session_for_a_single_active_queue() {
+    let fixture = fixture().await;
+    fixture.cluster.nodes[0].http().put("/v1/queues/q", r#"{"single_active":true}"#).expect(200).await;
+    assert_eq!(fixture.start("coracle queue work q --once -- true").code().await, Some(0));
+    assert_eq!(fixture.queue("length").await, 0);
+    let queue = fixture.cluster.nodes[0].http().get("/v1/queues/q").expect(200).await.json();
+    assert!(queue["consumer"].is_null(), "{queue}");
+}
+
+#[tokio::test]
 async fn ctrl_c_waits_and_a_second_signal_kills() {
     let fixture = fixture().await;
     let (mut worker, step) = fixture.start_job("coracle queue work q -- ./job").await;

@@ -42,6 +42,6 @@ impl EnclosingSessions {
 
     pub fn apply_to(&self, call: ApiCall) -> ApiCall {
         let ids: Vec<_> = self.ids().map(|id| id.to_string()).collect();
-        if ids.is_empty() { call } else { call.header("coracle-within", &ids.join(", ")) }
+        if ids.is_empty() { call } else { call.header("coracle-within", ids.join(", ")) }
     }
 }

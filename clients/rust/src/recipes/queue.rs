@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, CountV2, Message, MessageState, MessageV2, OnBreak, Queue as QueueView, QueueConfig,
-    QueueV2, Received, Send, SendMany, Sent, SentMany,
+    QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
 };
 use coracle_api::{Deleted, SessionId, SettledMany, Value};
 use reqwest::Method;
+use tokio::time::Instant;
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::escape::escape;
 use crate::kv::RequestFuture;
 use crate::recipes::receive::{DeliverySource, Nack, Receive};
@@ -62,6 +63,23 @@ impl Queue {
     /// dropped.
     pub fn receive(&self) -> Receive<Self> {
         Receive::new(self.clone())
+    }
+
+    /// Returns the released items of a barrier queue with `delivery=broadcast`, from a generation later than `after`.
+    /// Returns `None` if there is none within `wait`. If the result has `more`, [`Self::search`] lists all its items.
+    pub async fn receive_broadcast(&self, after: u64, wait: Duration) -> Result<Option<ReceivedV2>, Error> {
+        let end = Instant::now().checked_add(wait);
+        let left = || end.map_or(MAX_LONG_POLL, |end| end.saturating_duration_since(Instant::now()));
+        loop {
+            let call = ApiCall::new(Method::POST, self.path("/receive"))
+                .query("after", after.to_string())
+                .repeatable();
+            let received: ReceivedV2 =
+                self.client.request_json(call.waiting(left().min(MAX_LONG_POLL))).await?;
+            if received.generation.is_some() || left().is_zero() {
+                return Ok(received.generation.is_some().then_some(received));
+            }
+        }
     }
 
     /// Acknowledges deliveries by their receipts. The response shows for each receipt whether it was still valid.
@@ -206,6 +224,7 @@ impl Queue {
 
     /// Releases the generation that a barrier queue is collecting, regardless of its conditions. `fence` is that of the
     /// claim that the queue's `guard` requires.
+    #[doc(alias = "release_generation")]
     pub async fn release(&self, fence: Option<&Fence>) -> Result<Controlled, Error> {
         self.client.request_json(self.guarded_call("/open", fence).query("now", "true")).await
     }

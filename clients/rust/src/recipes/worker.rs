@@ -340,9 +340,10 @@ impl<M> Worker<M> {
     }
 
     fn report(&self, error: &Error) {
-        match &self.on_error {
-            Some(callback) => callback(error),
-            None => tracing::warn!(source = self.source.path, %error, "a worker continues after an error"),
+        if let Some(callback) = &self.on_error {
+            callback(error);
+        } else {
+            tracing::warn!(source = self.source.path, %error, "a worker continues after an error");
         }
     }
 }

@@ -44,9 +44,10 @@ impl FirstContact {
 
     /// Reports why a call has not reached a node, or avoids an endpoint that responds.
     pub(super) fn report(&self, reason: &str) {
-        match self.on_waiting {
-            Some(callback) => callback(reason),
-            None => tracing::warn!("{reason}"),
+        if let Some(callback) = self.on_waiting {
+            callback(reason);
+        } else {
+            tracing::warn!("{reason}");
         }
     }
 

@@ -1861,8 +1861,8 @@ export interface Queue {
   /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
   totals?: QueueTotals;
   /**
-   * When a delivery started that has now lasted over ten times the queue's `visibility`. Its handler may be stuck.
-   * Absent if there is none among the eight oldest messages in flight.
+   * When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck. Absent if
+   * there is none among the eight oldest messages in flight.
    */
   overdue_since?: string;
 }

@@ -24,7 +24,7 @@ impl Source {
         let configure: Operation = match self {
             Self::Queue => {
                 let config = queue::Config { max_deliveries, ..queue::Config::default() };
-                queue::Operation::Configure("q".into(), Some(config.into())).into()
+                queue::Operation::Configure("q".into(), Some(config)).into()
             }
             Self::Subscription => {
                 let settings =
@@ -109,7 +109,9 @@ impl Source {
                 driver.expire(&[session]);
                 driver.wait(restart_ms);
             } else {
-                jobs.iter().for_each(|(_, ack)| drop(driver.run(ack).unwrap()));
+                for (_, ack) in &jobs {
+                    driver.run(ack).unwrap();
+                }
                 finished += jobs.len();
             }
             driver.wait(100);
@@ -176,4 +178,25 @@ fn a_delivery_is_overdue_after_ten_visibility_timeouts() {
         let is_overdue = queue::read(driver.store.view(), "q").unwrap().overdue_since.is_some();
         assert_eq!(is_overdue, renewal == 16);
     }
+}
+
+#[test]
+fn a_suspect_does_not_wait_for_one_that_it_blocks() {
+    let mut driver = Driver::new();
+    let config = queue::Config { max_deliveries: 3, kind: queue::Kind::Priority, ..queue::Config::default() };
+    driver.run(&queue::Operation::Configure("q".into(), Some(config)).into()).unwrap();
+    for priority in [1, 9] {
+        let messages = vec![queue::Message { priority, group: Some("g".into()), ..message() }];
+        driver
+            .run(
+                &queue::Operation::Send(queue::Send { queue: "q".into(), messages, attach: Attach::None })
+                    .into(),
+            )
+            .unwrap();
+        for _ in 0..2 {
+            assert_eq!(Source::Queue.receive(&mut driver, 1, Attach::None).len(), 1);
+            driver.wait(VISIBILITY.0);
+        }
+    }
+    assert_eq!(Source::Queue.work(&mut driver, false, 0), 2);
 }

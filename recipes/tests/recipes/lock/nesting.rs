@@ -118,3 +118,29 @@ fn a_session_of_another_owner_encloses_nothing() {
     assert_eq!(acquire(&mut driver, 2, &exclusive("a"), &[1, 99]), Verdict::Waiting);
     assert_eq!(index_keys(&driver), 0);
 }
+
+#[test]
+fn a_nested_upgrade_finds_a_cycle_through_the_waiters_that_it_overtakes() {
+    let mut driver = Driver::new();
+    (1..=6).for_each(|id| assert!(driver.open(id)));
+    let shared = || (Box::from("x"), Mode::Shared);
+    for (session, locks) in [(1, [shared()]), (2, [shared()]), (3, exclusive("z")), (4, exclusive("y"))] {
+        assert_eq!(acquire(&mut driver, session, &locks, &[]), Verdict::Granted);
+    }
+    assert_eq!(acquire(&mut driver, 5, &[shared(), ("z".into(), Mode::Exclusive)], &[]), Verdict::Waiting);
+    assert_eq!(acquire(&mut driver, 4, &[shared()], &[]), Verdict::Waiting);
+    assert_eq!(acquire(&mut driver, 1, &exclusive("y"), &[]), Verdict::Waiting);
+    let upgrade = Acquire {
+        lock: "x".into(),
+        mode: Mode::Exclusive,
+        attach: Attach::Session(SessionId(1)),
+        owner: "".into(),
+        meta: "".into(),
+        wait: true,
+        reentrant: false,
+        convert: true,
+        within: Some(vec![SessionId(6)]),
+    };
+    let result = driver.run(&Operation::Acquire(upgrade).into());
+    assert!(matches!(result, Err(DriverError::Recipe(Rejection::Lock(lock::Rejection::WouldDeadlock(_))))));
+}

@@ -89,8 +89,8 @@ pub struct LockHoldArgs {
     /// Free-form description of this claim, visible to clients that inspect the lock
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
-    /// Session of a lock that stays held while this one is awaited, so that a deadlock is detected; can be repeated
-    #[arg(long, value_name = "SESSION")]
+    /// Sessions of all locks that stay held while this one is awaited, so that a deadlock is detected
+    #[arg(long, value_name = "SESSION,...", value_delimiter = ',')]
     pub within: Vec<SessionId>,
     #[command(flatten)]
     pub claim: claim::ClaimArgs,

@@ -24,6 +24,11 @@ export function diagnose(queue) {
       label: 'paused',
       sentence: `is paused${length > 0 ? ` with ${plural(length, 'message')}` : ''}, and delivers nothing until it is resumed.`,
     },
+    queue.overdue_since !== undefined && {
+      tone: 'warn',
+      label: 'overdue delivery',
+      sentence: 'has had a message in flight for over ten visibility timeouts. Its handler may be stuck.',
+    },
     !config.paused && ready > 0 && readyFinding(queue),
     ready === 0 &&
       inFlight > 0 && { tone: 'ok', label: 'working', sentence: `has ${plural(inFlight, 'message')} in flight.` },

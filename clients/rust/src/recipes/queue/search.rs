@@ -30,6 +30,7 @@ const MAX_PAGE: u64 = 1_000;
 pub struct MessageSearch {
     queue: Queue,
     state: Option<&'static str>,
+    generation: Option<u64>,
     id: Option<String>,
     group: Option<String>,
     contains: Option<String>,
@@ -39,7 +40,16 @@ pub struct MessageSearch {
 
 impl MessageSearch {
     pub(super) fn new(queue: Queue) -> Self {
-        Self { queue, state: None, id: None, group: None, contains: None, preview: None, limit: u64::MAX }
+        Self {
+            queue,
+            state: None,
+            generation: None,
+            id: None,
+            group: None,
+            contains: None,
+            preview: None,
+            limit: u64::MAX,
+        }
     }
 
     /// Selects the messages in this state. This replaces [`Self::dead`].
@@ -51,6 +61,12 @@ impl MessageSearch {
     /// Searches the queue's dead-letter queue instead. This replaces [`Self::state`].
     pub fn dead(mut self) -> Self {
         self.state = Some("dead");
+        self
+    }
+
+    /// Selects the items of this generation of a barrier queue.
+    pub fn generation(mut self, generation: u64) -> Self {
+        self.generation = Some(generation);
         self
     }
 
@@ -88,6 +104,7 @@ impl MessageSearch {
     async fn run(self) -> Result<Vec<MessageV2>, Error> {
         let call = ApiCall::get(self.queue.path("/messages"))
             .query_some("state", self.state)
+            .query_some("generation", self.generation.map(|generation| generation.to_string()))
             .query_some("id", self.id)
             .query_some("group", self.group)
             .query_some("contains", self.contains)

@@ -108,7 +108,10 @@ async fn queues_need_attention_if_they_are_paused_broken_or_have_dead_letters() 
 async fn a_queue_needs_attention_while_a_delivery_is_overdue() {
     let running = start_in_real_time(|_| {}).await;
     let configure = r#"PUT queues/q {"visibility":"1s"}"#;
-    run(&running, &[configure, "POST queues/q/messages x", "POST queues/q/receive?visibility=1h"]).await;
+    run(&running, &[configure, "POST queues/q/messages x", "POST queues/q/receive?ttl=1h"]).await;
+    let configure = configure.replace("/q ", "/long ");
+    run(&running, &[&configure, "POST queues/long/messages x", "POST queues/long/receive?visibility=1h"])
+        .await;
     tokio::time::sleep(Duration::from_secs(11)).await;
     // Log time advances with writes, such as a worker's renewals.
     run(&running, &["PUT kv/k x"]).await;

@@ -1,20 +1,20 @@
 //! The `queue work` command, which runs a command for each message, up to `--parallel` at a time.
 
 mod job;
+mod receiver;
 
 use std::ffi::OsString;
-use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Error, Job, Queue};
 use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
+use self::receiver::Receiver;
 use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{Signal, Signals};
-use crate::support::connection::{Connection, retry_while_unavailable};
+use crate::support::connection::Connection;
 use crate::support::curl::reject_dot_segment;
 use crate::support::exit::{Failure, INTERRUPTED};
 use crate::support::script;
@@ -87,7 +87,8 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
     if connection.curl {
         return print_curl(connection, &work);
     }
-    let queue = connection.client()?.queue(&work.queue);
+    let client = connection.client()?;
+    let (queue, inbox) = (client.queue(&work.queue), Receiver::new(client, &work));
     let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
     let mut stage = WorkerStage::Work;
@@ -95,15 +96,15 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
     let mut result = Ok(());
     let mut jobs = FuturesUnordered::new();
     // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
-    let mut receiving = Some(Box::pin(receive(&queue, &work, true)));
+    let mut receiving = Some(Box::pin(inbox.receive(true)));
     while stage == WorkerStage::Work || !jobs.is_empty() {
         tokio::select! {
             biased;
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
-                    Ok(received) => jobs.extend(
-                        received.into_iter().map(|job| job::process(&queue, job, &work, stages.subscribe())),
+                    Ok((received, session)) => jobs.extend(
+                        received.into_iter().map(|job| job::process(&queue, job, session.clone(), &work, stages.subscribe())),
                     ),
                     Err(error) => result = Err(error.into()),
                 }
@@ -130,9 +131,11 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
             receiving = None;
             stages.send_replace(stage);
         } else if receiving.is_none() && jobs.len() < work.parallel as usize {
-            receiving = Some(Box::pin(receive(&queue, &work, false)));
+            receiving = Some(Box::pin(inbox.receive(false)));
         }
     }
+    drop(receiving);
+    inbox.close().await;
     result
 }
 
@@ -159,20 +162,4 @@ fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failu
     let command: Result<Vec<String>, Failure> =
         work.command.iter().map(|word| script::text(word).map(str::to_owned)).collect();
     script::show(connection, script::WORK, &variables, &command?)
-}
-
-/// Receives a message. The first call fails if the cluster is unreachable; later calls wait out any outage.
-async fn receive(queue: &Queue, work: &QueueWorkArgs, is_first: bool) -> Result<Vec<Job>, Error> {
-    let mut receive = queue.receive();
-    if let Some(visibility) = work.visibility {
-        receive = receive.visibility(visibility.into());
-    }
-    if let Some(owner) = &work.owner {
-        receive = receive.owner(owner);
-    }
-    if is_first {
-        receive.await
-    } else {
-        retry_while_unavailable(|| receive.clone().wait(Duration::MAX)).await
-    }
 }

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::Code;
-use coracle_client::{Job, LossReason, Nack, Queue};
+use coracle_client::{Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
 use super::{QueueWorkArgs, WorkerStage};
@@ -36,10 +36,11 @@ const SHORT_JOB: Duration = Duration::from_secs(1);
 pub async fn process(
     queue: &Queue,
     job: Job,
+    session: Option<Session>,
     work: &QueueWorkArgs,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
-    let (end, is_over_time) = match run(queue, &job, work, &mut stages).await {
+    let (end, is_over_time) = match run(queue, &job, session.as_ref(), work, &mut stages).await {
         Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(&job, work, "the message was deleted"),
         Err(failure) => {
@@ -93,10 +94,11 @@ fn report_lost(job: &Job, work: &QueueWorkArgs, reason: &str) -> Result<(), Fail
 async fn run(
     queue: &Queue,
     job: &Job,
+    session: Option<&Session>,
     work: &QueueWorkArgs,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
-    let valid_for = || job.valid_for();
+    let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
     let mut running = SupervisedCommand::new(&work.command)
         .env("CORACLE_QUEUE", queue.name())
         .env("CORACLE_MESSAGE_ID", &job.message().id)

@@ -2109,8 +2109,8 @@ public final class Model {
         private static final AddedField<@Nullable Instant> OVERDUE_SINCE = new AddedField<>(null);
 
         /**
-         * When a delivery started that has now lasted over ten times the queue's <code>visibility</code>. Its
-         * handler may be stuck. Absent if there is none among the eight oldest messages in flight.
+         * When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck.
+         * Absent if there is none among the eight oldest messages in flight.
          * It is not a component of this record.
          */
         public @Nullable Instant overdueSince() { return OVERDUE_SINCE.get(this); }
