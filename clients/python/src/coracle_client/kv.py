@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import re
 from collections.abc import Mapping
 from typing import Any, Literal, TypeVar
 from urllib.parse import quote_from_bytes
@@ -39,9 +40,13 @@ P = TypeVar("P", KvList, KvHistory)
 
 _PAGE_SIZE = 1000
 _POLICIES = "/v1/versions/policies"
+_PLAIN_KEY = re.compile(r"[\w-][\w.-]*(?:/[\w-][\w.-]*)*", re.ASCII)
+"""A key that needs no escaping."""
 
 
 def key_target(key: Key) -> str:
+    if type(key) is str and _PLAIN_KEY.fullmatch(key):
+        return f"/v1/kv/{key}"
     raw = utf8(key, "the key")
     if not raw:
         raise InvalidError("the key cannot be empty")

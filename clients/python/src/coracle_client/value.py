@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import binascii
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -86,7 +87,7 @@ def read_value(fields: Mapping[str, Any]) -> Value | None:
     content_type = fields.get("content_type")
     encoded = fields.get("value_base64", fields.get("exact_base64"))
     if encoded is not None:
-        return Value(base64.b64decode(encoded, validate=True), content_type or BYTES)
+        return Value(binascii.a2b_base64(encoded, strict_mode=True), content_type or BYTES)
     if "value" not in fields:
         return None
     inline = fields["value"]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import io
+import math
 from collections.abc import Awaitable, Sequence
 from typing import TypeVar
 
@@ -39,6 +41,12 @@ async def _within(work: Awaitable[T], timeout: float, aborts: Sequence[Signal]) 
                 return await work
         finally:
             is_running = False
+
+
+@functools.lru_cache(maxsize=16)
+def _connect_timeout(milliseconds: int) -> aiohttp.ClientTimeout:
+    # A failed connection has no effect, so it must be reported before the overall timeout.
+    return aiohttp.ClientTimeout(connect=0.9 * milliseconds / 1000, ceil_threshold=math.inf)
 
 
 async def _send_once(
@@ -132,15 +140,11 @@ class AiohttpWire:
             data=io.BytesIO(body) if body and len(body) > _LARGE_BODY else body,
             allow_redirects=False,
             ssl=route.tls.get() if endpoint.is_tls else True,
-            # A failed connection has no effect, so it must be reported before the overall timeout.
-            timeout=aiohttp.ClientTimeout(
-                connect=0.9 * attempt.connect_timeout, ceil_threshold=float("inf")
-            ),
+            timeout=_connect_timeout(math.ceil(1000 * attempt.connect_timeout)),
         )
-        headers = {name.lower(): text for name, text in reply.headers.items()}
         if attempt.is_stream and reply.status == 200:
-            return Response(200, headers, stream=_Body(route, pool, reply))
-        return Response(reply.status, headers, await reply.read())
+            return Response(200, reply.headers, stream=_Body(route, pool, reply))
+        return Response(reply.status, reply.headers, await reply.read())
 
     async def _close_failed_pools(self) -> None:
         for route, pool in list(self._pools.items()):

@@ -90,6 +90,8 @@ def with_query(target: str, query: Query | None) -> str:
 
 
 def _parameter(name: str, value: object) -> str:
+    if type(value) is str and value.isascii() and value.isalnum():
+        return f"{name}={value}"
     if isinstance(value, str | bytes):
         return f"{name}={quote_from_bytes(utf8(value, name), safe='')}"
     if isinstance(value, bool):

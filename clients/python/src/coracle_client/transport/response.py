@@ -33,7 +33,7 @@ _PROXY_CODES = {401: "unauthenticated", 403: "permission_denied", 429: "rate_lim
 class Response:
     status: int
     headers: Mapping[str, str]
-    """The names are in lower case."""
+    """Look names up in lower case."""
     body: bytes = b""
     stream: Body | None = None
     """The unread body, if a stream was requested and the status is 200."""
@@ -57,7 +57,7 @@ class Response:
 
     def json(self) -> Any:
         try:
-            return json.loads(self.body)
+            return json.loads(self.body.decode(errors="surrogatepass"))
         except (ValueError, RecursionError):
             pass
         raise self.unexpected()

@@ -41,8 +41,11 @@ class _Received:
         return self.read(min(size, available if self.has_ended else max(available, 1)))
 
     def readline(self, limit: int) -> bytes:
-        end = self.data.find(b"\n", self.position, self.position + limit)
-        return self.read(limit if end < 0 else end + 1 - self.position)
+        start = self.position
+        if not (end := self.data.find(b"\n", start, start + limit) + 1):
+            return self.read(limit)
+        self.position = end
+        return bytes(self.data[start:end])
 
     def flush(self) -> None:
         pass
@@ -85,7 +88,7 @@ class ResponseParser:
         head = self._head
         if head.length == 0:
             return b""
-        before = vars(head).copy()
+        before = vars(head).copy() if head.chunked else {}
         try:
             part = head.read1(_PART)
         except _Incomplete:
