@@ -27,7 +27,11 @@ final class AsyncCommands extends Commands {
     void hold(Command command, Claimable<?> claimable) {
         joinUnlessCancelled(command, claimable.async().run(command.millis("wait_ms"), held -> {
             command.announce(held);
-            return command.finished(0);
+            var finished = command.finished(0);
+            if (!command.has("ignore_cancel")) {
+                held.lost().thenRun(() -> finished.complete(null));
+            }
+            return finished;
         }));
     }
 
@@ -36,11 +40,15 @@ final class AsyncCommands extends Commands {
         return inbox.async().work((int) command.number("concurrency"), job -> {
             long number = command.announce(job);
             var finished = command.finished(number);
+            if (command.has("ignore_cancel")) {
+                return finished;
+            }
             finished.whenComplete((value, error) -> {
                 if (finished.isCancelled()) {
                     command.emit("job_cancelled", Map.of("job", number));
                 }
             });
+            job.lost().thenRun(() -> finished.cancel(true));
             return finished;
         });
     }

@@ -10,7 +10,6 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintWriter;
 import java.io.StringWriter;
-import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
@@ -30,10 +29,7 @@ public final class Driver {
                     case "async" -> new AsyncCommands();
                     default -> throw new IllegalArgumentException("the variant is sync or async, not " + arguments[0]);
                 };
-        var capabilities = new ArrayList<>(List.of("cancel_acquire", "mirror", "health_check"));
-        if (commands instanceof BlockingCommands) {
-            capabilities.add("ignore_cancel");
-        }
+        var capabilities = List.of("cancel_acquire", "mirror", "health_check", "ignore_cancel");
         Command.print(Map.of("hello", "java-" + arguments[0], "capabilities", capabilities));
         var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {

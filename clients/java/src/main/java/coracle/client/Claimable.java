@@ -8,12 +8,8 @@ import coracle.client.errors.InterruptedCallException;
 import coracle.client.errors.NotAcquiredException;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
-import coracle.client.internal.concurrent.Cancellation;
-import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Interruption;
-import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
-import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
@@ -147,36 +143,22 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
         }
 
         /**
-         * Acquires, starts the block, and releases when the block's stage completes. If the claim is lost or the
-         * returned future is cancelled, the stage is cancelled.
+         * Acquires, starts the block, and releases when the block's stage completes.
          *
-         * <p><b>Cancelling a stage does not stop the work behind it</b>, and the claim is released without waiting for that
-         * work. Fence your writes, and call {@link Claim#check} between steps. To keep the claim until the work has
-         * stopped, use the blocking {@code run}, or {@link #acquire} and close the claim yourself.
+         * <p>Closing the client or the session notifies the block through {@link Claim#check} and {@link Claim#lost}, and
+         * waits for its stage as for a blocking block. A stage that is still incomplete when the client has closed, or
+         * when the claim is about to expire, is cancelled without a release.
+         *
+         * <p>If the claim is lost or you cancel the returned future, the stage is cancelled and the claim is released at
+         * once. <b>That does not stop the work behind the stage</b>, so fence your writes.
          */
         public <T extends @Nullable Object> CompletableFuture<T> run(
                 Duration wait, Function<Claim, ? extends CompletionStage<T>> block) {
             Arguments.required("the block", block);
             var acquisition = new Acquisition(handle, wait);
-            return handle.context.start(cancellation ->
-                    acquisition.run(cancellation).thenCompose(held -> runHolding(held, block, cancellation)));
-        }
-
-        private <T> CompletableFuture<T> runHolding(
-                Claim held, Function<Claim, ? extends CompletionStage<T>> block, Cancellation cancellation) {
-            Scheduler scheduler = handle.context.scheduler();
-            var stop = new Cancellation();
-            Runnable detachLoss = held.onLoss(() -> stop.cancel(held.loss()));
-            Runnable detachCaller = cancellation.onCancel(stop::cancel);
-            CompletableFuture<T> work = Futures.cancellable(scheduler, stop, () -> block.apply(held))
-                    .whenComplete((value, error) -> {
-                        detachLoss.run();
-                        detachCaller.run();
-                    });
-            return Futures.then(
-                    work,
-                    value -> held.release().thenApply(ignored -> value),
-                    error -> Futures.failAfter(held.release(), Objects.requireNonNullElse(stop.reason(), error)));
+            return handle.context.start(cancellation -> acquisition
+                    .run(cancellation)
+                    .thenCompose(held -> new AsyncBlock(handle.context, held).run(block, cancellation)));
         }
     }
 }

@@ -166,7 +166,8 @@ public final class Coracle implements AutoCloseable {
      * Cancels running calls, releases claims, requeues jobs, deregisters instances and stops all threads. It returns
      * within about five seconds. Whatever could not be given back by then expires with its TTL.
      *
-     * <p>The block of a blocking {@code run} or {@code call} is interrupted, and keeps its claim until it has ended.
+     * <p>The block of a blocking {@code run} or {@code call} is interrupted, and an asynchronous one is notified
+     * through its claim. Each keeps its claim until it has ended.
      *
      * @throws coracle.client.errors.ClosedException if such a block is still running after two seconds. The client is
      *     closed, and the block's session is left to expire.

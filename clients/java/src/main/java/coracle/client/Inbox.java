@@ -114,16 +114,13 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
         }
 
         /**
-         * Like {@link Inbox#work}, for handlers that return a stage. Instead of an interrupt, the stage is cancelled. That
-         * does not stop the work behind it, and the job is requeued at once, so call {@link Job#check} between steps.
+         * Like {@link Inbox#work}, for handlers that return a stage. Instead of an interrupt, {@link Job#check} throws and
+         * {@link Job#lost} completes. A handler that may have seen either counts as cancelled, unless it acknowledges the
+         * job itself. The stage is cancelled only when the delivery is lost or the client has closed.
          */
         public Worker work(int concurrency, Function<Job<M>, ? extends CompletionStage<?>> handler) {
             Arguments.required("the handler", handler);
-            return WorkLoop.start(
-                    source,
-                    concurrency,
-                    (job, stop) ->
-                            Futures.<Object>cancellable(source.context().scheduler(), stop, () -> handler.apply(job)));
+            return WorkLoop.start(source, concurrency, (job, stop) -> job.runAsync(handler, stop));
         }
 
         /** Cancelling the future requeues the messages that arrived for it, without counting a failure. */

@@ -10,6 +10,7 @@ import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Blocking;
+import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
@@ -23,6 +24,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -51,6 +53,10 @@ public final class Job<M> implements AutoCloseable {
     private final Source<M> source;
     private final Delivery delivery;
     private final Content<M> content;
+    /** Is cancelled when the worker tells an asynchronous handler to stop. */
+    private final Cancellation stopRequest = new Cancellation();
+
+    private volatile boolean mayNoticeStop;
 
     Job(Source<M> source, Delivery delivery, Content<M> content) {
         this.source = source;
@@ -89,13 +95,27 @@ public final class Job<M> implements AutoCloseable {
     /**
      * Checks the delivery without a request.
      *
-     * @throws ClaimLostException if it was lost or settled
+     * @throws ClaimLostException if it was lost or settled, or if its asynchronous handler has to stop
      */
     public void check() {
         if (!delivery.isOpen()) {
             throw new ClaimLostException(
                     Objects.requireNonNull(delivery.ended().reason()).getMessage(), null);
         }
+        RuntimeException stop = stopRequest.reason();
+        if (stop != null) {
+            mayNoticeStop = true;
+            throw new ClaimLostException("the handler has to stop: " + stop.getMessage(), stop);
+        }
+    }
+
+    /** Returns a future that completes when {@link #check} starts to throw. */
+    public CompletableFuture<Void> lost() {
+        mayNoticeStop = true;
+        var lost = new CompletableFuture<Void>();
+        delivery.ended().onCancel(reason -> lost.complete(null));
+        stopRequest.onCancel(reason -> lost.complete(null));
+        return source.context().observe(lost);
     }
 
     /** Removes the message. Fails with {@code receipt_stale} if the delivery was lost. An interrupt does not cancel this. */
@@ -147,6 +167,28 @@ public final class Job<M> implements AutoCloseable {
             }
         });
         return copy;
+    }
+
+    /**
+     * Runs an asynchronous handler, and passes {@code stop} on to it. A cancelled stage no longer shows when its work
+     * ends, so the stage is cancelled only once the delivery has ended.
+     */
+    CompletableFuture<?> runAsync(Function<Job<M>, ? extends CompletionStage<?>> handler, Cancellation stop) {
+        Engine engine = source.context().engine();
+        var giveUp = new Cancellation();
+        stop.onCancel(reason -> {
+            stopRequest.cancel(reason);
+            delivery.ended().onCancel(giveUp::cancel);
+        });
+        Runnable detach = engine.background().onCancel(reason -> delivery.lose(reason.getMessage()));
+        return Futures.<Object>cancellable(engine.scheduler(), stop, giveUp, () -> handler.apply(this))
+                .whenComplete((value, error) -> detach.run())
+                .thenRun(() -> {
+                    // A handler that saw the request may have stopped early.
+                    if (mayNoticeStop) {
+                        stopRequest.check();
+                    }
+                });
     }
 
     Delivery delivery() {

@@ -146,6 +146,11 @@ final class KeepAlive {
         return future;
     }
 
+    /** Returns what is left of the last renewal, even if the session was closed locally. */
+    synchronized Duration untilExpiry() {
+        return validUntil.remaining();
+    }
+
     /** Keeps a session that was closed locally alive in the cluster, until the returned action runs. */
     Runnable prolong() {
         var stop = new Cancellation();

@@ -110,7 +110,7 @@ public final class Session implements AutoCloseable {
     /**
      * Ends the session, which releases its claims and deletes its keys. An interrupt does not cancel this.
      *
-     * <p>A block that runs under one of the claims is interrupted. If it is still running after two seconds, this logs a
+     * <p>A block that runs under one of the claims is notified. If it is still running after two seconds, this logs a
      * warning and returns, and the session ends with the block or with its TTL.
      */
     @Override
@@ -130,6 +130,16 @@ public final class Session implements AutoCloseable {
             blocks.remove(left);
             left.complete(null);
         };
+    }
+
+    boolean isClosing() {
+        return closing.get() != null;
+    }
+
+    /** Returns how long the claims of a session that has just been closed last for its running blocks. */
+    Duration timeLeftForBlocks() {
+        Duration left = keepAlive.untilExpiry();
+        return left.compareTo(BLOCK_TIMEOUT) > 0 ? left : BLOCK_TIMEOUT;
     }
 
     /** Records that the application has passed this session to a claim. */

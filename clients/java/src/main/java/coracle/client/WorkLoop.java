@@ -130,6 +130,11 @@ final class WorkLoop<M> {
 
     private CompletableFuture<Optional<Void>> afterFailure(RuntimeException error) {
         stopReceiving.check();
+        if (Failures.hasCode(error, ErrorCode.SUBSCRIPTION_BUSY)) {
+            // Another session was the exclusive consumer for the whole wait, which is an empty receive.
+            backoff.reset();
+            return completedFuture(Optional.empty());
+        }
         boolean mayPass = Failures.isOutage(error)
                 || context.transport().rotation().mayFixSoon(error)
                 || error instanceof ProtocolException
@@ -142,7 +147,6 @@ final class WorkLoop<M> {
                         ErrorCode.IDEMPOTENCY_KEY_EXPIRED,
                         ErrorCode.EPOCH_CHANGED,
                         ErrorCode.NOT_CONSUMER,
-                        ErrorCode.SUBSCRIPTION_BUSY,
                         ErrorCode.TOO_MANY_IN_FLIGHT,
                         ErrorCode.TOO_MANY_WAITERS);
         if (!mayPass) {

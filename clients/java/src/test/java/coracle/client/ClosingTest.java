@@ -16,6 +16,7 @@ import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -87,6 +88,72 @@ class ClosingTest {
             closing.close();
         }));
         assertEquals(0, other.api().sessionsList().orElseThrow().items().size());
+    }
+
+    @Test
+    void theLockOfAnIncompleteStageIsLeftToExpire(TestServer server, Coracle other) throws Exception {
+        var closing = server.newClient();
+        var stage = new CompletableFuture<Void>();
+        var running = holdAsync(closing.lock("a").ttl(TTL), held -> stage);
+        assertThrows(ClosedException.class, closing::close);
+        assertInstanceOf(ClosedException.class, failure(running));
+        assertTrue(stage.isCancelled());
+        assertThrows(NotAcquiredException.class, () -> other.lock("a").acquire(Duration.ZERO));
+    }
+
+    @Test
+    void theLockOfAStageThatEndsWhenNotifiedIsReleased(TestServer server, Coracle other) throws Exception {
+        var closing = server.newClient();
+        var running = holdAsync(closing.lock("a").ttl(TTL), Claim::lost);
+        closing.close();
+        assertInstanceOf(ClaimLostException.class, failure(running));
+        other.lock("a").acquire(Duration.ZERO).close();
+    }
+
+    @Test
+    void aClosedSessionEndsWithItsStage(Coracle coracle) throws Exception {
+        var session = coracle.session(TTL);
+        var stage = new CompletableFuture<Void>();
+        holdAsync(coracle.lock("a").session(session), held -> stage);
+        session.close();
+        assertThrows(NotAcquiredException.class, () -> coracle.lock("a").acquire(Duration.ZERO));
+        assertTrue(stage.complete(null));
+        coracle.lock("a").acquire(LONG).close();
+    }
+
+    @Test
+    void aStageThatOutlastsItsClosedSessionIsCancelled(Coracle coracle) throws Exception {
+        var session = coracle.session(Duration.ofSeconds(5));
+        var stage = new CompletableFuture<Void>();
+        var running = holdAsync(coracle.lock("a").session(session), held -> stage);
+        session.close();
+        assertInstanceOf(ClaimLostException.class, failure(running));
+        assertTrue(stage.isCancelled());
+    }
+
+    @Test
+    void theJobOfAnIncompleteStageIsLeftToTimeOut(TestServer server, Coracle other) throws Exception {
+        var closing = server.newClient();
+        var stage = new CompletableFuture<Void>();
+        other.queue("q").send("a");
+        closing.queue("q").session(closing.session(TTL)).async().work(1, job -> {
+            entered.complete(null);
+            return stage;
+        });
+        result(entered);
+        assertThrows(ClosedException.class, closing::close);
+        Conditions.eventually("the stage is cancelled", stage::isCancelled);
+        assertEquals(1, other.queue("q").show().orElseThrow().inFlight());
+    }
+
+    private CompletableFuture<Void> holdAsync(Lock lock, Function<Claim, CompletableFuture<Void>> block)
+            throws Exception {
+        var running = lock.async().run(Duration.ZERO, held -> {
+            entered.complete(null);
+            return block.apply(held);
+        });
+        result(entered);
+        return running;
     }
 
     /** Runs the block under a lock on a new thread, and returns once it has started. */

@@ -6,6 +6,7 @@ import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import coracle.client.errors.ClaimLostException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
@@ -16,6 +17,7 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -76,6 +78,44 @@ class SettlingTest {
     }
 
     @Test
+    void aStageThatNeverNoticesTheCloseIsAcknowledged(Coracle coracle) throws Exception {
+        var stage = new CompletableFuture<Void>();
+        startAsync(coracle, job -> stage).close();
+        assertEquals(1, coracle.queue("q").show().orElseThrow().inFlight());
+        assertTrue(stage.complete(null));
+        eventually(
+                "the job is settled",
+                () -> coracle.queue("q").show().orElseThrow().inFlight() == 0);
+        assertEquals(0, coracle.queue("q").show().orElseThrow().ready());
+    }
+
+    @Test
+    void aStageThatEndsAfterAFailedCheckIsRequeued(Coracle coracle) throws Exception {
+        var noticed = new CompletableFuture<ClaimLostException>();
+        startAsync(
+                        coracle,
+                        job -> CompletableFuture.runAsync(() -> {
+                            try {
+                                while (true) {
+                                    job.check();
+                                    LockSupport.parkNanos(1_000_000);
+                                }
+                            } catch (ClaimLostException stop) {
+                                noticed.complete(stop);
+                            }
+                        }))
+                .close();
+        assertTrue(result(noticed).getMessage().contains("has to stop"));
+        assertEquals("job", coracle.queue("q").receive(1, LONG).get(0).text());
+    }
+
+    @Test
+    void aStageThatEndsWithTheNotificationIsRequeued(Coracle coracle) throws Exception {
+        startAsync(coracle, Job::lost).close();
+        assertEquals("job", coracle.queue("q").receive(1, LONG).get(0).text());
+    }
+
+    @Test
     void aDroppedJobIsRequeued(Coracle coracle) throws Exception {
         var queue = coracle.queue("q").visibility(Duration.ofSeconds(3));
         queue.send("job");
@@ -85,6 +125,17 @@ class SettlingTest {
             LockSupport.parkNanos(200_000_000);
             return queue.show().orElseThrow().ready() == 1;
         });
+    }
+
+    private Worker startAsync(Coracle coracle, Function<Job<?>, CompletableFuture<Void>> handler) throws Exception {
+        coracle.queue("q").configure(new Requests.QueueConfig().visibility(Duration.ofMinutes(10)));
+        coracle.queue("q").send("job");
+        Worker worker = coracle.queue("q").async().work(1, job -> {
+            started.complete(null);
+            return handler.apply(job);
+        });
+        result(started);
+        return worker;
     }
 
     private Worker start(Coracle coracle, Inbox.Handler<Model.QueueMessage> handler) throws Exception {

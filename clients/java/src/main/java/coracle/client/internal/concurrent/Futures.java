@@ -100,17 +100,20 @@ public final class Futures {
     }
 
     /**
-     * Starts the application's asynchronous block on {@code executor}. Upon {@code stop}, its stage is cancelled, and the
-     * result waits for the stage to complete.
+     * Starts the application's asynchronous block on {@code executor}, unless {@code stop} comes first. Upon {@code
+     * giveUp}, its stage is cancelled. That completes the result, although the work behind the stage may continue.
      */
     public static <T> CompletableFuture<T> cancellable(
-            Executor executor, Cancellation stop, Supplier<? extends CompletionStage<? extends T>> block) {
+            Executor executor,
+            Cancellation stop,
+            Cancellation giveUp,
+            Supplier<? extends CompletionStage<? extends T>> block) {
         return CompletableFuture.supplyAsync(
                         () -> {
                             stop.check();
                             CompletableFuture<? extends T> stage = block.get().toCompletableFuture();
                             // Cancelling runs the application's callbacks, which may block.
-                            Runnable detach = stop.onCancel(reason -> executor.execute(() -> stage.cancel(true)));
+                            Runnable detach = giveUp.onCancel(reason -> executor.execute(() -> stage.cancel(true)));
                             return stage.<T>thenApply(value -> value).whenComplete((value, error) -> detach.run());
                         },
                         executor)
