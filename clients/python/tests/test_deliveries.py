@@ -2,11 +2,13 @@
 
 import contextlib
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import until
+from conftest import DEADLINE, until
 
 import coracle_client as cc
+from coracle_client import keepalive
 
 
 def test_an_exception_requeues_the_rest_of_a_batch(coracle, caplog):
@@ -23,12 +25,56 @@ def test_an_exception_requeues_the_rest_of_a_batch(coracle, caplog):
     assert "dropped without an ack or nack" in caplog.text
 
 
-def test_the_receipt_of_a_dropped_job_stays_valid_until_it_times_out(coracle):
+def test_a_dropped_job_is_renewed_if_its_receipt_was_read(coracle):
     queue = coracle.queue("q")
-    queue.send_many(["1", "2"])
-    first, _ = (it.message.receipt for it in queue.receive(2, visibility=5))
-    queue.ack(first)
-    assert queue.receive(wait="1m")[0].deliveries == 2
+    queue.send("1")
+    receipt = queue.receive(visibility=3)[0].message.receipt
+    assert not queue.receive(wait=4)
+    queue.ack(receipt)
+
+
+@pytest.mark.parametrize("ending", ["close", "delete"])
+def test_a_received_job_ends_with_its_session(coracle, ending):
+    queue, session = coracle.queue("q"), coracle.session("1h")
+    queue.send("1")
+    (job,) = queue.receive(visibility="1h", session=session)
+    session.close() if ending == "close" else coracle.api.sessions_delete(session.id)
+    assert job.lost.wait(DEADLINE)
+
+
+@pytest.mark.parametrize("is_worker", [True, False])
+def test_closing_a_session_notifies_a_handler_and_waits_for_it(coracle, monkeypatch, is_worker):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", DEADLINE)
+    queue, session, stop, seen = coracle.queue("q"), coracle.session("1h"), threading.Event(), []
+    queue.send("1")
+
+    def handle(job):
+        stop.set()
+        pool.submit(session.close)
+        seen.extend((job.lost.wait(DEADLINE), len(queue.receive(wait=0.5))))
+
+    with ThreadPoolExecutor(1) as pool:
+        if is_worker:
+            queue.work(handle, visibility="1h", session=session, stop=stop, grace="1h")
+        else:
+            with queue.receive(visibility="1h", session=session)[0] as job:
+                handle(job)
+    assert seen == [True, 0]
+    assert queue.receive()[0].deliveries == 1
+
+
+def test_a_handler_that_does_not_notice_the_close_is_acknowledged(coracle):
+    coracle.queue("q").configure()
+    coracle.queue("q").send("1")
+    client = cc.Coracle()
+
+    def handle(job):
+        pool.submit(client.close)
+        until(lambda: job._delivery.ended.is_set)
+
+    with ThreadPoolExecutor(1) as pool, client.kv.mirror("k/"), pytest.raises(cc.ClosedError):
+        client.queue("q").work(handle)
+    assert coracle.queue("q").show().length == 0
 
 
 def test_a_transaction_keeps_its_job(coracle):

@@ -62,6 +62,13 @@ class _ChangedFrames:
     def recover_from_restore(self) -> bool:
         return False  # The server reports a position from before a restore as a gap.
 
+    def start_over(self) -> Sequence[Changed | Gap]:
+        if self._after is None:
+            return ()
+        # From revision 0, no change is lost while the application reloads.
+        last, self._after = self._after, 0
+        return [Gap(last, 0)]
+
     def handle(self, frame: Mapping[str, Any]) -> Sequence[Changed | Gap]:
         match frame["type"]:
             case "changed":
@@ -84,6 +91,9 @@ class _SummaryFrames:
 
     def recover_from_restore(self) -> bool:
         return False
+
+    def start_over(self) -> Sequence[Summary]:
+        return ()
 
     def handle(self, frame: Mapping[str, Any]) -> Sequence[Summary]:
         return [Summary.decode(frame["summary"])] if frame["type"] == "summary" else ()

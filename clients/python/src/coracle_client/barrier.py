@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Self, Unpack
 
 from .claim import Claim, ClaimTarget
+from .clock import now
 from .duration import Duration, wait_seconds
-from .errors import NotAcquiredError, ProblemError
+from .errors import ClosedError, NotAcquiredError, ProblemError
 from .generated import bodies, codes, models
 from .held import ClaimOptions, leave_block
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
@@ -137,15 +138,23 @@ class AsyncBarrier(AsyncResource[models.Barrier]):
 
     async def wait_open(self, wait: Duration | None = None) -> None:
         """Waits until a gate opens, even briefly. Raises `NotAcquiredError` after `wait`."""
-        after = None
-        for step, is_last in wait_steps(wait_seconds(wait)):
+        engine, limit, after = self._core.engine, wait_seconds(wait), None
+        switched, end = engine.caller.routes.affinity.switched, now() + limit
+        for step, is_last in wait_steps(limit):
             target = with_query(f"{self._path}/await", {"keep": bool(step) or None, "after": after})
             try:
-                response = await self._core.send(Request("POST", target, wait=step))
+                request = Request("POST", target, wait=step)
+                response = await engine.caller.send(request, aborts=(switched,))
                 gate = response.decode(models.Gate)
                 if response.status != 202:
                     return
                 after = after or gate.revision
+            except ClosedError:
+                engine.check_open()
+                # The client has switched to a cluster in which `after` means nothing.
+                rest = None if wait is None else max(end - now(), 0)
+                await AsyncBarrier.wait_open(self, rest)
+                return
             except ProblemError as error:
                 is_missing = error.code == codes.BARRIER_NOT_FOUND and not is_last
                 if not (is_missing or error.code == codes.BARRIER_WAITING):

@@ -146,6 +146,7 @@ class Claim(Lease):
             # Closing may not have seen this block.
             if self.engine.closed.is_set or self.session.loss() == "closed":
                 self.abandon()
+                self.engine.notice_close()
                 raise self.error("closed")
             # A shared session also holds claims of other threads, which this block never delays.
             if frame and self._owns_session and self.target.family == "locks":
@@ -202,7 +203,8 @@ class Claim(Lease):
         self.start_release(is_needed=False)
 
     def error(self, reason: LossReason) -> CoracleError:
-        return ClaimLostError(str(self.target), reason, self.cause)
+        cause = self.session.cause if reason == "expired" else self.cause
+        return ClaimLostError(str(self.target), reason, cause)
 
     def listen(self) -> None:
         self.session.listen()

@@ -34,10 +34,13 @@ _LOSS_REASONS: Mapping[LossReason, str] = {
     "forked": "it belongs to the parent process",
     "exiting": "the interpreter is exiting",
 }
+SWITCHED = "the client has switched to another cluster"
 _STANDARD_MEMBERS = frozenset({"type", "title", "status", "code", "retry", "effect", "detail"})
 
 
 def _explain(reason: LossReason, cause: str) -> str:
+    if cause == SWITCHED:
+        return cause
     return f"{_LOSS_REASONS[reason]}: {cause}" if cause else _LOSS_REASONS[reason]
 
 

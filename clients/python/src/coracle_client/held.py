@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import functools
 import inspect
 import sys
-import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from types import FrameType
 from typing import Any, Generic, ParamSpec, Self, TypeVar
 
+from .block_scope import Scopes, find_block, scopes_of
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
 from .duration import Duration, milliseconds, wait_seconds
 from .errors import CoracleError, InvalidError
@@ -166,34 +164,39 @@ P = ParamSpec("P")
 class _Claimable(Generic[T]):
     def __init__(self, core: Core, target: ClaimTarget, options: ClaimOptions) -> None:
         self._core, self._target, self._options = core, target, options
-        self._entered: dict[T, tuple[object, object]] = {}
-        """The scope and the thread or task of each open block, so that blocks can share this."""
+        self._entered: dict[T, Scopes] = {}
+        """Where each open block was entered, so that blocks can share this object."""
 
-    def _pop(self, caller: FrameType, owner: object) -> T:
+    def _pop(self, caller: FrameType) -> T:
         """Removes the block that `caller` is leaving."""
-        scope, blocks = _scope(caller), self._entered.copy()
-        found = [held for held, (entered_in, _) in blocks.items() if entered_in is scope]
-        # Without a scope, `__exit__` was called by hand, as in a test's teardown.
-        found = found or [held for held, (_, entered_by) in blocks.items() if entered_by is owner]
-        if not found and len({id(entered_by) for _, entered_by in blocks.values()}) != 1:
+        blocks = self._entered.copy()
+        held = find_block(blocks, scopes_of(caller))
+        if held is None:
             raise InvalidError(
                 f"cannot tell which of the {len(blocks)} open blocks of {self._target} is ending: "
                 "use a `with` statement, or `acquire()` and `release()`"
             )
-        held = (found or list(blocks))[-1]
         # No call follows the change, because Python raises `KeyboardInterrupt` at calls.
         del self._entered[held]
         return held
 
 
-def _scope(caller: FrameType) -> object:
-    """Returns what enters and leaves a block: the frame of a `with` statement, or an `ExitStack`.
+def _is_lazy(function: Callable[..., object]) -> bool:
+    """Returns whether the body would run only after the call has released the claim."""
+    tests = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    return any(test(it) for it in (function, inspect.unwrap(function)) for test in tests)
 
-    The thread cannot tell, because frameworks such as FastAPI resume a generator on any thread.
-    """
-    if caller.f_globals is vars(contextlib):
-        return caller.f_locals.get("self", caller)
-    return caller
+
+def _finished(result: T) -> T:
+    """Rejects the result of a decorated function if its code has yet to run."""
+    if inspect.iscoroutine(result):
+        result.close()
+    elif not (inspect.isgenerator(result) or inspect.isasyncgen(result)):
+        return result
+    raise InvalidError(
+        f"the decorated function returned {result!r}, which would run after the release: "
+        "hold the claim in a block inside it"
+    )
 
 
 class AsyncClaimable(_Claimable[A]):
@@ -214,19 +217,19 @@ class AsyncClaimable(_Claimable[A]):
         async def call(*args: P.args, **kwargs: P.kwargs) -> T:
             async with self:
                 result: T = await function(*args, **kwargs)
-                return result
+                return _finished(result)
 
         return call
 
     async def __aenter__(self) -> A:
         caller = sys._getframe(1)
-        block = _scope(caller), asyncio.current_task()
+        block = scopes_of(caller)
         held = (await self.acquire())._enter(caller)
         self._entered[held] = block
         return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        await self._pop(sys._getframe(1), asyncio.current_task()).__aexit__(kind, error, trace)
+        await self._pop(sys._getframe(1)).__aexit__(kind, error, trace)
 
 
 class Claimable(_Claimable[H]):
@@ -240,19 +243,16 @@ class Claimable(_Claimable[H]):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """As a decorator, it holds a claim during each call of a function."""
-        # These would run only after the call has returned and released the claim.
-        lazy = (
-            inspect.iscoroutinefunction,
-            inspect.isgeneratorfunction,
-            inspect.isasyncgenfunction,
-        )
-        if not callable(function) or any(test(function) for test in lazy):
-            raise InvalidError(f"only a plain function can be decorated, not {function!r}")
+        if not callable(function) or _is_lazy(function):
+            raise InvalidError(
+                f"only a plain function can be decorated, but {function!r} is not one, or wraps a "
+                "generator or an async function: hold the claim in a block inside it"
+            )
 
         @functools.wraps(function)
         def call(*args: P.args, **kwargs: P.kwargs) -> T:
             with self:
-                return function(*args, **kwargs)
+                return _finished(function(*args, **kwargs))
 
         return call
 
@@ -262,10 +262,10 @@ class Claimable(_Claimable[H]):
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         held = None
         try:
-            held = self._pop(sys._getframe(1), threading.current_thread())
+            held = self._pop(sys._getframe(1))
             held.__exit__(kind, error, trace)
         except BaseException:
-            (held or self._pop(sys._getframe(1), threading.current_thread()))._claim.abandon()
+            (held or self._pop(sys._getframe(1)))._claim.abandon()
             raise
 
     def _acquire(self, caller: FrameType | None) -> H:
@@ -274,7 +274,7 @@ class Claimable(_Claimable[H]):
         try:
             held = self._held(run(self._options.acquire(self._core, self._target, abandoned)))
             if caller:
-                block = _scope(caller), threading.current_thread()
+                block = scopes_of(caller)
                 held._claim.enter_block(caller)
                 self._entered[held] = block
             return held

@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 
 from .clock import now
-from .errors import CoracleError, LossReason, ProblemError, SessionLostError, has_code
+from .errors import SWITCHED, CoracleError, LossReason, ProblemError, SessionLostError, has_code
 from .generated import codes
 from .generated.models import SessionCreated, SessionRenewed
 from .lease import Lease
@@ -41,7 +41,9 @@ def auth_rejection(error: CoracleError) -> LossReason | None:
 class KeepAlive(Lease):
     """One open session."""
 
-    def __init__(self, engine: Engine, created: SessionCreated, sent: float) -> None:
+    def __init__(
+        self, engine: Engine, created: SessionCreated, sent: float, switched: Signal
+    ) -> None:
         super().__init__(engine)
         self.id = created.id
         self.ttl = created.ttl.total_seconds()
@@ -62,6 +64,8 @@ class KeepAlive(Lease):
         self._rejection: LossReason | None = None
         self._renew_now = Signal()
         self._poll: Task[None] | None = None
+        self._switched = switched
+        switched.subscribe(self._on_switch)
         engine.closed.subscribe(self.close)
         self.task = engine.background.spawn(self._run, f"the closing of session {self.id}")
 
@@ -75,7 +79,8 @@ class KeepAlive(Lease):
     ) -> KeepAlive:
         request = write("POST", "/v1/sessions").with_json(settings)
         response = await transport.send(request, aborts=aborts)
-        return cls(engine, response.decode(SessionCreated), response.sent)
+        switched = transport.routes.affinity.leaving(response.headers.get("coracle-cluster", ""))
+        return cls(engine, response.decode(SessionCreated), response.sent, switched)
 
     @property
     def is_suspended(self) -> bool:
@@ -93,6 +98,9 @@ class KeepAlive(Lease):
         if self._poll is None and self.loss() is None:
             self._poll = self.engine.background.spawn(self._poll_for_changes)
 
+    def _on_switch(self) -> None:
+        self.end("expired", SWITCHED)
+
     def _expiry(self) -> LossReason | None:
         return (self._rejection or "out_of_time") if now() >= self.valid_until else None
 
@@ -106,6 +114,7 @@ class KeepAlive(Lease):
         finally:
             self.end("out_of_time")
             self.engine.closed.unsubscribe(self.close)
+            self._switched.unsubscribe(self._on_switch)
         if (reason := self.loss()) and reason != "closed":
             # A lost session is left to expire. Closing it would skip its `lock_delay`.
             log.warning("%s", self.error(reason))

@@ -22,10 +22,11 @@ class Lease(ABC):
         """What kept the renewals from running, if that is why the lease has ended."""
         self._reasons: list[LossReason] = []
 
-    def end(self, reason: LossReason) -> None:
+    def end(self, reason: LossReason, cause: str = "") -> None:
         """Ends the lease locally. The first reason counts."""
         if not self._reasons:
-            if reason in ("out_of_time", "expired"):
+            self.cause = cause
+            if not cause and reason in ("out_of_time", "expired"):
                 self.cause = self.engine.background.starvation.describe()
             self._reasons.append(reason)
         self.ended.set()
@@ -41,8 +42,14 @@ class Lease(ABC):
 
     def check(self) -> None:
         if reason := self.loss():
-            self.was_noticed = True
+            self.notice()
             raise self.error(reason)
+
+    def notice(self) -> None:
+        """Records that the application has seen the end."""
+        self.was_noticed = True
+        if self.loss() == "closed":
+            self.engine.notice_close()
 
     def listen(self) -> None:  # noqa: B027
         """Starts to detect a loss sooner than the next renewal would, if that is possible."""
@@ -62,7 +69,7 @@ class _LossEvent:
     def is_set(self) -> bool:
         if self._lease.loss() is None:
             return False
-        self._lease.was_noticed = True
+        self._lease.notice()
         return True
 
     def __bool__(self) -> bool:
@@ -108,7 +115,8 @@ class CancelOnLoss:
 
     def _cancel(self) -> None:
         if self._is_active and self._lease.loss() != "released":
-            self._has_cancelled = self._lease.was_noticed = True
+            self._has_cancelled = True
+            self._lease.notice()
             self._task.cancel()
 
     def finish(self, error: BaseException | None) -> BaseException | None:

@@ -45,6 +45,9 @@ class FrameHandler(Protocol[U_co]):
     def recover_from_restore(self) -> bool:
         """Prepares to resume from a position before a restore, if that is possible."""
 
+    def start_over(self) -> Sequence[U_co]:
+        """Forgets a position in another cluster, and returns the gap to report."""
+
 
 class Reader(Generic[U]):
     def __init__(
@@ -72,7 +75,9 @@ class Reader(Generic[U]):
         self._is_established, self._is_reading = has_worked, False
         self._is_mirror, self._has_warned = is_mirror, False
         self._grace = RotationGrace(transport.credentials, is_endless=is_mirror)
-        self._cluster_switches = 0
+        self._affinity = transport.routes.affinity
+        self._switched, self._cluster = self._affinity.switched, self._affinity.chosen
+        """The cluster that the position and the connection belong to."""
 
     async def next(self) -> U | None:
         """Returns the next update, or `None` once the reader has been stopped."""
@@ -105,15 +110,16 @@ class Reader(Generic[U]):
             return
         if self._error:
             raise self._error
-        self._engine.check_open()
+        self._check_open()
         try:
             await self._read_frames(deadline)
         except CoracleError as error:
             error.effect = "none"
             if self.stopped.is_set:
                 return
-            if self._engine.closed.is_set:
-                raise ClosedError from None
+            self._check_open()
+            if self._switched.is_set and is_transient(error) and now() < deadline:
+                return
             pause = self._backoff.next(error)
             if awaits_credentials := self._grace.covers(error):
                 pause = min(pause, ROTATION_POLL)
@@ -127,6 +133,20 @@ class Reader(Generic[U]):
             else:
                 self._error = error  # The updates that arrived before it are returned first.
 
+    def _check_open(self) -> None:
+        if self._engine.closed.is_set:
+            self._transport.has_reported_close = True
+            raise ClosedError from None
+        self._engine.check_open()
+
+    def _follow_switch(self) -> None:
+        self.disconnect()
+        previous = self._cluster
+        self._switched, self._cluster = self._affinity.switched, self._affinity.chosen
+        # A restored cluster recognizes an old position. Any other would take it for its own.
+        if self._cluster.conflicts_with(previous) and self._cluster.epoch <= previous.epoch:
+            self._updates.extend(self._handler.start_over())
+
     def _may_resume(self, error: CoracleError) -> bool:
         if has_code(error, codes.EPOCH_CHANGED):
             return self._handler.recover_from_restore()
@@ -137,6 +157,8 @@ class Reader(Generic[U]):
         return self._is_established and is_passing
 
     async def _read_frames(self, deadline: float) -> None:
+        if self._switched is not self._affinity.switched:
+            self._follow_switch()
         is_usable, self._is_reading = False, True
         try:
             try:
@@ -148,14 +170,14 @@ class Reader(Generic[U]):
             if not self._is_established:
                 silence = min(silence, deadline - now())
             try:
-                chunk = await body.read(silence, self._aborts)
+                chunk = await body.read(silence, (*self._aborts, self._switched))
                 if not chunk:
                     raise UnreachableError(f"{route.endpoint} closed the stream")
                 # Another request may have found that this node's cluster has been replaced.
-                is_current = self._cluster_switches == self._transport.routes.affinity.switches
+                is_current = self._switched is self._affinity.switched
                 is_usable = is_current and self._handle_lines(chunk)
             except CoracleError as error:
-                if is_transient(error) and not self.stopped.is_set:
+                if is_transient(error) and not (self.stopped.is_set or self._switched.is_set):
                     self._transport.routes.fail_over(route)
                 raise
         finally:
@@ -169,11 +191,13 @@ class Reader(Generic[U]):
         request.headers["Accept"] = "application/x-ndjson"
         route, limit = self._transport.routes.current, min(ATTEMPT_TIMEOUT, deadline - now())
         response = await self._transport.attempt(
-            route, request, limit, self._aborts, is_stream=True
+            route, request, limit, (*self._aborts, self._switched), is_stream=True
         )
         if response.stream:
             self._connection = (route, response.stream)
-            self._cluster_switches = self._transport.routes.affinity.switches
+            chosen = self._affinity.chosen
+            if self._switched is self._affinity.switched:
+                self._cluster = chosen
             self._partial_line.clear()
             self._engine.closed.subscribe(self.disconnect)
         if not self._connection or "json" not in response.headers.get("content-type", ""):

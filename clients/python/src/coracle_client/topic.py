@@ -44,6 +44,12 @@ class _TopicFrames:
     def recover_from_restore(self) -> bool:
         return False
 
+    def start_over(self) -> Sequence[TopicUpdate]:
+        last, self._after = self._after, None
+        if self._start and self._start.isdigit():  # A sequence number is a position too.
+            self._start = "first"
+        return () if last is None else [Gap(last, 0)]
+
     def handle(self, frame: Mapping[str, Any]) -> Sequence[TopicUpdate]:
         updates: list[TopicUpdate] = []
         if frame["type"] == "gap":

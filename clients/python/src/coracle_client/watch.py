@@ -35,7 +35,8 @@ class Change:
 class Gap:
     """The updates after the position `start`, up to and including `end`, are lost.
 
-    A watch continues with a snapshot, and a topic with its oldest retained message.
+    A watch continues with a snapshot, and a topic with its oldest retained message. `end` is 0
+    if the client has switched to another cluster, where the stream starts again.
     """
 
     start: int
@@ -61,6 +62,11 @@ class WatchFrames(Generic[M]):
     def recover_from_restore(self) -> bool:
         is_first, self._was_restored = not self._was_restored, True
         return is_first
+
+    def start_over(self) -> Sequence[Update[M]]:
+        last, self._after = self._after, None
+        self._awaits_snapshot, self._was_restored = True, False
+        return () if last is None else [Gap(last, 0)]
 
     def handle(self, frame: Mapping[str, Any]) -> Sequence[Update[M]]:
         match frame["type"]:

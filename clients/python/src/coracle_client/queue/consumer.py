@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from ..claim import BRIEF_WAIT
 from ..duration import Duration, seconds, wait_seconds
+from ..keepalive import KeepAlive
 from ..runtime.blocking import blocking_as
 from ..runtime.engine import Core, Engine
 from ..runtime.signal import Signal
@@ -47,9 +48,9 @@ class _Consumer:
         timeout = None if visibility is None else seconds(visibility, "visibility")
         limit = wait_seconds(time_limit, "time_limit")
         receiver = {"session": session_id(session), "owner": owner}
-        blocks = set() if session is None else keepalive_of(session).open_blocks
+        lease = None if session is None else keepalive_of(session)
         return Worker(
-            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, blocks, limit
+            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, lease, limit
         )
 
     async def _receive(
@@ -60,6 +61,7 @@ class _Consumer:
         visibility: float | None,
         stop: Signal,
         timeout: float,
+        session: KeepAlive | None,
     ) -> tuple[list[Delivery], Gap | None]:
         if visibility is None:
             await self._source.load_settings(engine, (stop, engine.closed), timeout)
@@ -67,7 +69,7 @@ class _Consumer:
         key = (engine, visibility)
         inbox = self._inboxes.setdefault(key, Inbox(engine, self._source, visibility))
         for step, _ in wait_steps(wait, RECEIVE_STEP):
-            deliveries, gap = await inbox.receive(query, step, timeout, stop)
+            deliveries, gap = await inbox.receive(query, step, timeout, stop, session)
             if deliveries or gap:
                 return deliveries, gap
         return [], None
@@ -113,8 +115,8 @@ class AsyncConsumer(_Consumer):
     ) -> Jobs[AsyncJob]:
         """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled.
 
-        A job that the application drops is requeued. If its `message` was read, it times out
-        instead, because the receipt may still be in use.
+        A job that the application drops is requeued, unless its `message` was read. It is then
+        still renewed, because the receipt may be in use. A job ends with its `session`.
         `owner` names the receiver on its messages in flight. Only a queue accepts it.
         """
         engine, stop = self._core.engine, Signal()
@@ -123,8 +125,9 @@ class AsyncConsumer(_Consumer):
         limit = wait_seconds(wait)
         timeout = None if visibility is None else seconds(visibility, "visibility")
         call_limit = engine.caller.timeout
+        lease = None if session is None else keepalive_of(session)
         task = engine.background.spawn(
-            lambda: self._receive(engine, query, limit, timeout, stop, call_limit)
+            lambda: self._receive(engine, query, limit, timeout, stop, call_limit, lease)
         )
 
         def give_back() -> None:
@@ -139,6 +142,8 @@ class AsyncConsumer(_Consumer):
             if not isinstance(error, GeneratorExit):
                 await engine.wait(task.done, timeout=BRIEF_WAIT)
             raise
+        if task.error:
+            engine.notice_close()
         deliveries, gap = task.result()
         return Jobs(map(AsyncJob, deliveries), gap)
 

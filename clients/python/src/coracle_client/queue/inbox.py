@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from ..clock import now
 from ..duration import milliseconds
 from ..errors import (
+    SWITCHED,
     ClaimLostError,
     ClosedError,
     CoracleError,
@@ -19,7 +20,7 @@ from ..errors import (
 )
 from ..generated import codes
 from ..generated.models import SettledMany
-from ..keepalive import BLOCK_GRACE, auth_rejection
+from ..keepalive import BLOCK_GRACE, KeepAlive, auth_rejection
 from ..lease import Lease
 from ..runtime.background import log
 from ..runtime.engine import Engine
@@ -47,13 +48,17 @@ class Delivery(Lease):
     the handler returns, which `finished` marks.
     """
 
-    def __init__(self, inbox: Inbox, message: Message, valid_until: float) -> None:
+    def __init__(
+        self, inbox: Inbox, message: Message, valid_until: float, switched: Signal
+    ) -> None:
         super().__init__(inbox.engine)
         self.inbox, self.message, self.valid_until = inbox, message, valid_until
         self.receipt = message.receipt or ""
+        self.session: KeepAlive | None = None
+        self._switched = switched
         self.finished = Signal()
         self.handled = Signal()
-        """Set when a worker's handler has ended, even if the delivery was lost before."""
+        """Set when its handler or block has ended, even if the delivery was lost before."""
         self.is_settling = False
         self.has_handler = False
         """Whether a worker's handler or a `with` block will settle it when that ends."""
@@ -64,9 +69,45 @@ class Delivery(Lease):
 
     def abandon(self) -> None:
         """Reports that the application cannot reach the job. It is safe in a finalizer."""
-        if not (self.finished.is_set or self.has_handler or self.engine.is_orphaned):
+        is_in_use = self.has_handler or self.is_receipt_shared
+        if not (self.finished.is_set or is_in_use or self.engine.is_orphaned):
             self.is_abandoned = True
             self.inbox.wake()
+
+    def follow(self, session: KeepAlive | None) -> None:
+        """Makes the delivery end with its session, and when the client leaves its cluster."""
+        self.session = session
+        self._switched.subscribe(self._on_switch)
+        if session:
+            session.ended.subscribe(self._on_session_end)
+        self.finished.subscribe(self._detach)
+
+    def enter_handler(self) -> None:
+        """Makes closing the session wait for `leave_handler`, because that requeues the message."""
+        self.has_handler = True
+        if self.session and not self.handled.is_set:
+            self.session.open_blocks.add(self.handled)
+            self.session.listen()
+
+    def leave_handler(self) -> None:
+        if self.session:
+            self.session.open_blocks.discard(self.handled)
+        self.handled.set()
+
+    def listen(self) -> None:
+        if self.session:
+            self.session.listen()
+
+    def notice(self) -> None:
+        self.was_noticed = True  # It says nothing about the other handlers.
+
+    def lose(self, reason: LossReason, cause: str = "") -> None:
+        if not self.finished.is_set:
+            self.end(reason, cause)
+            self.finished.set()
+            # A receipt that is stale may have been settled without the job.
+            if cause or reason != "revoked" or not self.is_receipt_shared:
+                log.warning("%s", self.error(reason))
 
     def finish(self, reason: LossReason) -> None:
         self.end(reason)
@@ -76,7 +117,25 @@ class Delivery(Lease):
         return ClaimLostError(f"the delivery from the {self.inbox.source}", reason, self.cause)
 
     def _expiry(self) -> LossReason | None:
+        if self.session and (reason := self.session.loss()):
+            return reason
         return "out_of_time" if now() >= self.valid_until else None
+
+    def _on_switch(self) -> None:
+        self.lose("revoked", SWITCHED)
+
+    def _on_session_end(self) -> None:
+        assert self.session
+        reason = self.session.loss()
+        if reason == "closed":  # The session waits for the handler, which can still settle.
+            self.end(reason)
+        elif reason:
+            self.lose(reason, self.session.cause)
+
+    def _detach(self) -> None:
+        self._switched.unsubscribe(self._on_switch)
+        if self.session:
+            self.session.ended.unsubscribe(self._on_session_end)
 
 
 class Inbox:
@@ -89,7 +148,12 @@ class Inbox:
         self._is_renewing = False
 
     async def receive(
-        self, query: Mapping[str, object], wait: float, timeout: float | None, stop: Signal
+        self,
+        query: Mapping[str, object],
+        wait: float,
+        timeout: float | None,
+        stop: Signal,
+        session: KeepAlive | None,
     ) -> tuple[list[Delivery], Gap | None]:
         """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed."""
         query = {**query, "visibility": milliseconds(self.visibility)}
@@ -108,10 +172,14 @@ class Inbox:
                 await self._confirm(deliveries, timeout, aborts)
             if any_set(aborts):
                 raise ClosedError
+            if deliveries and session:
+                session.check()
         except CoracleError:
             await self.give_back(deliveries)
             raise
         deliveries = [it for it in deliveries if not it.loss()]
+        for delivery in deliveries:
+            delivery.follow(session)
         self._track(deliveries)
         return deliveries, gap
 
@@ -172,13 +240,15 @@ class Inbox:
     def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None]:
         messages, gap = self.source.decode(response)
         start = min(response.sent + response.waited, now())
+        affinity = self.engine.keepalive.routes.affinity
+        switched = affinity.leaving(response.headers.get("coracle-cluster", ""))
         deliveries = []
         for message in messages:
             if not message.receipt:
                 raise InvalidError(f"the {self.source} broadcasts; use receive_broadcast()")
             valid_for = message.valid_for
             left = self.visibility if valid_for is None else valid_for.total_seconds()
-            deliveries.append(Delivery(self, message, start + left))
+            deliveries.append(Delivery(self, message, start + left, switched))
         return deliveries, gap
 
     async def _confirm(
@@ -210,7 +280,7 @@ class Inbox:
             self._changed = Signal()
             for delivery in self._open:
                 if now() >= delivery.valid_until:
-                    self._lose(delivery, "out_of_time")
+                    delivery.lose("out_of_time")
             self._drop_abandoned()
             self._open = [it for it in self._open if not it.finished.is_set]
             if not self._open:
@@ -232,21 +302,13 @@ class Inbox:
         self._is_renewing = False
         await self._close()
 
-    def _lose(self, delivery: Delivery, reason: LossReason) -> None:
-        if not delivery.finished.is_set:
-            delivery.finish(reason)
-            # A receipt that is stale may have been settled without the job.
-            if reason != "revoked" or not delivery.is_receipt_shared:
-                log.warning("%s", delivery.error(reason))
-
     def _drop_abandoned(self) -> None:
-        abandoned = [
+        unused = [
             it
             for it in self._open
             if it.is_abandoned and not (it.is_settling or it.finished.is_set)
         ]
-        unused = [it for it in abandoned if not it.is_receipt_shared]
-        for delivery in abandoned:
+        for delivery in unused:
             delivery.finish("released")
         if unused:
             log.warning(
@@ -255,8 +317,6 @@ class Inbox:
                 self.source,
             )
             self.engine.background.spawn(lambda: self._requeue(unused))
-        if len(unused) < len(abandoned):
-            log.info("dropped jobs of the %s time out unless their receipts are used", self.source)
 
     async def _close(self) -> None:
         """Requeues the open messages, but none whose handler is still running."""
@@ -298,14 +358,14 @@ class Inbox:
                 left = self.visibility if valid_for is None else valid_for.total_seconds()
                 delivery.valid_until = response.sent + left
             elif not delivery.is_settling:
-                self._lose(delivery, "revoked")
+                delivery.lose("revoked")
 
     def _apply_rejection(self, deliveries: list[Delivery], error: ProblemError) -> None:
         if not (has_code(error, codes.RECEIPT_STALE, codes.EPOCH_CHANGED) or error.status == 404):
             raise error
         for delivery in deliveries:
             if not delivery.is_settling:
-                self._lose(delivery, "revoked")
+                delivery.lose("revoked")
 
 
 def _batches(deliveries: list[Delivery]) -> list[list[Delivery]]:

@@ -25,12 +25,13 @@ _MAX_REASON_BYTES = 512
 
 async def conclude(delivery: Delivery, error: BaseException | None) -> None:
     """Settles a delivery by the outcome of its handler. It runs on the keep-alive thread."""
-    inbox, loss = delivery.inbox, delivery.loss()
+    inbox, engine = delivery.inbox, delivery.engine
+    loss = delivery.loss() or ("closed" if engine.closed.is_set else None)
     if loss and loss not in ("closed", "time_limit"):
         delivery.finish(loss)
     # A handler that has seen the shutdown may have returned early, which is not a success. It can
-    # see a closed client in any call.
-    may_have_noticed = delivery.was_noticed or delivery.engine.closed.is_set
+    # see a closed client in any call that fails, even on another thread.
+    may_have_noticed = delivery.was_noticed or engine.caller.has_reported_close
     is_interrupted = loss == "closed" and (may_have_noticed or error is not None)
     if loss == "time_limit" and (may_have_noticed or error is not None):
         error = TimeoutError("the handler exceeded the time limit")
@@ -50,6 +51,7 @@ async def conclude(delivery: Delivery, error: BaseException | None) -> None:
             await inbox.settle(delivery, "nack", query)
     finally:
         delivery.finish("released")
+        delivery.leave_handler()
 
 
 def _as_reason(text: str) -> str:
@@ -122,9 +124,17 @@ class BaseJob:
         task.result()
 
     def _enter_block(self) -> None:
-        self._delivery.has_handler = True
-        if self._delivery.engine.closed.is_set:  # Closing may have requeued the message.
-            raise self._delivery.error("closed")
+        delivery = self._delivery
+        had_handler = delivery.has_handler
+        delivery.enter_handler()
+        session = delivery.session
+        # Closing may have requeued the message.
+        if delivery.engine.closed.is_set or (session and session.loss() == "closed"):
+            delivery.notice()
+            if not had_handler:
+                delivery.has_handler = False
+                delivery.leave_handler()
+            raise delivery.error("closed")
 
     async def _leave_block(self, error: BaseException | None) -> None:
         delivery, engine = self._delivery, self._delivery.engine

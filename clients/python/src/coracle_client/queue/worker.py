@@ -20,6 +20,7 @@ from ..errors import (
     has_code,
 )
 from ..generated import codes
+from ..keepalive import KeepAlive
 from ..lease import CancelOnLoss
 from ..runtime.background import log
 from ..runtime.blocking import run
@@ -57,7 +58,7 @@ class Worker:
         visibility: float | None,
         receiver: Mapping[str, object],
         on_gap: Callable[[Gap], object] | None,
-        session_blocks: set[Signal],
+        session: KeepAlive | None,
         time_limit: float,
     ) -> None:
         if type(concurrency) is not int or concurrency < 1:
@@ -69,8 +70,7 @@ class Worker:
         self._timers: dict[Delivery, asyncio.TimerHandle] = {}
         self._engine, self._source, self._visibility = engine, source, visibility
         self._receiver, self._on_gap = receiver, on_gap
-        self._session_blocks = session_blocks
-        """Closing the worker's session waits for these, because it ends the deliveries."""
+        self._session = session
         self._active: set[Delivery] = set()
         self._running: set[Delivery] = set()
         """The active deliveries whose handler has not ended."""
@@ -99,6 +99,8 @@ class Worker:
                 delivery.end("closed")
             await engine.wait(task.done)
         self._report_gaps()
+        if engine.closed.is_set:  # Unlike `check_open`, this tells the handlers nothing.
+            raise ClosedError
         engine.check_open()
         task.result()
 
@@ -112,13 +114,9 @@ class Worker:
             log.error("a handler of the %s failed", self._source, exc_info=error)
         # Closing waits for a handler only briefly.
         if self._engine.closed.is_set and delivery.finished.is_set:
-            self._leave_session(delivery)
+            delivery.leave_handler()
         else:
             self._engine.background.spawn(lambda: self._conclude(delivery, error))
-
-    def _leave_session(self, delivery: Delivery) -> None:
-        self._session_blocks.discard(delivery.handled)
-        delivery.handled.set()
 
     def _report_gaps(self) -> None:
         while self._gaps:
@@ -150,7 +148,6 @@ class Worker:
             log.warning("a message may be delivered again: %s", failure)
         finally:
             self._active.discard(delivery)
-            self._leave_session(delivery)
             self._slot_freed.set()
 
     async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
@@ -181,7 +178,9 @@ class Worker:
                 if inbox is None or inbox.visibility != visibility:
                     inbox = Inbox(engine, self._source, visibility)
                 query = {"max": min(free, MAX_MESSAGES), **self._receiver}
-                deliveries, gap = await inbox.receive(query, RECEIVE_STEP, None, self._stop)
+                deliveries, gap = await inbox.receive(
+                    query, RECEIVE_STEP, None, self._stop, self._session
+                )
             except ClosedError:
                 return
             except CoracleError as error:
@@ -190,6 +189,8 @@ class Worker:
                     continue
                 if not _may_pass(error, has_received):
                     raise
+                if self._session and not engine.closed.is_set:
+                    self._session.check()
                 log.warning("cannot receive from the %s yet: %s", self._source, error)
                 await wait_async(aborts, backoff.next(error))
                 continue
@@ -200,12 +201,11 @@ class Worker:
             for delivery in deliveries:
                 self._active.add(delivery)
                 self._running.add(delivery)
-                delivery.has_handler = True
+                delivery.enter_handler()
                 if self._time_limit < math.inf:
                     self._timers[delivery] = loop.call_later(
                         self._time_limit, self._enforce_time_limit, delivery
                     )
-                self._session_blocks.add(delivery.handled)
                 if self._interrupted.is_set:
                     delivery.end("closed")
                 dispatch(delivery)

@@ -72,8 +72,14 @@ class Engine:
         """Whether the keep-alive thread is gone: in a forked child, or at interpreter exit."""
         return self.pid != os.getpid() or sys.is_finalizing()
 
+    def notice_close(self) -> None:
+        """Records that the application sees the close, if any, so its handlers may stop early."""
+        if self.closed.is_set:
+            self.caller.has_reported_close = True
+
     def check_open(self) -> None:
         if self.closed.is_set:
+            self.notice_close()
             raise ClosedError
         if sys.is_finalizing():
             raise ClosedError("the interpreter is exiting")
@@ -87,6 +93,8 @@ class Engine:
     async def join(self, task: Task[T]) -> T:
         """Returns the result of a background task, which continues if the caller is cancelled."""
         await self.wait(task.done)
+        if isinstance(task.error, ClosedError):
+            self.notice_close()
         return task.result()
 
     async def close(self, *, may_raise: bool = True) -> None:

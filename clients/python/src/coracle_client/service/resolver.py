@@ -46,17 +46,23 @@ class InstanceCopy(LocalCopy[_ServiceState]):
     ) -> None:
         aborts, backoff = (stop, engine.closed), Backoff()
         after: int | None = None
+        affinity = engine.keepalive.routes.affinity
+        switched = affinity.switched
         while not any_set(aborts):
+            if switched is not affinity.switched:  # The revision belongs to the previous cluster.
+                switched, after = affinity.switched, None
             started = now()
             query = {**self._filters, "healthy": True, "after": after}
             request = read(self._path, query, 0 if after is None else WAIT_STEP)
             try:
-                response = await engine.keepalive.send(request, aborts=aborts)
+                response = await engine.keepalive.send(request, aborts=(*aborts, switched))
                 if response.status != 304:
                     service = response.decode(ServiceInstances)
                     publish(_ServiceState(tuple(service.items), service.strategy))
                 after = after if response.revision is None else response.revision
             except CoracleError as error:
+                if switched.is_set:
+                    continue
                 if isinstance(error, ProblemError) and error.code == codes.SERVICE_NOT_FOUND:
                     publish(_ServiceState())
                     after = error.members.get("revision")

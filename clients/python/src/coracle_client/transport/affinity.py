@@ -11,6 +11,7 @@ from collections import deque
 from typing import NamedTuple
 
 from ..runtime.background import log
+from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
 
 _SWITCH_DELAY = 5.0
@@ -49,7 +50,8 @@ class Affinity:
     def __init__(self, endpoints: list[str]) -> None:
         self._endpoints = endpoints
         self.chosen = Cluster()
-        self.switches = 0
+        self.switched = Signal()
+        """Set when the client leaves the chosen cluster, and then replaced for the next one."""
         self.conflict = ""
         """Why an endpoint is avoided, until the chosen cluster responds again."""
         self._mutex = Mutex()
@@ -68,11 +70,19 @@ class Affinity:
             and route % len(self._endpoints) in self._chosen_at
         )
 
+    def leaving(self, header: str) -> Signal:
+        """Returns a signal that is set once the client has left the cluster of a response."""
+        switched = self.switched
+        if self.chosen.conflicts_with(Cluster.parse(header)):
+            switched = Signal()
+            switched.set()
+        return switched
+
     def accepts(self, route: int, seen: Cluster, time: float) -> bool:
         """Records a response on a route. Returns whether it is from the chosen cluster now."""
         index, warning = route % len(self._endpoints), ""
         with self._mutex:
-            chosen, is_accepted = self.chosen, True
+            chosen, switched, is_accepted = self.chosen, self.switched, True
             if not chosen.conflicts_with(seen):
                 if not chosen.incarnation and (seen.incarnation or seen.epoch >= chosen.epoch):
                     self.chosen = seen
@@ -82,7 +92,7 @@ class Affinity:
                     f"{self._endpoints[index]}"
                 )
                 self._left.append(chosen)
-                self.chosen, self.switches = seen, self.switches + 1
+                self.chosen, self.switched = seen, Signal()
                 self._chosen_at.clear()
             else:
                 is_accepted = False
@@ -92,6 +102,8 @@ class Affinity:
                 self._chosen_at.add(index)
                 self._other_at.clear()
                 self._missing_since, self.conflict = None, ""
+        if switched is not self.switched:
+            switched.set()
         if warning:
             log.warning("%s", warning)
         return is_accepted

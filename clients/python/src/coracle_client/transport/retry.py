@@ -99,6 +99,8 @@ class Transport:
         self.wire, self.routes, self.keys, self.credentials = wire, routes, keys, credentials
         self._timeout = timeout
         self.aborts = (closed,) if closed else ()
+        self.has_reported_close = False
+        """Whether a call has failed because the client is closed."""
         self.own_delay: Callable[[], float] = lambda: 0.0
         """Returns how long this process recently kept the transport's thread from running."""
         self.traceparent: Callable[[], str | None] | None = None
@@ -151,6 +153,7 @@ class Transport:
                 if now() >= deadline and not any_set(aborts):
                     raise
             wait = max(wait_end - now(), 0.001) if request.wait else 0.0
+        self.has_reported_close |= any_set(self.aborts)
         raise ClosedError(effect=effect)
 
     async def persist(self, request: Request, aborts: Sequence[Signal]) -> Response:
@@ -176,6 +179,7 @@ class Transport:
         target = route.endpoint.prefix + request.target
         if wait:
             target = with_query(target, {"wait": milliseconds(wait)})
+            aborts = (*aborts, self.routes.affinity.switched)
         headers = self._headers(route, request)
         start, tls_generation = now(), route.tls.generation
         end = start + timeout
