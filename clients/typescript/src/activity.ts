@@ -80,6 +80,14 @@ class ChangesReader implements FrameReader<ChangesUpdate> {
     return false;
   }
 
+  /** From position 0, the new cluster reports all its changes or a gap, so none is lost while the consumer reloads. */
+  startOver(): Gap | undefined {
+    const from = this.#after;
+    if (from === undefined) return undefined;
+    this.#after = 0;
+    return { type: 'gap', from, to: 0 };
+  }
+
   read(frame: Frame): ChangesUpdate | undefined {
     const { type, changes } = frame;
     if (type === 'gap') {
@@ -98,6 +106,7 @@ class ChangesReader implements FrameReader<ChangesUpdate> {
 const SUMMARY_READER: FrameReader<SummaryUpdate> = {
   resume: () => ({}),
   recoverFromRestore: () => false,
+  startOver: () => undefined,
   read: ({ type, summary }) => (type === 'summary' ? { type, summary: summary as api.Summary } : undefined),
 };
 

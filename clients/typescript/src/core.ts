@@ -73,6 +73,8 @@ export class Core {
   #closed: Promise<void> | undefined;
   /** Aborts when `close` begins. It ends the users' calls, and makes every open resource clean up. */
   readonly closing: AbortSignal = this.#closer.signal;
+  /** Whether the program can have seen the close, as in a call that failed. A handler may then have stopped early. */
+  isCloseNoticed = false;
 
   constructor(options: ClientOptions) {
     this.#settings = resolveSettings(options);
@@ -82,6 +84,17 @@ export class Core {
     this.turns = new Turns(this.transport);
     this.endpoints = this.#settings.endpoints;
   }
+
+  /** Call this when the program is about to get an error, which may be due to `close`. */
+  noteFailure(): void {
+    this.isCloseNoticed ||= this.closing.aborted;
+  }
+
+  /** Passes on the error of a user's call. */
+  readonly rethrow = (error: unknown): never => {
+    this.noteFailure();
+    throw error;
+  };
 
   /** Applies the options that all calls share. */
   prepare(call: Call, options: ReadOptions & WriteOptions): Call {
@@ -119,7 +132,12 @@ export class Core {
   /** Sends a user's call. The caller has checked `options`. */
   send<T>(call: Call, options: ReadOptions & WriteOptions, signals: Signals = []): Promise<Reply<T>> {
     const timeout = this.timeoutOf(options);
-    return this.transport.send(this.prepare(call, options), [this.closing, options.signal, ...signals], timeout);
+    const sent = this.transport.send<T>(
+      this.prepare(call, options),
+      [this.closing, options.signal, ...signals],
+      timeout,
+    );
+    return call.background ? sent : sent.catch(this.rethrow);
   }
 
   /** Like {@link send}, for a call whose response must have a body. */
@@ -180,6 +198,7 @@ export class Core {
 
   /** Returns the keep-alive, which is started on first use. */
   async keepAlive(signal: AbortSignal | undefined): Promise<KeepAlive> {
+    this.noteFailure();
     throwIfAborted([this.closing, signal]);
     this.#keepAlive ??= this.#usesThread
       ? platform.startKeepAliveThread(this.#settings, this.transport)

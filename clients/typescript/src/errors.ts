@@ -160,9 +160,13 @@ export function isUnauthenticated(error: unknown): boolean {
   return isProblem(error) && error.status === 401;
 }
 
-/** Returns the loss if `error` ends a registration or membership for good. A 401 does not: credentials get replaced. */
-export function rejectionLoss(error: unknown): Loss | undefined {
-  if (!isProblem(error) || !isPermanent(error) || error.status === 401) return undefined;
+/** Returns the loss if `error` ends a registration or membership for good. A 401 does not if the credentials `areReplaceable`. */
+export function rejectionLoss(
+  error: unknown,
+  { areReplaceable }: { readonly areReplaceable: boolean },
+): Loss | undefined {
+  if (!isProblem(error) || !isPermanent(error)) return undefined;
+  if (error.status === 401) return areReplaceable ? undefined : { reason: 'unauthenticated', detail: error.message };
   return { reason: error.status === 403 ? 'forbidden' : 'revoked', detail: error.message };
 }
 

@@ -26,15 +26,18 @@ export async function waitUntilOpen<T>(
   const end = waitEnd(options);
   // A gate can open and close again between two steps.
   let after: number | undefined;
-  for (;;) {
+  const { affinity } = core.transport;
+  for (let { switched } = affinity; ;) {
+    if (switched.aborted) [after, switched] = [undefined, affinity.switched];
     const query = { keep: true, after: family === 'barriers' ? after : undefined };
     const target = withQuery(`/v1/${family}/${segment(name)}/await`, query);
     const call: Call = { method: 'POST', target, kind: 'read', wait: waitStep(end) };
     try {
-      const reply = await core.send<T>(call, options);
+      const reply = await core.send<T>(call, options, [switched]);
       if (reply.status !== 202) return reply.data;
       after ??= revisionOf(reply);
     } catch (error) {
+      if (switched.aborted) continue;
       if (!isProblem(error, 'latch_not_found', 'barrier_not_found') || now() >= end) throw error;
       after ??= error.problem['revision'] as number | undefined;
     }

@@ -9,6 +9,7 @@ import { warn } from './log.js';
 import { Backoff } from './transport/backoff.js';
 
 export abstract class LocalCopy implements AsyncDisposable {
+  #core: Core | undefined;
   #revision = 0;
   #version = 0;
   #error: Error | undefined;
@@ -64,6 +65,7 @@ export abstract class LocalCopy implements AsyncDisposable {
 
   /** Starts the loop, and waits for the first state. `signal` cancels only this wait. @internal */
   async start(core: Core, signal: AbortSignal | undefined): Promise<this> {
+    this.#core = core;
     const stopListening = onAbort([signal], () => void this.close());
     try {
       throwIfAborted([signal]);
@@ -97,7 +99,9 @@ export abstract class LocalCopy implements AsyncDisposable {
 
   /** Throws if the copy will never be updated again, so that it cannot go stale unnoticed. @internal */
   protected checkOpen(): void {
-    if (this.#hasEnded && this.#error) throw this.#error;
+    if (!this.#hasEnded || !this.#error) return;
+    this.#core?.noteFailure();
+    throw this.#error;
   }
 
   #nextEvent(signal: AbortSignal | undefined): Promise<void> {
@@ -117,7 +121,7 @@ export abstract class LocalCopy implements AsyncDisposable {
       try {
         await this.follow(signal);
       } catch (error) {
-        const isRejected = isUnauthenticated(error);
+        const isRejected = isUnauthenticated(error) && core.transport.rejections.areReplaceable;
         if (isRejected && this.#version > 0 && !isUnauthenticated(this.#error)) {
           warn(`${this.#name} is out of date until its credentials are accepted: ${messageOf(error)}`);
         }

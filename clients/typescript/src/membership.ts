@@ -105,7 +105,7 @@ export class Membership implements AsyncDisposable {
     const { value = this.#data.value, progress = this.#data.progress } = changes;
     const call = this.#joinCall({ value, progress });
     const timeout = this.#core.timeoutOf(options);
-    const request = await this.#current(options.signal, timeout);
+    const request = await this.#current(options.signal, timeout).catch(this.#core.rethrow);
     try {
       await request.send(call, options);
       this.#data = { value, progress };
@@ -140,7 +140,10 @@ export class Membership implements AsyncDisposable {
         }
       } catch (error) {
         throwIfAborted([this.#core.closing, options.signal]);
-        const isRejected = isUnauthenticated(error) ? this.#core.transport.isFinal(error) : rejectionLoss(error);
+        const { transport } = this.#core;
+        const isRejected = isUnauthenticated(error)
+          ? transport.isFinal(error)
+          : rejectionLoss(error, transport.rejections);
         if (error instanceof InvalidError || isRejected) throw error;
         after = undefined;
         if (this.isJoined)
@@ -213,7 +216,7 @@ export class Membership implements AsyncDisposable {
         await this.#join({ signal: this.signal });
         return;
       } catch (error) {
-        const loss = rejectionLoss(error);
+        const loss = rejectionLoss(error, this.#core.transport.rejections);
         if (loss) void this.#end(loss);
         if (!hasWarned && !isAborted([this.signal])) warn(`${this.#claim} has not rejoined yet: ${messageOf(error)}`);
         hasWarned = true;

@@ -10,6 +10,7 @@ import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
 import { ProtocolError, UnreachableError, messageOf } from './errors.js';
 import type { CoracleError } from './errors.js';
+import { misreadsPositions } from './transport/affinity.js';
 import type { OpenStream } from './transport/attempt.js';
 import { Backoff } from './transport/backoff.js';
 import { toError } from './transport/call.js';
@@ -38,6 +39,8 @@ export interface FrameReader<U> {
   resume(): Query;
   /** Returns whether `resume` can recover from a restore of the cluster. */
   recoverFromRestore(): boolean;
+  /** Forgets the position, which is from another cluster. Returns the gap to report, if there was a position. */
+  startOver(): U | undefined;
   read(frame: Frame): U | undefined;
 }
 
@@ -96,14 +99,16 @@ async function* updates<U>(
   reader: FrameReader<U>,
   silence: number,
   signals: Signals,
+  switched: AbortSignal,
 ): AsyncGenerator<U, Failure> {
   // The connection also closes if the consumer has stopped reading.
-  const stopListening = onAbort(signals, stream.cancel);
+  const stopListening = onAbort([...signals, switched], stream.cancel);
   try {
     for (const source = lines(stream, silence); ;) {
       throwIfAborted(signals);
       const line = await source.next();
       throwIfAborted(signals);
+      if (switched.aborted) return interruption('the client has switched to another cluster', 'repeat');
       if (line.done) return interruption(`the stream was interrupted: ${line.value}`);
       const frame = parseObject(line.value);
       if (!frame) throw new ProtocolError('the stream contains a line that is not a JSON object: check any proxy');
@@ -124,10 +129,24 @@ async function* updates<U>(
 /** Yields a stream's updates until it is cancelled or fails. Only the first connection has a deadline. */
 export async function* follow<U>(
   core: Core,
+  source: StreamSource<U>,
+  options: StreamOptions,
+): AsyncGenerator<U | Reconnecting, never> {
+  try {
+    return yield* connections(core, source, options);
+  } catch (error) {
+    if (!source.background) core.noteFailure();
+    throw error;
+  }
+}
+
+async function* connections<U>(
+  core: Core,
   { target, reader, background }: StreamSource<U>,
   options: StreamOptions,
 ): AsyncGenerator<U | Reconnecting, never> {
   const { transport } = core;
+  const { affinity } = transport;
   const signals = [core.closing, options.signal];
   const heartbeat = Math.ceil(milliseconds(options.heartbeat ?? '5s', 'heartbeat'));
   const silence = Math.max(heartbeat * 2.5, 1000);
@@ -135,18 +154,30 @@ export async function* follow<U>(
   const headers = { accept: 'application/x-ndjson' };
   let deadline = now() + core.timeoutOf(options);
   let hasConnected = false;
+  // The cluster to which the position refers.
+  let source = affinity.header;
   for (let failures = 1; ; failures++) {
+    if (misreadsPositions(affinity.header, source)) {
+      source = affinity.header;
+      const gap = reader.startOver();
+      if (gap) yield gap;
+      continue;
+    }
     const query = { watch: true, heartbeat: `${heartbeat}ms`, ...reader.resume() };
     const call: Call = { method: 'GET', target: withQuery(target, query), headers, stream: true, background };
     const route = transport.endpoints.current;
     const timeout = Math.max(Math.min(transport.attemptTimeout, deadline - now()), 1);
     const outcome = await transport.attempt(core.prepare(call, options), { route, timeout, signals });
+    if (misreadsPositions(affinity.header, source)) {
+      if (outcome.ok) (outcome.data as OpenStream | undefined)?.cancel();
+      continue;
+    }
     let failure: Failure;
     let isFinal: boolean;
     if (outcome.ok) {
       if (!outcome.data) throw new ProtocolError(`the stream has status ${outcome.status} and no body`);
-      [hasConnected, deadline] = [true, Infinity];
-      failure = yield* updates(outcome.data as OpenStream, reader, silence, signals);
+      [hasConnected, deadline, source] = [true, Infinity, affinity.header];
+      failure = yield* updates(outcome.data as OpenStream, reader, silence, signals, affinity.switched);
       if (now() - outcome.sent > 1000) backoff.reset();
       // A token can expire during a stream. The next connection shows whether another one is accepted.
       isFinal = failure.action === 'stop' && failure.problem?.status !== 401;

@@ -59,12 +59,14 @@ function startQuery({ from, after }: StartOptions): Query {
 }
 
 class TopicReader implements FrameReader<TopicUpdate> {
-  readonly #start: Query;
+  readonly #isNumbered: boolean;
+  #start: Query;
   #after: number | undefined;
 
   constructor(options: StartOptions) {
     this.#start = startQuery(options);
     this.#after = options.after;
+    this.#isNumbered = typeof (options.after ?? options.from) === 'number';
   }
 
   resume(): Query {
@@ -73,6 +75,13 @@ class TopicReader implements FrameReader<TopicUpdate> {
 
   recoverFromRestore(): boolean {
     return false;
+  }
+
+  startOver(): Gap | undefined {
+    const from = this.#after;
+    this.#after = undefined;
+    if (this.#isNumbered) this.#start = { from: 'first' };
+    return from === undefined ? undefined : { type: 'gap', from, to: 0 };
   }
 
   read(frame: Frame): TopicUpdate | undefined {

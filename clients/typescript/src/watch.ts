@@ -3,7 +3,7 @@
 import { checkOptions, flag, integer, invalid } from './arguments.js';
 import { CALL } from './core.js';
 import type { Core } from './core.js';
-import { ProtocolError } from './errors.js';
+import { ProblemError, ProtocolError } from './errors.js';
 import type * as api from './generated/types.js';
 import { follow } from './stream.js';
 import type { Frame, FrameReader, Reconnecting, StreamOptions } from './stream.js';
@@ -20,7 +20,7 @@ export interface WatchOptions extends StreamOptions {
 
 export const WATCH = [...CALL, 'heartbeat', 'after', 'initial', 'onGap'] as const;
 
-/** The history no longer has what came after `from`, up to and including `to`. */
+/** The history no longer has what came after `from`, up to and including `to`. In a new cluster, `to` is 0. */
 export interface Gap {
   readonly type: 'gap';
   readonly from: number;
@@ -72,6 +72,17 @@ export class WatchReader<Item, Event> implements FrameReader<Update<Item, Event>
     if (this.#onGap) return false;
     this.#onGap = 'snapshot';
     return true;
+  }
+
+  startOver(): Gap | undefined {
+    const from = this.#position;
+    if (typeof from !== 'number') return undefined;
+    if (this.#onGap === 'error') {
+      const detail = `the client has switched to another cluster, which cannot continue after revision ${from}`;
+      throw new ProblemError({ code: 'epoch_changed', status: 410, detail, retry: 'after_reread' });
+    }
+    this.#position = 'snapshot';
+    return { type: 'gap', from, to: 0 };
   }
 
   read(frame: Frame): Update<Item, Event> | undefined {

@@ -23,6 +23,62 @@ test('the deliveries that a program has dropped are requeued without a failure',
   await kept.ack();
 });
 
+test('a dropped delivery stays in flight if the program has its receipt or signal', async (t) => {
+  const logged = warnings(t);
+  const queue = connect(t).queue('destructured');
+  await queue.configure({ visibility: '1h' });
+  await queue.sendAll(Array.from({ length: 5 }, () => ({ value: 'x' })));
+  const take = async () => {
+    const [a, b, c, d] = await queue.receive({ max: 5 });
+    return { receipts: [a.receipt, b.message.receipt, { ...c }.receipt], signal: d.signal };
+  };
+  const { receipts, signal } = await take();
+  await until(() => (collectGarbage(), logged.length > 0));
+  assert.deepEqual([(await queue.show()).in_flight, signal.aborted], [4, false]);
+  for (const receipt of receipts) await queue.ack(receipt);
+});
+
+for (const [name, length, afterClose] of [
+  ['nothing', 0, () => undefined],
+  ['its job', 1, (_, job) => job.isOpen],
+  ['a read', 1, (client) => client.kv.get('a').catch(() => undefined)],
+  [
+    'a lock',
+    1,
+    (client) =>
+      client
+        .lock('a')
+        .acquire()
+        .catch(() => undefined),
+  ],
+  [
+    'a stream',
+    1,
+    (client) =>
+      client
+        .changes()
+        .next()
+        .catch(() => undefined),
+  ],
+]) {
+  test(`a handler that learns of the client's close from ${name} is ${length ? 'repeated' : 'acknowledged'}`, async (t) => {
+    const client = connect(t);
+    const queue = client.queue(name.replace(' ', '-'));
+    await Promise.all([queue.send('x'), client.kv.mirror('idle/'), client.service('idle').resolver()]);
+    const observer = connect(t).queue(queue.name);
+    await observer.configure({ visibility: '1h' });
+    const handler = async (job) => {
+      await observer.show();
+      void client.close();
+      await observer.show();
+      await afterClose(client, job);
+    };
+    await assert.rejects(queue.work(handler, { concurrency: 2 }), { name: 'ClosedError' });
+    await client.close();
+    assert.equal((await observer.show()).length, length);
+  });
+}
+
 test('a shutdown requeues the messages whose handlers have not started', async (t) => {
   const queue = connect(t).queue('unstarted');
   await queue.configure({ max_deliveries: 1 });

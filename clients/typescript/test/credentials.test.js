@@ -117,3 +117,22 @@ test('an acknowledgement, a mirror and a resolver outlast a token that is replac
   assert.match(logged.join(), /credentials were rejected/);
   await c.close();
 });
+
+test('a 401 ends a registration, a mirror and a resolver if the token is fixed', async (t) => {
+  const logged = warnings(t);
+  let isAccepted = true;
+  const sockets = new Set();
+  const url = await serve(
+    t,
+    guard(t, ({ socket }) => sockets.add(socket) && isAccepted),
+  );
+  const c = connect(t, { url, token: 'fixed' });
+  const registration = await c.service('fixed').register({ address: 'a', ttl: '3s' });
+  const [mirror, resolver] = [await c.kv.mirror('fixed/'), await c.service('fixed').resolver()];
+  isAccepted = false;
+  for (const socket of sockets) socket.destroy();
+  await until(() => registration.state === 'ended' && logged.filter((it) => it.includes('has stopped')).length === 2);
+  assert.equal(registration.signal.reason.reason, 'unauthenticated');
+  assert.throws(() => mirror.size, { status: 401 });
+  assert.throws(() => resolver.pick(), { status: 401 });
+});

@@ -53,7 +53,7 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
       throw isBusy ? notAcquired(target, error.problem as Response, error) : error;
     }
   };
-  return core.track(claim());
+  return core.track(claim().catch(core.rethrow));
 }
 
 /** Acquires a claim, runs `block`, and releases the claim. */

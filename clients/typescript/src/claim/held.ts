@@ -229,6 +229,7 @@ export class Held implements AsyncDisposable {
   }
 
   #errorFor(loss: Loss): ClaimLostError {
+    this.#core.noteFailure();
     return (this.#error ??= new ClaimLostError(this.fence.claim, loss));
   }
 }

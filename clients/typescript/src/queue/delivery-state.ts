@@ -9,7 +9,7 @@ import type { Core, WriteOptions } from '../core.js';
 import { ClaimLostError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
-import { CLIENT_CLOSED } from '../session/lease.js';
+import { CLIENT_CLOSED, SWITCHED } from '../session/lease.js';
 import type { Lease } from '../session/lease.js';
 import type { Validity } from '../session/validity.js';
 import { withQuery } from '../transport/url.js';
@@ -19,6 +19,7 @@ export type Origin = { readonly queue: string } | { readonly topic: string; read
 
 export const STALE: Loss = { reason: 'revoked', detail: 'its receipt is stale, so another receiver may have it' };
 const SETTLED: Loss = { reason: 'released', detail: 'it was already acknowledged or returned' };
+const LEFT_BEHIND: Loss = { ...SWITCHED, reason: 'revoked' };
 const ABANDONED: Loss = { reason: 'released', detail: 'the program dropped it without ack or nack' };
 
 export class DeliveryState {
@@ -26,6 +27,8 @@ export class DeliveryState {
   readonly origin: Origin;
   /** Set while the delivery is renewed. */
   renewal: { readonly validity: Validity; stop(): void } | undefined;
+  /** Whether the program has read the receipt, with which it can settle the message without the `Delivery`. */
+  isReceiptKnown = false;
   readonly #core: Core;
   readonly #path: string;
   /** The session that the delivery ends with, if it has one. */
@@ -47,8 +50,9 @@ export class DeliveryState {
     this.#core = core;
     this.#path = path;
     this.#lease = lease;
-    this.#stopListening = onAbort([core.closing, lease?.signal], () => {
-      const loss = lease?.loss ?? CLIENT_CLOSED;
+    const { switched } = core.transport.affinity;
+    this.#stopListening = onAbort([core.closing, lease?.signal, switched], () => {
+      const loss = switched.aborted ? LEFT_BEHIND : (lease?.loss ?? CLIENT_CLOSED);
       if (loss.reason !== 'closed') this.lose(loss);
       else if (this.#hasHandler) this.interrupt(loss);
       else if (this.#isSettling && lease?.loss) this.#end(loss);
@@ -69,9 +73,9 @@ export class DeliveryState {
     return this.#controller.signal;
   }
 
-  /** Whether the handler can have seen a loss or an interruption. It can see a closed client in any call. */
+  /** Whether the handler can have seen a loss or an interruption. It can see a closed client in a failed call. */
   get mayHaveStoppedEarly(): boolean {
-    return this.#controller !== undefined || this.#hasNoticed || this.#core.closing.aborted;
+    return this.#controller !== undefined || this.#hasNoticed || this.#core.isCloseNoticed;
   }
 
   /** Whether this process has acknowledged or returned the delivery by itself. */
@@ -126,8 +130,9 @@ export class DeliveryState {
     this.#end(loss);
   }
 
-  /** Requeues the message of a `Delivery` that was garbage collected. */
+  /** Requeues the message of a `Delivery` that was garbage collected, unless its receipt or signal may be in use. */
   async abandon(): Promise<void> {
+    if (this.isReceiptKnown || this.#controller) return;
     if (!(await this.giveBack(ABANDONED))) return;
     warn(`a message of ${this.source} was requeued, because ${ABANDONED.detail}`);
   }

@@ -40,7 +40,7 @@ function shorten(reason: string): string {
 
 /**
  * One delivery. Its visibility timeout is renewed in the background until `ack` or `nack`. If it is garbage collected
- * before that, the message is requeued.
+ * before that, the message is requeued, unless the program has read `receipt`, `message` or `signal`.
  */
 export class Delivery<M extends Message = Message> implements AsyncDisposable {
   /** The message as the server sent it, with its ID, group and other fields. */

@@ -71,6 +71,20 @@ const SETTINGS_LIFETIME = 60_000;
 /** Requeues the deliveries that the application can no longer reach, such as the rest of a batch after an exception. */
 const abandoned = new FinalizationRegistry<DeliveryState>((state) => void state.abandon());
 
+function requeueIfDropped(delivery: Delivery): void {
+  const { state } = delivery;
+  // These stay own properties, so that a copy or the JSON of a delivery has them.
+  for (const name of ['receipt', 'message'] as const) {
+    const value = delivery[name];
+    const get = (): unknown => {
+      state.isReceiptKnown = true;
+      return value;
+    };
+    Object.defineProperty(delivery, name, { get });
+  }
+  abandoned.register(delivery, state);
+}
+
 export class Inbox<M extends Message> {
   readonly core: Core;
   readonly #path: string;
@@ -108,8 +122,9 @@ export class Inbox<M extends Message> {
     if (options.onGap !== undefined) callable(options.onGap, 'onGap');
     const end = waitEnd(options);
     for (;;) {
-      const deliveries = await this.send(await this.prepare(waitStep(end, RECEIVE_STEP), options), options);
-      for (const delivery of deliveries) abandoned.register(delivery, delivery.state);
+      const receive = await this.prepare(waitStep(end, RECEIVE_STEP), options);
+      const deliveries = await this.send(receive, options).catch(this.core.rethrow);
+      for (const delivery of deliveries) requeueIfDropped(delivery);
       if (deliveries.length > 0 || now() >= end) return deliveries;
     }
   }

@@ -104,7 +104,7 @@ export class Registration implements AsyncDisposable {
       return registration;
     } catch (error) {
       await settlesWithin(registration.#deregister(DEREGISTERED), CLEANUP_GRACE);
-      throw error;
+      return core.rethrow(error);
     }
   }
 
@@ -142,7 +142,7 @@ export class Registration implements AsyncDisposable {
     this.#runningUpdates++;
     try {
       if (this.#correcting) await inForeground(abortable(this.#correcting, [options.signal]));
-      await this.#update({ ...changes, note }, options);
+      await this.#update({ ...changes, note }, options).catch(this.#core.rethrow);
     } finally {
       this.#runningUpdates--;
       this.#correct();
@@ -174,7 +174,7 @@ export class Registration implements AsyncDisposable {
 
   /** Stops new picks of this instance now, and removes it after `deadline`. */
   async drain(deadline: Duration, options: CallOptions = {}): Promise<void> {
-    this.signal.throwIfAborted();
+    if (this.signal.aborted) this.#core.rethrow(this.signal.reason);
     const query = { generation: this.#generation, deadline: formatDuration(deadline, 'deadline') };
     await this.#core.write({ method: 'POST', target: withQuery(`${this.#path}/drain`, query) }, options);
     [this.#state, this.#isDraining] = ['draining', true];
@@ -267,11 +267,12 @@ export class Registration implements AsyncDisposable {
     }
     this.#state = 'suspended';
     const status = outcome.problem?.status;
-    if (status === 401 && !this.#isUnauthenticated) {
+    const isRefused = status === 403 || (status === 401 && !this.#core.transport.rejections.areReplaceable);
+    if (status === 401 && !isRefused && !this.#isUnauthenticated) {
       this.#isUnauthenticated = true;
       warn(`${this.#claim} is not renewed until its credentials are accepted: ${outcome.detail}`);
     }
-    if (status !== 403 && !isRejection(outcome)) return;
+    if (!isRefused && !isRejection(outcome)) return;
     this.#renewal?.stop();
     this.#renewal = undefined;
     const loss = this.#finalLoss(outcome);
@@ -281,6 +282,7 @@ export class Registration implements AsyncDisposable {
 
   /** Returns why a rejected renewal ends the registration, or `undefined` if the registry has only lost it. */
   #finalLoss({ problem, detail }: Failure): Loss | undefined {
+    if (problem?.status === 401) return { reason: 'unauthenticated', detail };
     if (problem?.status === 403) return { reason: 'forbidden', detail };
     if (problem?.code === 'instance_replaced') return { reason: 'revoked', detail: 'another process replaced it' };
     const ended = this.#isDraining ? 'drained' : problem?.['ended'];
@@ -299,7 +301,7 @@ export class Registration implements AsyncDisposable {
       } catch (error) {
         // Under a new idempotency key, a late first request could replace the registration of its own retry.
         if (isProblem(error) && [409, 410, 422].includes(error.status)) call = undefined;
-        const loss = rejectionLoss(error);
+        const loss = rejectionLoss(error, this.#core.transport.rejections);
         if (loss) this.#end(loss);
         if (!hasWarned && this.state !== 'ended')
           warn(`${this.#claim} is not registered again yet: ${messageOf(error)}`);

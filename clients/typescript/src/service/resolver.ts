@@ -92,18 +92,24 @@ export class Resolver extends LocalCopy {
 
   /** Long-polls the list, because a watch of an older server ignores `protect`. @internal */
   protected override async follow(signal: AbortSignal): Promise<void> {
+    const { affinity } = this.#core.transport;
+    let { switched } = affinity;
     for (let after: number | undefined; ;) {
+      if (switched.aborted) [after, switched] = [undefined, affinity.switched];
       const started = now();
       const wait = after === undefined ? 0 : WAIT_STEP;
       const call: Call = { method: 'GET', target: withQuery(this.#target, { after }), wait, background: true };
       try {
-        const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
+        const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal }, [
+          switched,
+        ]);
         if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
         if (reply.data) [this.#instances, this.#isDegraded] = [reply.data.items, reply.data.degraded];
         if (reply.data) this.#strategy = STRATEGIES.find((known) => known === reply.data?.strategy);
         after = revisionOf(reply) ?? reply.data?.revision ?? after;
         this.updated(after ?? 0, reply.data !== undefined);
       } catch (error) {
+        if (switched.aborted) continue;
         if (!isProblem(error, 'service_not_found')) throw error;
         const hasChanged = after === undefined || this.#instances.length > 0;
         [this.#instances, this.#isDegraded] = [[], false];

@@ -19,6 +19,7 @@ import { Validity } from './validity.js';
 
 export const SESSION_GONE = ['session_expired', 'session_not_found', 'epoch_changed'] as const;
 export const EXPIRED: Loss = { reason: 'expired', detail: 'the cluster has ended the session' };
+export const SWITCHED: Loss = { reason: 'expired', detail: 'the client has switched to another cluster' };
 const CLOSED: Loss = { reason: 'closed', detail: 'the session was closed' };
 export const CLIENT_CLOSED: Loss = { reason: 'closed', detail: 'the client was closed' };
 
@@ -87,7 +88,11 @@ export class Lease {
     this.#renewal = keepAlive.start(this.#renewalCall(), ttl, until - (ttl * 2) / 3 - now(), (result) => {
       this.#onRenewal(result);
     });
-    this.#stopListening = onAbort([core.closing], () => void this.close(CLIENT_CLOSED));
+    const { switched } = core.transport.affinity;
+    this.#stopListening = onAbort([core.closing, switched], () => {
+      if (switched.aborted) this.end(SWITCHED);
+      else void this.close(CLIENT_CLOSED);
+    });
     if (core.closing.aborted) void this.close(CLIENT_CLOSED);
   }
 
@@ -109,7 +114,9 @@ export class Lease {
 
   check(): void {
     this.remaining();
-    if (this.loss) throw new SessionLostError(this.id, this.loss);
+    if (!this.loss) return;
+    this.#core.noteFailure();
+    throw new SessionLostError(this.id, this.loss);
   }
 
   reportProgress(progress: api.ProgressRequest): void {

@@ -56,6 +56,12 @@ export function areDifferentClusters(header: string, other: string): boolean {
   return header !== other && conflicts(parse(header), parse(other));
 }
 
+/** Returns whether `header` would take a position from `source` for its own. A restored cluster recognizes an old one. */
+export function misreadsPositions(header: string | undefined, source: string | undefined): boolean {
+  if (header === undefined || source === undefined) return false;
+  return areDifferentClusters(header, source) && parse(header).epoch <= parse(source).epoch;
+}
+
 export function describeConflict(endpoint: string, header: string): string {
   return (
     `${endpoint} belongs to a different cluster (${header}) than the one in use: ` +
@@ -68,6 +74,7 @@ export class Affinity {
   conflict: string | undefined;
   #chosen: Cluster | undefined;
   #switches = 0;
+  #switcher = new AbortController();
   /** For each endpoint: the chosen cluster responded last, or another one did, first on the route with this number. */
   #seen: ('chosen' | number | undefined)[];
   /** Since when only other clusters have responded. */
@@ -84,22 +91,29 @@ export class Affinity {
     return this.#chosen?.header;
   }
 
+  /** Aborts when the client leaves the cluster that is chosen now. */
+  get switched(): AbortSignal {
+    return this.#switcher.signal;
+  }
+
   /** Records a response. Returns whether it is from the cluster that is chosen now. */
   observe(source: Source, header: string): boolean {
     const chosen = this.#chosen;
     const isKnown = header === chosen?.header && this.#seen[source.index] === 'chosen';
     if (isKnown && this.#missingSince === undefined) return true;
     const cluster = parse(header);
+    let left: AbortController | undefined;
     if (chosen && conflicts(chosen, cluster)) {
       if (!this.#shouldSwitch(chosen, cluster, source)) {
         if (this.conflict === undefined) warn((this.conflict = describeConflict(source.endpoint, header)));
         return false;
       }
       warn(`the client switches from cluster ${chosen.header} to ${header} at ${source.endpoint}`);
-      this.#leave(this.#switches + 1);
+      left = this.#leave(this.#switches + 1);
     }
     this.#accept(cluster, source.index);
     this.#peer?.({ header, index: source.index, switches: this.#switches });
+    left?.abort();
     return true;
   }
 
@@ -117,19 +131,25 @@ export class Affinity {
   adopt({ header, index, switches }: Sighting, yields: boolean): void {
     if (switches < this.#switches) return;
     const cluster = parse(header);
+    let left: AbortController | undefined;
     if (this.#chosen && conflicts(this.#chosen, cluster)) {
       if (switches === this.#switches && !yields) return;
-      this.#leave(switches);
+      left = this.#leave(switches);
     }
     this.#switches = switches;
     this.#accept(cluster, index);
+    left?.abort();
   }
 
-  #leave(switches: number): void {
+  /** Abort the result once the next cluster is chosen, because its listeners may send requests. */
+  #leave(switches: number): AbortController {
+    const left = this.#switcher;
+    this.#switcher = new AbortController();
     if (this.#chosen) this.#left = [this.#chosen, ...this.#left].slice(0, MAX_LEFT_CLUSTERS);
     this.#chosen = undefined;
     this.#switches = switches;
     this.#seen.fill(undefined);
+    return left;
   }
 
   #accept(cluster: Cluster, index: number): void {

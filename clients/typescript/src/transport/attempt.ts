@@ -99,6 +99,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       onFirstEnd?.(outcome instanceof CoracleError || outcome.ok ? undefined : outcome.detail);
       clearTimeout(timer);
       stopListening();
+      stopWatching();
       if (outcome instanceof CoracleError) reject(outcome);
       else resolve(outcome);
     };
@@ -110,6 +111,8 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
     };
     const onResponse = (response: HttpResponse): void => {
       route.responses++;
+      // This response may itself cause a switch.
+      stopWatching();
       const outcome = checkCluster(response, route, cluster) ?? classify(response, call, route.endpoint, sent);
       if (!contact.isMade && (outcome.ok || outcome.problem)) contact.succeed();
       if (!outcome.ok) {
@@ -124,6 +127,11 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
     if (call.background) platform.unref(timer);
     const stopListening = onAbort(signals, () => {
       finish(abortError(signals, effect()));
+      cancel();
+    });
+    const stopWatching = onAbort(call.wait || call.stream ? [affinity.switched] : [], () => {
+      const detail = `the client has left the cluster at ${route.endpoint}`;
+      finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'repeat' });
       cancel();
     });
     exchange.response.then(onResponse, (error: unknown) => {

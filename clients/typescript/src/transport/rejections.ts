@@ -13,6 +13,8 @@ const GRACE = 10_000;
 const ACCEPTED_AFTER = 1000;
 
 export class Rejections {
+  /** Whether a file or a login can replace the credentials. Only then do registrations and local copies outlast a 401. */
+  readonly areReplaceable: boolean;
   readonly #isFromFile: boolean;
   #wasAccepted = false;
   #since: number | undefined;
@@ -21,6 +23,7 @@ export class Rejections {
   constructor({ auth, tls }: Settings) {
     const hasToken = (auth.token ?? auth.tokenFile ?? auth.user) !== undefined;
     this.#isFromFile = (hasToken ? (auth.tokenFile ?? auth.passwordFile) : tls.certFile) !== undefined;
+    this.areReplaceable = this.#isFromFile || auth.user !== undefined;
   }
 
   /** Whether the latest 401 may be over soon. For a client that was never accepted, it is a configuration error. */
