@@ -123,6 +123,10 @@ impl FrameHandler for ChangesFrameHandler {
         call.query_some("after", self.after)
     }
 
+    fn start_over(&mut self) -> Result<Option<ChangesUpdate>, Error> {
+        Ok(self.after.take().map(|from| ChangesUpdate::Gap { from, to: 0 }))
+    }
+
     fn handle_frame(&mut self, frame: ChangesFrame) -> Result<FrameOutcome<ChangesUpdate>, Error> {
         let (after, update) = match frame {
             ChangesFrame::Synced { revision, .. } => (revision, ChangesUpdate::Synced { revision }),

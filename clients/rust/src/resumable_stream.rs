@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use coracle_api::{Code, Effect, Problem, Retry, Span};
+use coracle_api::{ClusterIdentity, Code, Effect, Problem, Retry, Span};
 use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -29,6 +29,14 @@ pub(crate) trait FrameHandler: Send + 'static {
     /// Called when the resume position predates a cluster restore. Returns true if [`Self::resume`] can now recover.
     fn recover_from_restore(&mut self) -> bool {
         false
+    }
+
+    /// Forgets the position, because it is from another cluster. Returns the update that reports the gap, if any.
+    ///
+    /// # Errors
+    /// An error ends the stream permanently.
+    fn start_over(&mut self) -> Result<Option<Self::Update>, Error> {
+        Ok(None)
     }
 
     /// Converts a frame into an update, if it yields one.
@@ -82,6 +90,7 @@ pub(crate) fn open_resumable<F: FrameHandler>(
         connect_failures: ConnectFailures::default(),
         open: None,
         route: Route::default(),
+        cluster: None,
         generation: 0,
         buffer: BytesMut::new(),
         scanned: 0,
@@ -116,6 +125,8 @@ struct ResumableReader<F: FrameHandler> {
     open: Option<Chunks>,
     /// The route on which the stream was opened. Other calls may have failed over since.
     route: Route,
+    /// The cluster that the position belongs to.
+    cluster: Option<ClusterIdentity>,
     /// The generation of the credentials with which the stream was opened.
     generation: u64,
     /// The bytes of an incomplete line. The first `scanned` of them contain no newline.
@@ -147,6 +158,16 @@ impl<F: FrameHandler> ResumableReader<F> {
         let generation = transport.rotation.generation();
         match transport.open(&call, transport.attempt_timeout).await? {
             Ok((route, response)) => {
+                let header = response.headers().get(ClusterIdentity::HEADER);
+                let cluster: Option<ClusterIdentity> = header.and_then(|it| it.to_str().ok()?.parse().ok());
+                // A restored cluster recognizes an old position itself. Any other would take it for one of its own.
+                if let Some(cluster) = cluster
+                    && let Some(previous) = self.cluster.replace(cluster)
+                    && cluster.conflicts_with(&previous)
+                    && cluster.epoch <= previous.epoch
+                {
+                    return self.frames.start_over();
+                }
                 (self.route, self.generation) = (route, generation);
                 self.connect_deadline = None;
                 self.buffer.clear();

@@ -196,6 +196,16 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
         is_news
     }
 
+    fn start_over(&mut self) -> Result<Option<UpdateV2<I>>, Error> {
+        let ResumePosition::After(from) = self.position else { return Ok(None) };
+        if self.restore == RestoreHandling::EndWatch {
+            let detail = "the cluster was replaced, so the watch cannot continue from its revision";
+            return Err(coracle_api::Problem::new(coracle_api::Code::EpochChanged, detail).into());
+        }
+        self.position = ResumePosition::Snapshot;
+        Ok(Some(UpdateV2::Gap { from, to: 0 }))
+    }
+
     fn on_connect(&mut self) {
         self.new_snapshot = true;
     }

@@ -312,6 +312,12 @@ impl FrameHandler for TopicFrameHandler {
         }
     }
 
+    fn start_over(&mut self) -> Result<Option<MessageUpdate>, Error> {
+        let TopicResumePosition::After(from) = self.position else { return Ok(None) };
+        self.position = TopicResumePosition::From("first".to_owned());
+        Ok(Some(MessageUpdate::Gap { from, to: 0 }))
+    }
+
     fn handle_frame(&mut self, frame: TopicFrame) -> Result<FrameOutcome<MessageUpdate>, Error> {
         let seen = match self.position {
             TopicResumePosition::After(position) => Some(position),

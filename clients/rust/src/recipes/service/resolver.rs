@@ -101,8 +101,12 @@ impl Service {
     }
 
     async fn poll_loop(self, mut after: Option<u64>, copy: watch::Sender<LocalCopy>) {
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut cluster) = (Backoff::default(), self.client.transport.affinity.chosen());
         loop {
+            // A revision of another cluster could hide this one's instances.
+            if std::mem::replace(&mut cluster, self.client.transport.affinity.chosen()) != cluster {
+                after = None;
+            }
             let next = tokio::time::Instant::now() + MIN_POLL_INTERVAL;
             match self.poll(after, &copy).await {
                 Ok(revision) => {

@@ -27,6 +27,8 @@ pub struct Model {
     consumer: Option<SessionId>,
     /// The message of each `dedup_id`, and the end of its window.
     known: BTreeMap<Box<str>, (MessageId, Timestamp)>,
+    /// The messages that get their last delivery in turn, each with the end of its backoff.
+    suspects: Vec<(MessageId, Timestamp)>,
 }
 
 #[derive(Clone)]
@@ -147,6 +149,7 @@ impl Model {
 
     /// Assigns ready messages to the receivers that have waited longest.
     pub fn assign(&mut self) {
+        self.advance_suspects();
         if self.config.single_active && self.consumer.is_none() {
             self.consumer = self.line.values().next().and_then(|first| first.session);
         }
@@ -200,9 +203,44 @@ impl Model {
         self.kept(id).state = until.map_or(State::Ready, State::BackingOff);
     }
 
+    /// Handles a delivery that timed out or whose session expired. Before its last one, a message waits for its turn.
+    fn abandon(&mut self, id: MessageId) {
+        self.fail(id, &Nack::default());
+        self.advance_suspects();
+        let Some(message) = self.messages.get(&id).cloned() else { return };
+        let is_last = message.deliveries >= 2 && message.deliveries + 1 == self.config.max_deliveries;
+        let is_related = |(other, _): &(MessageId, _)| {
+            let group = self.messages.get(other).and_then(|other| other.sent.group.as_ref());
+            *other == id || (group.is_some() && group == message.sent.group.as_ref())
+        };
+        if !self.level.isolates_suspects() || !is_last || self.suspects.iter().any(is_related) {
+            return;
+        }
+        let not_before = if let State::BackingOff(until) = message.state { until } else { self.now };
+        self.suspects.push((id, not_before));
+        let wait = Millis(message.expires.map_or(3_600_000, |at| at.since(self.now).0 / 2));
+        if self.suspects.len() > 1 && wait.0 > 0 {
+            self.kept(id).state = State::BackingOff(self.now.after(wait).max(not_before));
+        }
+    }
+
+    fn advance_suspects(&mut self) {
+        let gone = self.suspects.iter().take_while(|(id, _)| !self.messages.contains_key(id)).count();
+        self.suspects.drain(..gone);
+        let Some(&(id, not_before)) = self.suspects.first().filter(|_| gone > 0) else { return };
+        let turn = not_before.max(self.now.after(Millis(1)));
+        if let State::BackingOff(until) = &mut self.kept(id).state {
+            *until = turn.min(*until);
+        }
+    }
+
     fn give_back(&mut self, ids: Vec<MessageId>, uncounted: bool) {
         for id in ids {
-            self.fail(id, &Nack { uncounted, ..Nack::default() });
+            if uncounted {
+                self.fail(id, &Nack { uncounted, ..Nack::default() });
+            } else {
+                self.abandon(id);
+            }
         }
     }
 
@@ -252,7 +290,7 @@ impl Model {
                 Due::Delay(id) => self.kept(id).state = State::Ready,
                 Due::Ttl(id) => self.finish(id),
                 Due::Visibility(id, session) => {
-                    self.fail(id, &Nack::default());
+                    self.abandon(id);
                     if let Some(session) = session.filter(|_| session == self.consumer) {
                         self.depose(session);
                     }
