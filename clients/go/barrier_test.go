@@ -46,7 +46,7 @@ func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 
 func TestGatesAndLatchesCanBeAwaitedBeforeTheyExist(t *testing.T) {
 	ctx, client := connect(t)
-	gate, latch := client.Barrier("gate"), client.Latch("latch")
+	gate, latch := client.Barrier(time.Now().Format("gate-150405.000000")), client.Latch(time.Now().Format("latch-150405.000000"))
 	expect(t, gate.Wait(ctx, coracle.Wait(0)), coracle.ErrNotAcquired)
 	waits := []<-chan error{
 		background(func() error { return gate.Wait(ctx) }),

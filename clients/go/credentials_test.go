@@ -77,6 +77,27 @@ func TestLocalCopiesOutlastARejectedTokenFile(t *testing.T) {
 	})
 }
 
+func TestLocalCopiesEndWhenPermissionIsDenied(t *testing.T) {
+	var isDenied atomic.Bool
+	file := filepath.Join(t.TempDir(), "token")
+	expect(t, os.WriteFile(file, []byte("token"), 0o600))
+	proxy := interceptServer(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.Header.Del("Authorization"); isDenied.Load() {
+			w.WriteHeader(http.StatusForbidden)
+			io.WriteString(w, `{"code":"permission_denied","retry":"never","effect":"none"}`)
+		} else {
+			forward.ServeHTTP(w, r)
+		}
+	})
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{proxy.URL}, TokenFile: file})
+	mirror, resolver := must(client.KV().Mirror(ctx, "denied/")), must(client.Service("denied").Resolver(ctx))
+	isDenied.Store(true)
+	proxy.CloseClientConnections()
+	eventually(t, "both copies have ended", func() bool { return mirror.Err() != nil && resolver.Err() != nil })
+	expect(t, mirror.Err(), coracle.ErrPermissionDenied)
+	expect(t, resolver.Err(), coracle.ErrPermissionDenied)
+}
+
 func TestAPasswordThatIsNoLongerValidIsNotSentAgainAtOnce(t *testing.T) {
 	var logins atomic.Int64
 	var isChanged atomic.Bool

@@ -55,7 +55,7 @@ func (l *localCopy) Changed() <-chan struct{} {
 }
 
 // Done returns a channel that is closed when updates have stopped for good. An outage does not stop them, and neither
-// does a rejection of credentials that can be replaced.
+// does a 401 for credentials that can be replaced.
 func (l *localCopy) Done() <-chan struct{} { return l.running.Done() }
 
 // Err returns why updates have stopped, such as a revoked token, or nil. The last data remains readable.
@@ -77,14 +77,20 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 	)
 	for {
 		step := request.Clone()
-		if !mustRead {
+		// A revision means nothing to another cluster.
+		polling, stop := c.transport.routes.affinity.untilSwitch(ctx)
+		if !mustRead && !c.transport.routes.affinity.hasLeft(source) {
 			step.Param("after", after).Param("wait", maxWaitStep)
 		}
-		response, err := c.send(ctx, step)
+		response, err := c.send(polling, step)
+		source, _ = c.transport.routes.affinity.current()
+		stop()
+		if context.Cause(polling) == errSwitched && ctx.Err() == nil {
+			mustRead = true
+			continue
+		}
 		var state *T
 		if err == nil && response.status == http.StatusNotModified {
-			// A revision means nothing to another cluster.
-			mustRead = source.conflictsWith(clusterOf(response.header))
 			after, delays = max(after, response.revision()), backoff{}
 			continue
 		} else if err == nil {
@@ -96,7 +102,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 			after, delays = response.revision(), backoff{}
 		case problem != nil && problem.Code == missing:
 			after = member[int64](problem, "revision")
-		case hasLoaded && ctx.Err() == nil && (c.transport.outlasts(err) || isAny(err, ErrCompacted, ErrEpochChanged)):
+		case hasLoaded && ctx.Err() == nil && (c.transport.copyOutlasts(err) || isAny(err, ErrCompacted, ErrEpochChanged)):
 			if !isFailing {
 				c.log.Warn("coracle: a local copy cannot be updated, and keeps trying", "of", request.Path, "error", err)
 			}
@@ -107,7 +113,6 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 			return err
 		}
 		hasLoaded, mustRead, isFailing = true, false, false
-		source, _ = c.transport.routes.affinity.current()
 		if !handle(state) {
 			return nil
 		}

@@ -31,7 +31,7 @@ func (kv *KV) Mirror(ctx context.Context, prefix string) (*Mirror, error) {
 func (m *Mirror) follow(ctx context.Context, kv *KV, prefix string) error {
 	for isStale := false; ; {
 		for update, err := range kv.Watch(ctx, Prefix(prefix)) {
-			if err != nil && (m.entries == nil || !kv.client.transport.outlasts(err)) {
+			if err != nil && (m.entries == nil || !kv.client.transport.copyOutlasts(err)) {
 				return err
 			}
 			cause := cmp.Or(err, update.Cause)

@@ -85,7 +85,7 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 		switch {
 		case err == nil || r.active.Err() != nil:
 			delays = backoff{}
-		case isRejection(err) && !c.transport.hasReplaceableCredentials():
+		case c.transport.endsRegistration(err):
 			r.end(claimLost(r.label(), err))
 		default:
 			if delays.failures == 0 {

@@ -17,6 +17,8 @@ const lossPollDelay = 500 * time.Millisecond
 
 // keepAlive renews the session at due and then every third of its TTL, until it ends.
 func (s *Session) keepAlive(due clock.Instant) {
+	// Another cluster does not know the session, so a renewal there ends it.
+	defer s.client.transport.routes.affinity.onSwitch(func() { signal(s.renewNow) })()
 	var delays backoff
 	for clock.Sleep(s.alive, due, s.renewNow) && s.Check() == nil {
 		sent, err := s.renew()

@@ -107,9 +107,9 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	request := s.request.Clone()
 	s.handler.resume(request)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watchdog := time.AfterFunc(min(attemptTimeout, s.transport.timeout), cancel)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(min(attemptTimeout, s.transport.timeout), func() { cancel(nil) })
 	head, failed := s.transport.open(ctx, route, request, "")
 	watchdog.Stop()
 	if failed != nil {
@@ -124,6 +124,12 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		}
 		err := &UnreachableError{newBase(ErrUnreachable, nil, "the cluster at %s has been replaced", route.base)}
 		return &failure{err: err, isRetryable: true}, nil
+	}
+
+	affinity := &s.transport.routes.affinity
+	defer affinity.onSwitch(func() { cancel(errSwitched) })()
+	if affinity.hasLeft(s.source) {
+		cancel(errSwitched)
 	}
 
 	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.

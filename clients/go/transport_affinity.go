@@ -1,6 +1,8 @@
 package coracle
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -66,7 +68,8 @@ type affinity struct {
 	missingSince time.Time
 	left         []cluster
 	// conflict is why an endpoint is avoided, until the chosen cluster responds again.
-	conflict string
+	conflict  string
+	listeners map[*func()]struct{}
 }
 
 // sighting is zero for an endpoint that has not responded.
@@ -80,6 +83,39 @@ func (a *affinity) current() (chosen cluster, conflict string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.chosen, a.conflict
+}
+
+// onSwitch calls notify at each switch to another cluster, until stop is called. notify must not block or use a.
+func (a *affinity) onSwitch(notify func()) (stop func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.listeners == nil {
+		a.listeners = map[*func()]struct{}{}
+	}
+	a.listeners[&notify] = struct{}{}
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.listeners, &notify)
+	}
+}
+
+var errSwitched = errors.New("the client has switched to another cluster")
+
+// untilSwitch returns a child of ctx that the next switch cancels with errSwitched.
+func (a *affinity) untilSwitch(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := a.onSwitch(func() { cancel(errSwitched) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// hasLeft reports whether the client uses another cluster than source.
+func (a *affinity) hasLeft(source cluster) bool {
+	chosen, _ := a.current()
+	return chosen.conflictsWith(source)
 }
 
 // check returns a failure if the response to a request for the expected cluster must not be used.
@@ -120,6 +156,9 @@ func (a *affinity) observe(route *route, seen cluster, now time.Time) (isAccepte
 		a.left = append(a.left[max(len(a.left)+1-maxLeftClusters, 0):], a.chosen)
 		a.chosen = seen
 		clear(a.sightings)
+		for notify := range a.listeners {
+			(*notify)()
+		}
 	default:
 		if a.conflict == "" {
 			a.conflict = describeConflict(route, seen)

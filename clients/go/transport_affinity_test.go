@@ -1,6 +1,7 @@
 package coracle_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httputil"
@@ -70,6 +71,49 @@ func TestLocalCopiesFollowAClusterThatReplacesTheirs(t *testing.T) {
 	mirror, resolver := must(client.KV().Mirror(ctx, "k/")), must(client.Service("s").Resolver(ctx))
 	target.Store(must(url.Parse(replacement.URL)))
 	expect(t, old.Close())
+	eventually(t, "both copies are those of the new cluster", func() bool {
+		entries, _ := mirror.Snapshot()
+		instance, _ := resolver.Pick()
+		return len(entries) == 1 && entries["k/1"].Key != "" && instance.ID == "1"
+	})
+}
+
+// The old cluster keeps running, and no renewal is due, so only the switch can end the stream, the session and the job.
+func TestASwitchEndsWhatIsOpenInTheOldCluster(t *testing.T) {
+	old, replacement := coracletest.Start(t), coracletest.Start(t)
+	var target atomic.Pointer[url.URL]
+	target.Store(must(url.Parse(old.URL)))
+	var waits atomic.Int64
+	proxy := &httputil.ReverseProxy{
+		Transport:    &http.Transport{DisableKeepAlives: true},
+		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) },
+	}
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		if r.URL.Path == "/v1/services/s" && r.URL.Query().Has("wait") {
+			waits.Add(1)
+		}
+		proxy.ServeHTTP(w, r)
+	})}})
+	for i, server := range []*coracletest.Server{old, replacement} {
+		must(server.Client.KV().Put(ctx, fmt.Sprint("k/", i), coracle.Text("v")))
+		must(server.Client.Service("s").Register(ctx, coracle.Instance{ID: fmt.Sprint(i), Address: "h"}))
+	}
+	mirror, resolver := must(client.KV().Mirror(ctx, "k/")), must(client.Service("s").Resolver(ctx))
+	session := must(client.Session(ctx, 10*time.Minute))
+	must(client.Queue("q").Send(ctx, coracle.Text("job")))
+	handling := make(chan context.Context, 1)
+	go client.Queue("q").Work(ctx, func(ctx context.Context, _ *coracle.Job) error {
+		handling <- ctx
+		<-ctx.Done()
+		return ctx.Err()
+	}, coracle.Visibility(10*time.Minute))
+	job := <-handling
+	eventually(t, "the resolver waits", func() bool { return waits.Load() > 0 })
+
+	target.Store(must(url.Parse(replacement.URL)))
+	must(client.Counter("c").Get(ctx))
+	eventually(t, "the session and the job are lost", func() bool { return session.Check() != nil && job.Err() != nil })
 	eventually(t, "both copies are those of the new cluster", func() bool {
 		entries, _ := mirror.Snapshot()
 		instance, _ := resolver.Pick()

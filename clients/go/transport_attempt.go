@@ -68,6 +68,11 @@ func (t *transport) exchange(
 ) (*response, *failure) {
 	limited, cancel := context.WithTimeoutCause(ctx, timeout+request.Wait, errNoResponse)
 	defer cancel()
+	if request.Wait > 0 {
+		var stop context.CancelFunc
+		limited, stop = t.routes.affinity.untilSwitch(limited)
+		defer stop()
+	}
 	sent := clock.Now()
 	head, failed := t.open(limited, route, request, key)
 	if failed == nil {
@@ -165,7 +170,7 @@ func (t *transport) roundTrip(
 		t.rotation.noteAccepted()
 	}
 	if err != nil {
-		if ctx.Err() != nil {
+		if ctx.Err() != nil && context.Cause(ctx) != errSwitched {
 			route.silence.noteAbandoned(started.Add(request.Wait), responses)
 		}
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())

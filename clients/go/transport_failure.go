@@ -52,7 +52,10 @@ func (f *failure) isVerdict() bool {
 // connectionFailure classifies an attempt without a complete response. Nothing was sent unless it had a connection.
 func connectionFailure(ctx context.Context, route *route, request *wire.Request, err error, connected bool) *failure {
 	failed := &failure{isRetryable: true, leavesNode: true, isConnection: true}
-	if ctx.Err() != nil {
+	if context.Cause(ctx) == errSwitched {
+		// The endpoint may be the one that leads to the new cluster.
+		err, failed.leavesNode = errSwitched, false
+	} else if ctx.Err() != nil {
 		err, failed.isTimeout = errNoResponse, true
 	}
 	if advice := tlsAdvice(err); advice != "" {

@@ -51,7 +51,18 @@ func (t *transport) hasReplaceableCredentials() bool {
 	return t.rotation.isFromFile || t.credentials.isRenewable()
 }
 
-// outlasts reports whether a registration, membership or local copy should continue after a failed call.
+// outlasts reports whether a release or membership should continue after a failed call.
 func (t *transport) outlasts(err error) bool {
 	return isOutage(err) || isRejection(err) && t.hasReplaceableCredentials()
+}
+
+// copyOutlasts reports whether a local copy should continue after a failed call. A 403 ends it.
+func (t *transport) copyOutlasts(err error) bool {
+	return t.outlasts(err) && !isAny(err, ErrPermissionDenied)
+}
+
+// endsRegistration reports whether err is a final rejection. Released programs with a token file or a login rely on
+// their registrations to outlast a 403 too.
+func (t *transport) endsRegistration(err error) bool {
+	return isRejection(err) && !t.copyOutlasts(err) && !t.credentials.isRenewable()
 }

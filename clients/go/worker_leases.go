@@ -58,8 +58,11 @@ func startLeases(c *Client, label string, renewal *wire.Request, visibility time
 }
 
 func (l *leases) keepAlive(ctx context.Context) {
+	// Another cluster does not know the receipts, so a renewal there ends the deliveries.
+	switched := make(chan struct{}, 1)
+	defer l.client.transport.routes.affinity.onSwitch(func() { signal(switched) })()
 	var delays backoff
-	for due := clock.Now().Add(l.visibility / 3); clock.Sleep(ctx, due, nil); {
+	for due := clock.Now().Add(l.visibility / 3); clock.Sleep(ctx, due, switched); {
 		due = clock.Now().Add(l.visibility / 3)
 		l.mu.Lock()
 		open := slices.Collect(maps.Keys(l.open))

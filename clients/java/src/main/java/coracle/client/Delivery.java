@@ -18,6 +18,7 @@ final class Delivery {
     private boolean isSettled;
     private @Nullable ClaimLostException deferredLoss;
     private volatile boolean isRenewed = true;
+    private volatile boolean isShared;
     private volatile Runnable beforeRenewal = () -> {};
 
     Delivery(Scheduler scheduler, String receipt, Moment validUntil) {
@@ -47,6 +48,15 @@ final class Delivery {
 
     synchronized boolean isSettling() {
         return settling > 0;
+    }
+
+    /** Records that the application may use the delivery without its {@link Job}. */
+    void markShared() {
+        isShared = true;
+    }
+
+    boolean isShared() {
+        return isShared;
     }
 
     /** Sets a check that can call {@link #stopRenewing}. */

@@ -55,7 +55,12 @@ final class DeliveryRenewer {
             if (rounds == null) {
                 var period = new Cancellation();
                 idle = period;
-                rounds = new Recurring(context.scheduler(), period, () -> renewAll(period));
+                var started = new Recurring(context.scheduler(), period, () -> renewAll(period));
+                rounds = started;
+                // Another cluster does not know the receipts, so a renewal there ends the deliveries.
+                Runnable detach = context.transport()
+                        .onSwitch(() -> started.runBy(context.scheduler().now()));
+                period.onCancel(reason -> detach.run());
             }
             Duration due = delivery.validFor().minus(timeout.multipliedBy(2).dividedBy(3));
             rounds.runBy(context.scheduler().now().plus(Durations.max(due, Duration.ZERO)));

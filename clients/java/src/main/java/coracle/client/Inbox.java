@@ -97,7 +97,8 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
 
     /**
      * Waits for 1 to {@code max} messages, at most 100. The list is empty if {@code wait} ends first. Settle or close
-     * each job. One that you drop instead is requeued only after it has been garbage-collected.
+     * each job. One that you drop instead is requeued only after it has been garbage-collected. If you have called
+     * {@link Job#message}, which has the receipt, or {@link Job#lost}, it is renewed until it is settled.
      */
     public List<Job<M>> receive(int max, Duration wait) {
         return await(() -> async().receive(max, wait));

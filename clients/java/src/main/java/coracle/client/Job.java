@@ -66,6 +66,7 @@ public final class Job<M> implements AutoCloseable {
 
     /** Returns the whole message, including its ID and the {@code items} of a barrier queue's batch. */
     public M message() {
+        keepWhenDropped();
         return content.message();
     }
 
@@ -112,6 +113,7 @@ public final class Job<M> implements AutoCloseable {
     /** Returns a future that completes when {@link #check} starts to throw. */
     public CompletableFuture<Void> lost() {
         mayNoticeStop = true;
+        keepWhenDropped();
         var lost = new CompletableFuture<Void>();
         delivery.ended().onCancel(reason -> lost.complete(null));
         stopRequest.onCancel(reason -> lost.complete(null));
@@ -155,12 +157,18 @@ public final class Job<M> implements AutoCloseable {
         return source.context().observe(requeue());
     }
 
-    /** Returns a copy to which only the application refers. The message is requeued if that copy is dropped. */
+    /** The application can go on with only the receipt or the future from {@link #lost}. */
+    private void keepWhenDropped() {
+        delivery.markShared();
+        Reference.reachabilityFence(this);
+    }
+
+    /** Returns a copy to which only the application refers. Dropping it requeues the message, unless it is shared. */
     Job<M> handOut() {
         var copy = new Job<>(source, delivery, content);
         var reference = new WeakReference<>(copy);
         delivery.setBeforeRenewal(() -> {
-            if (reference.refersTo(null) && !delivery.isSettling()) {
+            if (reference.refersTo(null) && !delivery.isShared() && !delivery.isSettling()) {
                 Engine.LOG.log(Level.WARNING, this + " was dropped without being settled or closed, and is requeued");
                 delivery.stopRenewing();
                 requeue();

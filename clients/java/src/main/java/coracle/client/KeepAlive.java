@@ -68,7 +68,10 @@ final class KeepAlive {
         synchronized (this) {
             cancelExpiry = scheduler.at(validUntil, this::expire);
         }
+        // Another cluster does not know the session, so a renewal there ends it.
+        Runnable detach = context.transport().onSwitch(this::renewNow);
         ended.onCancel(reason -> {
+            detach.run();
             if (reason instanceof SessionLostException) {
                 Engine.LOG.log(Level.WARNING, reason.getMessage());
             }

@@ -359,7 +359,7 @@ public final class Registration implements AutoCloseable {
     }
 
     private Moment retryLater(RuntimeException error) {
-        if (context.transport().isDeniedForGood(error)) {
+        if (context.transport().endsDiscovery(error)) {
             end(State.DENIED);
         }
         if (state == State.REGISTERED && !ended.isDone()) {

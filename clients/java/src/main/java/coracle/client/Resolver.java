@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Predicate;
@@ -62,15 +63,15 @@ public final class Resolver implements AutoCloseable {
             stop.onCancel(reason -> detach.run());
             Futures.repeat(() -> Futures.again(context.scheduler()
                     .sleep(PAUSE, stop)
-                    .thenCompose(rested -> Futures.recover(poll(stop), this::afterFailure))));
+                    .thenCompose(rested -> Futures.recover(pollUntilSwitch(), this::afterFailure))));
             return this;
         });
     }
 
     /**
      * Picks an instance by the service's strategy. Without one, it picks them in turn, in proportion to their weights.
-     * Returns nothing if none is healthy. Like {@link #instances}, it throws once the resolver is closed, or once
-     * credentials that are not in a file are rejected.
+     * Returns nothing if none is healthy. Like {@link #instances}, it throws once the resolver is closed, or once its
+     * credentials are rejected for good.
      */
     public Optional<Model.Instance> pick() {
         return pick(instance -> true);
@@ -117,6 +118,23 @@ public final class Resolver implements AutoCloseable {
         stop.cancel(new ClosedException("the resolver is closed", Effect.NONE));
     }
 
+    /** The position means nothing to another cluster, so a retry must not carry it there. */
+    private CompletableFuture<Void> pollUntilSwitch() {
+        var switched = new Cancellation();
+        Runnable detach = context.transport()
+                .onSwitch(
+                        () -> switched.cancel(new CancellationException("the client has switched to another cluster")));
+        if (source.conflictsWith(context.transport().cluster())) {
+            after = null;
+        }
+        return stop.orElse(switched, this::poll).whenComplete((value, error) -> {
+            detach.run();
+            if (switched.isCancelled()) {
+                after = null;
+            }
+        });
+    }
+
     private CompletableFuture<Void> poll(Cancellation cancellation) {
         Long position = after;
         Call call = request.get()
@@ -127,11 +145,6 @@ public final class Resolver implements AutoCloseable {
                 context.send(call, cancellation),
                 response -> {
                     var service = response.decodeIfPresent(Model.ServiceInstances::fromJson);
-                    if (service.isEmpty() && source.conflictsWith(response.cluster())) {
-                        // The position means nothing to another cluster.
-                        after = null;
-                        return completedFuture(null);
-                    }
                     source = context.transport().cluster();
                     service.ifPresent(found -> replace(found.items(), found.degraded(), found.strategy()));
                     after = service.map(Model.ServiceInstances::revision)
@@ -161,7 +174,7 @@ public final class Resolver implements AutoCloseable {
         // The position may be from before a restore.
         after = null;
         Engine.LOG.log(Level.WARNING, "a resolver cannot update its instances: " + error.getMessage());
-        if (context.transport().isDeniedForGood(error)) {
+        if (context.transport().endsDiscovery(error)) {
             Engine.LOG.log(Level.WARNING, "a resolver has stopped, because its credentials were rejected");
             stop.cancel(error);
         }

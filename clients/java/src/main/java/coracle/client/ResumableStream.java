@@ -49,12 +49,15 @@ final class ResumableStream<U> {
         }
     }
 
+    private static final String SWITCHED = "the client has switched to another cluster";
+
     private final Context context;
     private final Frames<U> frames;
     private final Duration heartbeat;
     private final Cancellation stop;
     private final Backoff backoff = new Backoff();
     private volatile @Nullable Response connection;
+    private volatile Runnable stopListening = () -> {};
     private Duration pause = Duration.ZERO;
     private boolean hasConnected;
     private boolean mayReauthenticate = true;
@@ -86,8 +89,15 @@ final class ResumableStream<U> {
         return Futures.repeat(() -> {
             stop.check();
             Response open = connection;
+            if (open != null && hasLeftSource()) {
+                return completedFuture(reconnect(open, false, SWITCHED));
+            }
             return open == null ? connect() : read(open);
         });
+    }
+
+    private boolean hasLeftSource() {
+        return source.conflictsWith(context.transport().cluster());
     }
 
     private CompletableFuture<Optional<U>> connect() {
@@ -101,6 +111,10 @@ final class ResumableStream<U> {
                 ready.thenCompose(ignored -> context.transport().open(context.traced(call), context.timeout(), stop)),
                 response -> {
                     connection = response;
+                    var lines = response.lines();
+                    if (lines != null) {
+                        stopListening = context.transport().onSwitch(() -> lines.end(SWITCHED));
+                    }
                     if (stop.isCancelled()) {
                         disconnect();
                     }
@@ -141,7 +155,8 @@ final class ResumableStream<U> {
                 Objects.requireNonNull(open.lines()).next(context.scheduler(), silence, stop),
                 line -> completedFuture(interpret(open, line)),
                 error -> error instanceof AttemptFailure failure
-                        ? completedFuture(reconnect(open, true, failure.error().getMessage()))
+                        ? completedFuture(reconnect(
+                                open, !hasLeftSource(), failure.error().getMessage()))
                         : failedFuture(error));
     }
 
@@ -192,6 +207,7 @@ final class ResumableStream<U> {
     private void disconnect() {
         Response open = connection;
         connection = null;
+        stopListening.run();
         if (open != null && open.lines() != null) {
             open.lines().close();
         }

@@ -127,6 +127,22 @@ class SettlingTest {
         });
     }
 
+    @Test
+    void aDroppedJobWhoseReceiptWasReadIsStillRenewed(Coracle coracle) throws Exception {
+        var queue = coracle.queue("q").visibility(Duration.ofSeconds(3));
+        queue.send("kept");
+        String receipt = queue.receive(1, LONG).get(0).message().receipt();
+        queue.send("dropped");
+        assertTrue(queue.receive(1, LONG).size() > 0);
+        eventually("a job is ready again", () -> {
+            System.gc();
+            LockSupport.parkNanos(200_000_000);
+            return queue.show().orElseThrow().ready() > 0;
+        });
+        assertEquals("dropped", queue.receive(1, LONG).get(0).text());
+        queue.ack(receipt);
+    }
+
     private Worker startAsync(Coracle coracle, Function<Job<?>, CompletableFuture<Void>> handler) throws Exception {
         coracle.queue("q").configure(new Requests.QueueConfig().visibility(Duration.ofMinutes(10)));
         coracle.queue("q").send("job");

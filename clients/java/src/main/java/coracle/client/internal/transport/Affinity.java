@@ -8,8 +8,11 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -34,6 +37,8 @@ final class Affinity {
     private final Map<String, Long> withOther = new HashMap<>();
 
     private final Deque<ClusterId> left = new ArrayDeque<>();
+    private final Set<Runnable> listeners = ConcurrentHashMap.newKeySet();
+    private final AtomicBoolean mustNotify = new AtomicBoolean();
     private long missingSinceNanos;
     private volatile ClusterId chosen = ClusterId.UNKNOWN;
     private volatile @Nullable String conflict;
@@ -44,6 +49,11 @@ final class Affinity {
 
     ClusterId chosen() {
         return chosen;
+    }
+
+    Runnable onSwitch(Runnable listener) {
+        listeners.add(listener);
+        return () -> listeners.remove(listener);
     }
 
     /** Returns why an endpoint is avoided, until the chosen cluster responds again. */
@@ -62,6 +72,9 @@ final class Affinity {
         }
         boolean wasRejected = response.status() == 410 && expected.conflictsWith(seen);
         boolean isChosen = observe(response.route(), seen, System.nanoTime());
+        if (mustNotify.compareAndSet(true, false)) {
+            List.copyOf(listeners).forEach(Runnable::run);
+        }
         if (isChosen && !wasRejected) {
             return null;
         }
@@ -94,6 +107,7 @@ final class Affinity {
             left.add(chosen);
             chosen = seen;
             withChosen.clear();
+            mustNotify.set(true);
         } else {
             if (conflict == null) {
                 conflict = describe(route, seen);

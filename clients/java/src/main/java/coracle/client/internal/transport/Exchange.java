@@ -72,6 +72,13 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
         });
     }
 
+    /** Stops waiting for a cluster that the client has left. The endpoint may be the one that leads to the new one. */
+    void dropAfterSwitch() {
+        response.completeExceptionally(AttemptFailure.unreachable(
+                        call + ": the client has switched to another cluster", call.effectIfSent(), null)
+                .toRepeat());
+    }
+
     /** Closes the connection, unless the response is already complete. */
     private void abort() {
         if (hasEnded.compareAndSet(false, true)) {

@@ -76,7 +76,7 @@ public final class LineStream {
     }
 
     /** Ends the stream after its complete lines. An unfinished line is dropped, because the server resends it. */
-    void end(String why) {
+    public void end(String why) {
         synchronized (this) {
             endReason = endReason == null ? why : endReason;
         }

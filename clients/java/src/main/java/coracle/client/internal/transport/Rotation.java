@@ -30,14 +30,18 @@ public final class Rotation {
         state = State.ACCEPTED;
     }
 
-    /** Whether the error is a 401 or 403 that other contents of the files can end, however late. */
+    /** Whether the error is a 401 that other contents of the files can end, however late. */
     public boolean canFix(RuntimeException error) {
-        return isFromFile && Failures.isDenied(error);
+        return isFromFile && Failures.visible(error) instanceof ProblemException problem && problem.status() == 401;
+    }
+
+    boolean isFromFile() {
+        return isFromFile;
     }
 
     /** Whether the error is a 401, and workers and streams should still wait for other credentials. */
     public synchronized boolean mayFixSoon(RuntimeException error) {
-        if (!isFromFile || !(Failures.visible(error) instanceof ProblemException problem) || problem.status() != 401) {
+        if (!canFix(error)) {
             return false;
         }
         if (state == State.ACCEPTED) {

@@ -41,6 +41,7 @@ public final class Transport {
     private final Affinity affinity;
     private final Rotation rotation;
     private final FirstContact firstContact;
+    private final boolean hasTokenFile;
 
     /** Creates the transport without any IO. {@code loginCancellation} ends a login, which calls share. */
     public Transport(
@@ -53,7 +54,8 @@ public final class Transport {
         this.scheduler = scheduler;
         this.tls = new TlsLoader(tls, endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:")));
         affinity = new Affinity(endpoints.size());
-        rotation = new Rotation(credentials instanceof Credentials.TokenFile
+        hasTokenFile = credentials instanceof Credentials.TokenFile;
+        rotation = new Rotation(hasTokenFile
                 || (credentials instanceof Credentials.Login login && login.isFromFile())
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
         firstContact = new FirstContact(scheduler, endpoints);
@@ -81,7 +83,20 @@ public final class Transport {
 
     /** Whether a 401 or 403 has ended renewals for good. Credentials in a file may still be replaced. */
     public boolean isDeniedForGood(RuntimeException error) {
-        return Failures.isDenied(error) && !rotation.canFix(error);
+        return Failures.isDenied(error) && !rotation.isFromFile();
+    }
+
+    /**
+     * Whether a 401 or 403 ends a registration or resolver. Released programs with a token file rely on them to outlast
+     * a 403 too.
+     */
+    public boolean endsDiscovery(RuntimeException error) {
+        return Failures.isDenied(error) && !rotation.canFix(error) && !hasTokenFile;
+    }
+
+    /** Runs {@code listener} after each switch to another cluster, until the returned action runs. */
+    public Runnable onSwitch(Runnable listener) {
+        return affinity.onSwitch(listener);
     }
 
     /** Retries a call until it has a final result, or {@code timeout} and its {@code wait} have passed. */
@@ -129,9 +144,11 @@ public final class Transport {
         if (call.waitTime().isZero()) {
             firstContact.expect();
         }
+        var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
+        Runnable detach = call.waitTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
-                new Exchange(call, lease, sent, kind == Kind.STREAM)
-                        .start(token, expected, scheduler, timeout, cancellation),
+                exchange.start(token, expected, scheduler, timeout, cancellation)
+                        .whenComplete((response, error) -> detach.run()),
                 response -> {
                     noteResponse(response);
                     AttemptFailure failure = check(response, expected);

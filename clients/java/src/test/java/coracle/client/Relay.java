@@ -1,0 +1,86 @@
+package coracle.client;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.HttpURLConnection;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.URI;
+import java.util.List;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+
+/** A proxy whose target can change while earlier requests stay open. It removes credentials. */
+final class Relay implements AutoCloseable {
+    private final HttpServer server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private volatile String target;
+    private volatile boolean isDenying;
+
+    Relay(String target) throws IOException {
+        this.target = target;
+        server.setExecutor(threads);
+        server.createContext("/", this::forward);
+        server.start();
+    }
+
+    String url() {
+        return "http://127.0.0.1:" + server.getAddress().getPort();
+    }
+
+    void moveTo(String url) {
+        target = url;
+    }
+
+    /** Responds to all further requests with 403. */
+    void deny() {
+        isDenying = true;
+    }
+
+    private void forward(HttpExchange exchange) throws IOException {
+        try (exchange) {
+            if (isDenying) {
+                exchange.getResponseHeaders().add("Content-Type", "application/problem+json");
+                exchange.sendResponseHeaders(403, 0);
+                String problem = "{'code':'permission_denied','status':403,'retry':'never','effect':'none'}";
+                exchange.getResponseBody().write(problem.replace('\'', '"').getBytes(UTF_8));
+                return;
+            }
+            var node = (HttpURLConnection)
+                    URI.create(target + exchange.getRequestURI()).toURL().openConnection();
+            node.setRequestMethod(exchange.getRequestMethod());
+            exchange.getRequestHeaders().forEach((name, values) -> {
+                if (!name.equalsIgnoreCase("Authorization")) {
+                    node.setRequestProperty(name, values.get(0));
+                }
+            });
+            if (!exchange.getRequestMethod().equals("GET")) {
+                node.setDoOutput(true);
+                exchange.getRequestBody().transferTo(node.getOutputStream());
+            }
+            int status = node.getResponseCode();
+            node.getHeaderFields().forEach((name, values) -> {
+                if (name != null && !name.equalsIgnoreCase("Content-Length")) {
+                    exchange.getResponseHeaders().put(name, values);
+                }
+            });
+            exchange.sendResponseHeaders(status, List.of(204, 304).contains(status) ? -1 : 0);
+            try (var body = status < 400 ? node.getInputStream() : node.getErrorStream()) {
+                byte[] buffer = new byte[8192];
+                for (int count = body.read(buffer); count > 0; count = body.read(buffer)) {
+                    exchange.getResponseBody().write(buffer, 0, count);
+                    exchange.getResponseBody().flush();
+                }
+            }
+        }
+    }
+
+    @Override
+    public void close() {
+        server.stop(0);
+        threads.shutdownNow();
+    }
+}
