@@ -1,9 +1,9 @@
 //! Error codes: every reason for which a request can fail, with its HTTP status and retry advice.
 //!
 //! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code belongs
-//! in its `#[non_exhaustive]` successor, as ADR 0032 describes, and needs a line in the golden list and a page
+//! in its successor [`CodeV2`], as ADR 0032 describes, and needs a line in the golden list and a page
 //! `docs/reference/errors/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
-//! server's status, `retry` and `effect`, and gets its text from [`crate::Problem::code_name`].
+//! server's status, `retry` and `effect`, and can get it from [`crate::Problem::code_v2`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -43,52 +43,108 @@ pub enum Effect {
 #[error("unknown problem code: code={0:?}")]
 pub struct UnknownCode(pub String);
 
-macro_rules! codes {
-    ($($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*) => {
-        /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
+/// Generates an enum of codes from its rows.
+macro_rules! code_enum {
+    ($(#[$attribute:meta])* $Code:ident: $($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*) => {
+        $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-        pub enum Code {
+        pub enum $Code {
             $(#[doc = $title] $variant,)*
             /// A code from a server newer than this library, or an error from a proxy. A server never sends this value.
             Unrecognised,
         }
 
-        impl Code {
+        impl $Code {
             /// Every code a server of this version can send.
-            pub const ALL: &[Code] = &[$(Code::$variant,)*];
+            pub const ALL: &[$Code] = &[$($Code::$variant,)*];
 
             /// Returns the code as it appears in JSON, such as `lock_held`.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
-                match self { $(Code::$variant => $text,)* Code::Unrecognised => "unrecognised" }
+                match self { $($Code::$variant => $text,)* $Code::Unrecognised => "unrecognised" }
             }
 
             /// Returns the HTTP status, which is always in 400..=599.
             #[must_use]
             pub const fn status(self) -> u16 {
-                match self { $(Code::$variant => $status,)* Code::Unrecognised => 500 }
+                match self { $($Code::$variant => $status,)* $Code::Unrecognised => 500 }
             }
 
             /// Returns a short, fixed summary of the error.
             #[must_use]
             pub const fn title(self) -> &'static str {
-                match self { $(Code::$variant => $title,)* Code::Unrecognised => "Unrecognised problem" }
+                match self { $($Code::$variant => $title,)* $Code::Unrecognised => "Unrecognised problem" }
             }
 
             #[must_use]
             pub const fn retry(self) -> Retry {
-                match self { $(Code::$variant => Retry::$retry,)* Code::Unrecognised => Retry::Never }
+                match self { $($Code::$variant => Retry::$retry,)* $Code::Unrecognised => Retry::Never }
             }
 
             #[must_use]
             pub const fn effect(self) -> Effect {
-                match self { $(Code::$variant => Effect::$effect,)* Code::Unrecognised => Effect::Unknown }
+                match self { $($Code::$variant => Effect::$effect,)* $Code::Unrecognised => Effect::Unknown }
+            }
+        }
+
+        impl fmt::Display for $Code {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl FromStr for $Code {
+            type Err = UnknownCode;
+
+            fn from_str(text: &str) -> Result<Self, UnknownCode> {
+                Self::ALL
+                    .iter()
+                    .find(|code| code.as_str() == text)
+                    .copied()
+                    .ok_or_else(|| UnknownCode(text.to_owned()))
+            }
+        }
+
+        impl Serialize for $Code {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $Code {
+            /// Deserializes an unknown code from a newer server as `Unrecognised`.
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let text = std::borrow::Cow::<str>::deserialize(deserializer)?;
+                Ok(text.parse().unwrap_or(Self::Unrecognised))
             }
         }
     };
 }
 
-codes! {
+/// Generates [`Code`] from the first group of rows, and [`CodeV2`] from both.
+macro_rules! codes {
+    ([$($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*] [$($added:tt)*]) => {
+        code_enum! {
+            /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
+            ///
+            /// These are the codes of version 0.1.2. [`CodeV2`] also has the later ones.
+            Code: $($variant $text $status $retry $effect $title;)*
+        }
+        code_enum! {
+            /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
+            #[non_exhaustive]
+            CodeV2: $($variant $text $status $retry $effect $title;)* $($added)*
+        }
+
+        impl From<Code> for CodeV2 {
+            fn from(code: Code) -> Self {
+                match code { $(Code::$variant => Self::$variant,)* Code::Unrecognised => Self::Unrecognised }
+            }
+        }
+    };
+}
+
+codes! {[
     InvalidArgument "invalid_argument" 400 Never None "An argument is invalid";
     UnknownParameter "unknown_parameter" 400 Never None "A parameter is unknown";
     DuplicateKey "duplicate_key" 400 Never None "A transaction changes one key twice";
@@ -171,39 +227,10 @@ codes! {
     ClaimEnded "claim_ended" 410 AfterReread None "The claim has ended";
     TokenNotFound "token_not_found" 404 AfterChange None "The token does not exist";
     LimitReached "limit_reached" 429 AfterChange None "A limit of the caller's roles was reached";
-}
-
-impl fmt::Display for Code {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
-    }
-}
-
-impl FromStr for Code {
-    type Err = UnknownCode;
-
-    fn from_str(text: &str) -> Result<Self, UnknownCode> {
-        Self::ALL
-            .iter()
-            .find(|code| code.as_str() == text)
-            .copied()
-            .ok_or_else(|| UnknownCode(text.to_owned()))
-    }
-}
-
-impl Serialize for Code {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
-    }
-}
-
-impl<'de> Deserialize<'de> for Code {
-    /// Deserializes an unknown code from a newer server as [`Code::Unrecognised`].
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = std::borrow::Cow::<str>::deserialize(deserializer)?;
-        Ok(text.parse().unwrap_or(Code::Unrecognised))
-    }
-}
+] [
+    RateNotFound "rate_not_found" 404 AfterChange None "The rate limit is not in use";
+    ScheduleNotFound "schedule_not_found" 404 AfterChange None "The schedule does not exist";
+]}
 
 #[cfg(test)]
 mod tests {
@@ -295,13 +322,15 @@ set_by_flags 409 after_change none
 claim_ended 410 after_reread none
 token_not_found 404 after_change none
 limit_reached 429 after_change none
+rate_not_found 404 after_change none
+schedule_not_found 404 after_change none
 ";
 
     #[test]
     fn codes_are_append_only() {
         let word = |value: serde_json::Value| value.as_str().unwrap().to_owned();
         let mut listed = String::new();
-        for code in Code::ALL {
+        for code in CodeV2::ALL {
             let retry = word(serde_json::to_value(code.retry()).unwrap());
             let effect = word(serde_json::to_value(code.effect()).unwrap());
             writeln!(listed, "{code} {} {retry} {effect}", code.status()).unwrap();
@@ -311,12 +340,12 @@ limit_reached 429 after_change none
 
     #[test]
     fn every_code_is_found_by_its_text_and_has_a_title() {
-        for code in Code::ALL {
+        for code in CodeV2::ALL {
             assert_eq!(code.as_str().parse(), Ok(*code));
             assert!((400..600).contains(&code.status()), "{code}");
             assert!(!code.title().is_empty() && !code.title().ends_with('.'), "{code}");
         }
-        assert_eq!("unrecognised".parse::<Code>(), Err(UnknownCode("unrecognised".into())));
-        assert_eq!(serde_json::from_str::<Code>("\"of_the_future\"").unwrap(), Code::Unrecognised);
+        assert_eq!("unrecognised".parse::<CodeV2>(), Err(UnknownCode("unrecognised".into())));
+        assert_eq!(serde_json::from_str::<CodeV2>("\"of_the_future\"").unwrap(), CodeV2::Unrecognised);
     }
 }

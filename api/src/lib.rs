@@ -39,7 +39,7 @@ pub use cluster::{
     Role, SettingsChange, StateHash, Version,
 };
 pub use cluster_status::{ClusterSettingsV2, ClusterV2, HistoryStatus, SettingsChangeV2};
-pub use code::{Code, Effect, Retry, UnknownCode};
+pub use code::{Code, CodeV2, Effect, Retry, UnknownCode};
 pub use event::{Event, EventV2};
 pub use frame::{ByeReason, Frame, FrameV2};
 pub use history::{History, HistoryEvent};
@@ -60,6 +60,11 @@ pub use recipes::latch::{CountedDown, Latch, LatchConfig};
 pub use recipes::lock::{
     AcquireMany, Acquired, AcquiredMany, AcquiredOne, Blocker, Broken, Holder, Lock, LockConfig, LockRef,
     Mode, Released, Renewed, Waiter, Waiting, WaitsFor,
+};
+pub use recipes::rate::{InvalidRate, Rate, RateLimit, RateTaken};
+pub use recipes::schedule::{
+    Schedule, ScheduleCatchUp, ScheduleConfig, ScheduleMessage, ScheduleOverlap, ScheduleRun,
+    ScheduleRunState, ScheduleTotals, ScheduleTriggered,
 };
 pub use recipes::semaphore::{
     PermitHolder, PermitWaiter, PermitsAcquired, PermitsBroken, Semaphore, SemaphoreConfig,

@@ -237,4 +237,10 @@ pub struct LimitsV2 {
     /// Maximum total size of the old values of the keys that have changed since a rollback's revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_bytes_max: Option<u64>,
+    /// Maximum count and burst of a rate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_tokens_max: Option<u64>,
+    /// Maximum size of the message that a schedule sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule_value_bytes_max: Option<u64>,
 }

@@ -6,7 +6,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::{Code, Effect, Retry};
+use crate::{Code, CodeV2, Effect, Retry};
 
 /// Media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
@@ -56,8 +56,16 @@ impl Problem {
     /// Creates a problem with the status, title, retry advice and effect of `code`.
     #[must_use]
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
+        Self::new_v2(code.into(), detail)
+    }
+
+    /// Like [`Self::new`], for any code. One that [`Code`] lacks is [`Code::Unrecognised`] in the field `code`.
+    #[must_use]
+    pub fn new_v2(code: CodeV2, detail: impl Into<String>) -> Self {
+        let released = code.as_str().parse().unwrap_or(Code::Unrecognised);
+        let is_newer = CodeV2::from(released) != code;
         Self {
-            code,
+            code: released,
             status: code.status(),
             title: code.title().to_owned(),
             retry: code.retry(),
@@ -65,7 +73,7 @@ impl Problem {
             detail: detail.into(),
             instance: None,
             revision: None,
-            extra: Map::new(),
+            extra: is_newer.then(|| ("code".to_owned(), code.as_str().into())).into_iter().collect(),
         }
     }
 
@@ -108,6 +116,12 @@ impl Problem {
             (Code::Unrecognised, Some(Value::String(name))) => name,
             (code, _) => code.as_str(),
         }
+    }
+
+    /// The code, including those that [`Code`] lacks.
+    #[must_use]
+    pub fn code_v2(&self) -> CodeV2 {
+        self.code_name().parse().unwrap_or(CodeV2::Unrecognised)
     }
 
     /// Returns the problem's `type`, such as `/problems/lock_held`.
@@ -258,6 +272,14 @@ mod tests {
 
         assert_eq!(Problem::new(Code::LockHeld, "").code_name(), "lock_held");
         assert_eq!(Problem::parse(502, br#"{"code":7}"#).code_name(), "unrecognised");
+    }
+
+    #[test]
+    fn a_code_of_the_successor_equals_its_parsed_form() {
+        let problem = Problem::new_v2(CodeV2::ScheduleNotFound, "schedule=nightly");
+        assert_eq!((problem.code, problem.code_v2()), (Code::Unrecognised, CodeV2::ScheduleNotFound));
+        assert_eq!((problem.status, problem.retry), (404, Retry::AfterChange));
+        assert_eq!(Problem::parse(404, &serde_json::to_vec(&problem).unwrap()), problem);
     }
 
     #[test]

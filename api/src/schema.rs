@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
-    ByeReason, Code, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfigV2,
+    ByeReason, Code, CodeV2, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfigV2,
     SessionId, Span,
 };
 
@@ -62,9 +62,10 @@ schemas! {
         "description": "A number from 0 to 1, with at most three decimal places.",
         "type": "number", "minimum": 0, "maximum": 1, "examples": [0.25]
     });
-    Code, "Code", |_| json_schema!({
+    Code, "Code", CodeV2::json_schema;
+    CodeV2, "Code", |_| json_schema!({
         "description": "The error code, which is also the last segment of `type`. Codes are added but never removed.",
-        "type": "string", "enum": Code::ALL
+        "type": "string", "enum": CodeV2::ALL
     });
     Problem, "Problem", problem;
 }
@@ -91,7 +92,7 @@ fn problem(generator: &mut SchemaGenerator) -> Schema {
             "type": { "description": "The path of the error's documentation: `/problems/{code}`.", "type": "string" },
             "title": { "description": "A short, fixed summary of the code.", "type": "string" },
             "status": { "description": "The HTTP status.", "type": "integer", "minimum": 400, "maximum": 599 },
-            "code": generator.subschema_for::<Code>(),
+            "code": generator.subschema_for::<CodeV2>(),
             "retry": generator.subschema_for::<Retry>(),
             "effect": generator.subschema_for::<Effect>(),
             "detail": { "description": "A human-readable description of this failure.", "type": "string" },

@@ -57,11 +57,13 @@ const (
 	ErrQueueNotFound         Code = "queue_not_found"
 	ErrQuotaExceeded         Code = "quota_exceeded"
 	ErrRateLimited           Code = "rate_limited"
+	ErrRateNotFound          Code = "rate_not_found"
 	ErrReceiptStale          Code = "receipt_stale"
 	ErrReplyForgotten        Code = "reply_forgotten"
 	ErrRevisionMismatch      Code = "revision_mismatch"
 	ErrRoleNotFound          Code = "role_not_found"
 	ErrRouteNotFound         Code = "route_not_found"
+	ErrScheduleNotFound      Code = "schedule_not_found"
 	ErrSemaphoreNotFound     Code = "semaphore_not_found"
 	ErrSeqMismatch           Code = "seq_mismatch"
 	ErrServiceNotFound       Code = "service_not_found"
@@ -98,10 +100,10 @@ var knownCodes = []Code{
 	ErrNoHealthyInstance, ErrNoLeader, ErrNotAcceptable, ErrNotCaughtUp, ErrNotConsumer, ErrNotElected,
 	ErrNotHolder, ErrNotImplemented, ErrNotLeader, ErrNotReady, ErrOutOfRange, ErrOverloaded, ErrPermissionDenied,
 	ErrPermitsExhausted, ErrQueueFull, ErrQueueKindMismatch, ErrQueueNotEmpty, ErrQueueNotFound, ErrQuotaExceeded,
-	ErrRateLimited, ErrReceiptStale, ErrReplyForgotten, ErrRevisionMismatch, ErrRoleNotFound, ErrRouteNotFound,
-	ErrSemaphoreNotFound, ErrSeqMismatch, ErrServiceNotFound, ErrSessionExpired, ErrSessionNotFound,
-	ErrSessionRequired, ErrSetByFlags, ErrShuttingDown, ErrSubscriptionBusy, ErrSubscriptionNotFound,
-	ErrTokenNotFound, ErrTooLarge, ErrTooManyInFlight, ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters,
-	ErrTopicFull, ErrTopicNotFound, ErrUnauthenticated, ErrUnknownParameter, ErrUnsupportedMediaType,
-	ErrUserNotFound, ErrWouldDeadlock, ErrWouldLoseQuorum,
+	ErrRateLimited, ErrRateNotFound, ErrReceiptStale, ErrReplyForgotten, ErrRevisionMismatch, ErrRoleNotFound,
+	ErrRouteNotFound, ErrScheduleNotFound, ErrSemaphoreNotFound, ErrSeqMismatch, ErrServiceNotFound,
+	ErrSessionExpired, ErrSessionNotFound, ErrSessionRequired, ErrSetByFlags, ErrShuttingDown,
+	ErrSubscriptionBusy, ErrSubscriptionNotFound, ErrTokenNotFound, ErrTooLarge, ErrTooManyInFlight,
+	ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters, ErrTopicFull, ErrTopicNotFound, ErrUnauthenticated,
+	ErrUnknownParameter, ErrUnsupportedMediaType, ErrUserNotFound, ErrWouldDeadlock, ErrWouldLoseQuorum,
 }

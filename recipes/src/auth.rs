@@ -11,7 +11,7 @@ use crate::shared::names;
 use crate::wait_queue::WaitQueue;
 use crate::{
     Condition, NamePrefix, Operation, Rejection, barrier, counter, election, etcd_v2, fence, group, latch,
-    lock, queue, semaphore, service, topic,
+    lock, queue, rate, schedule, semaphore, service, topic,
 };
 
 /// The resource type of subscriptions, which exists only in access rules. A subscription is named `SUBJECT/NAME`.
@@ -107,6 +107,8 @@ pub(crate) fn authorize_operation(authorizer: Authorizer<'_>, operation: &Operat
         Operation::Counter(it) => of(counter::RESOURCE_TYPE).counter(it),
         Operation::Group(it) => of(group::RESOURCE_TYPE).group(it),
         Operation::Fence(it) => of(fence::RESOURCE_TYPE).fence(it),
+        Operation::Rate(it) => of(rate::RESOURCE_TYPE).rate(it),
+        Operation::Schedule(it) => of(schedule::RESOURCE_TYPE).schedule(it),
         Operation::V2(it) => of(etcd_v2::RESOURCE_TYPE).require_with_read(Verb::Write, it.path.as_str()),
     }
 }
@@ -209,6 +211,10 @@ impl TypeAuthorizer<'_> {
             It::Configure(name, config) => {
                 self.require_with_read(Verb::Configure, name)?;
                 config.as_ref().map_or(Ok(()), |config| self.queue_config(name, config))
+            }
+            It::ConfigureFlow(name, config, _) => {
+                self.require_with_read(Verb::Configure, name)?;
+                self.queue_config(name, config)
             }
             It::Pause(name, _) => self.require_with_read(Verb::Configure, name),
             It::Transfer(name, from, to) => self.require_transfer(name, [*from, *to]),
@@ -320,6 +326,32 @@ impl TypeAuthorizer<'_> {
         match operation {
             group::Operation::Join(it) => self.require_acquire(&it.group, &it.attach),
             group::Operation::Leave(it) => self.require_claim(&it.group, it.session),
+        }
+    }
+
+    fn rate(self, operation: &rate::Operation) -> AuthResult {
+        match operation {
+            rate::Operation::Take(it) => self.require_with_read(Verb::Write, &it.name),
+            rate::Operation::Reset(name) => self.require_with_read(Verb::Purge, name),
+        }
+    }
+
+    /// A schedule's messages are authorized once, with the permissions of the principal that configures it.
+    fn schedule(self, operation: &schedule::Operation) -> AuthResult {
+        use crate::schedule::Operation::{Delete, DeleteByPrefix, Pause, Put, Resume, Step, Trigger};
+        match operation {
+            Put(name, definition, _) => {
+                self.require_with_read(Verb::Configure, name)?;
+                self.authorizer.require(Verb::Write.on(match &definition.target {
+                    schedule::Target::Queue(name) => object(queue::RESOURCE_TYPE, name),
+                    schedule::Target::Topic(name) => object(topic::RESOURCE_TYPE, name),
+                }))
+            }
+            Pause(name) | Resume(name, ..) => self.require_with_read(Verb::Configure, name),
+            Trigger(name, _) => self.require_with_read(Verb::Write, name),
+            Step(_) => self.authorizer.require(RequiredPermission::admin()),
+            Delete(name) => self.require_with_read(Verb::Purge, name),
+            DeleteByPrefix(named) => self.require_purge(named),
         }
     }
 

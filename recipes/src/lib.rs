@@ -29,6 +29,8 @@ pub mod group;
 pub mod latch;
 pub mod lock;
 pub mod queue;
+pub mod rate;
+pub mod schedule;
 pub mod semaphore;
 pub mod service;
 mod shared;
@@ -190,6 +192,8 @@ recipes! {
     9 Group group;
     10 Fence fence;
     11 V2 etcd_v2;
+    12 Rate rate;
+    13 Schedule schedule;
 }
 
 /// Returns the keys to watch for all objects of a resource type whose names start with `prefix`.

@@ -9,8 +9,8 @@
 //! | `c` | [`Config`] | Only if the queue is configured |
 //! | `h` | counts, totals, and whether it is configured | While the queue exists |
 //! | `b` ID | the message body | Sorted in send order |
-//! | `r` slot, order, ID | delivery history | Ready, in delivery order. A slot is a generation of a barrier queue |
-//! | `o` group | the head of the message group | While the group has messages |
+//! | `r` slot, order, ID | delivery history | Ready, in delivery order. A slot is a generation of a barrier queue, or a turn of a fair queue |
+//! | `o` group | its ready message, and how many are active | While the group has messages |
 //! | `g` group, position | delivery history | Blocked behind another message of the group |
 //! | `d` ID | the end of the delay | Delayed, either on send or before a retry |
 //! | `f` ID | the delivery | In flight. Attached to the session on which it depends |
@@ -18,6 +18,7 @@
 //! | `p` ticket | the assigned messages | Until the receiver collects them |
 //! | `k` | | The active consumer of a `single_active` queue. Attached to its session |
 //! | `u` dedup ID | the message ID | A send within the deduplication window. A purge keeps it |
+//! | `v` dedup ID | the message ID | Until that message is delivered, if the queue deduplicates while it waits |
 //! | `l` incarnation | the same keys again | The messages sent since the queue was deleted (see `delete`) |
 //!
 //! The entry that makes a message ready also assigns it (`QueueTxn::finish`). A receiver that waited must *collect* its
@@ -33,6 +34,8 @@ mod delete;
 mod delivery;
 mod dropped;
 mod events;
+mod flow;
+mod groups;
 mod keys;
 mod legacy;
 mod operation;
@@ -42,14 +45,17 @@ mod pagination;
 mod read;
 mod receive;
 mod redrive;
+mod scheduled;
 mod send;
 mod settle;
 mod state;
 mod suspects;
 mod timers;
 mod totals;
+mod turns;
 mod txn;
 mod wait_queue;
+mod waiting_for;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +77,8 @@ pub use barrier::progress::{
 pub use barrier::{BarrierQueueConfig, Generation};
 pub(crate) use events::{describe, event_owner};
 pub use events::{is_message_event, sent_value, state_transition};
+pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
+pub use groups::SCHEDULE_GROUP_PREFIX;
 pub use keys::{MessageId, Ticket};
 use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{
@@ -87,8 +95,10 @@ pub use read::{
     is_current, receipts, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
+pub(crate) use scheduled::{ScheduledMessage, check_schedule_target, has_scheduled_message, send_scheduled};
 pub use state::{BarrierMessageRole, QueueReceiveOptions};
 pub use totals::Totals;
+pub use waiting_for::WaitingFor;
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "queues";
@@ -175,7 +185,11 @@ pub(crate) fn apply(
         Operation::RedriveIds(queue, to, ids) => {
             redrive::redrive_ids(txn, principal, &queue, to.as_deref(), &ids)
         }
-        Operation::Configure(queue, config) => admin::configure(txn, &queue, config),
+        Operation::Configure(queue, config) => admin::configure(txn, &queue, config, FlowChange::default()),
+        Operation::ConfigureFlow(..) if !txn.level().queue_flow_control() => Err(StoreRejection::Malformed),
+        Operation::ConfigureFlow(queue, config, change) => {
+            admin::configure(txn, &queue, Some(config), change)
+        }
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
         Operation::Transfer(queue, from, to) => admin::transfer(txn, &queue, from, to),
         Operation::Control(control) => barrier::control::control(txn, control),
@@ -238,7 +252,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         Operation::Send(_)
         | Operation::Redrive(..)
         | Operation::RedriveIds(..)
-        | Operation::Configure(_, Some(_)) => false,
+        | Operation::Configure(_, Some(_))
+        | Operation::ConfigureFlow(..) => false,
         Operation::Receive(_)
         | Operation::Collect(..)
         | Operation::Leave(..)

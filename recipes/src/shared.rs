@@ -7,3 +7,4 @@ pub(crate) mod incremental;
 pub(crate) mod names;
 pub(crate) mod suspects;
 pub(crate) mod timer;
+pub(crate) mod token_bucket;

@@ -9,7 +9,7 @@ use coracle_store::{Key, Record, ResourceType, View};
 
 use crate::shared::names;
 use crate::wait_queue::{BROKEN, COUNT, HOLD, WAIT, WaitQueue, decoded};
-use crate::{barrier, election, latch, lock, queue, semaphore, service, topic};
+use crate::{barrier, election, latch, lock, queue, schedule, semaphore, service, topic};
 
 /// The number of an object's keys that the walk reads before it seeks to the next object.
 const KEYS_PER_OBJECT: usize = 16;
@@ -103,6 +103,9 @@ impl SurveyedObject<'_> {
                     || it.overdue_since.is_some()
                     || (it.config.barrier.is_some() && is_broken())
             }),
+            schedule::RESOURCE_TYPE => {
+                schedule::read_state(view, name).is_some_and(|it| it.needs_attention())
+            }
             service::RESOURCE_TYPE => {
                 let counts = service::read(view, name);
                 counts.instances == 0 || counts.up < counts.instances || counts.ejected > 0

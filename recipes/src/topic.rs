@@ -332,7 +332,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     Ok(Outcome::Deleted(messages, subscriptions.len() as u64, more))
 }
 
-fn check_topic(name: &str) -> Result<(), StoreRejection> {
+pub(crate) fn check_topic(name: &str) -> Result<(), StoreRejection> {
     check_bounds("topic", name.len(), 1, NAME_BYTES)?;
     if subject::is_topic(name) { Ok(()) } else { Err(Rejection::NoSubject(name.into()).into()) }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::WaitingFor;
 use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{Instant, SessionId, Span, Value, ValueEncoding};
 
@@ -17,7 +18,7 @@ use crate::{Instant, SessionId, Span, Value, ValueEncoding};
 pub struct Send {
     /// The message's payload.
     pub value: Value,
-    /// The message group, if any. At most one message of a group is in flight at a time.
+    /// The message group, if any. By default, one message of a group is in flight at a time.
     pub group: Option<String>,
     /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     pub priority: Option<u8>,
@@ -56,7 +57,7 @@ struct SendWire {
     /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
-    /// The message group, if any. At most one message of a group is in flight at a time.
+    /// The message group, if any. By default, one message of a group is in flight at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     /// The priority in a queue of kind `priority`: 0 to 9, highest first.
@@ -170,7 +171,7 @@ pub struct Message {
     pub sent: Instant,
     /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     pub priority: u8,
-    /// The message group, if any. At most one message of a group is in flight at a time.
+    /// The message group, if any. By default, one message of a group is in flight at a time.
     pub group: Option<String>,
     /// Application-defined message headers.
     pub headers: BTreeMap<String, String>,
@@ -215,19 +216,21 @@ pub struct MessageV2 {
     pub value_size: Option<u64>,
     /// True if `preview` cut the value, so that the message has only its first bytes.
     pub truncated: bool,
+    /// Why the message has not been delivered. Only present when a waiting message is read.
+    pub waiting_for: Option<WaitingFor>,
 }
 
 impl From<Message> for MessageV2 {
     fn from(message: Message) -> Self {
-        Self { message, valid_for: None, owner: None, value_size: None, truncated: false }
+        Self { message, valid_for: None, owner: None, value_size: None, truncated: false, waiting_for: None }
     }
 }
 
 impl From<MessageV2> for MessageWire {
-    fn from(MessageV2 { message, valid_for, owner, value_size, truncated }: MessageV2) -> Self {
+    fn from(MessageV2 { message, valid_for, owner, value_size, truncated, waiting_for }: MessageV2) -> Self {
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
-        Self { value_size, truncated, valid_for, owner, ..wire }
+        Self { value_size, truncated, valid_for, owner, waiting_for, ..wire }
     }
 }
 
@@ -235,8 +238,15 @@ impl TryFrom<MessageWire> for MessageV2 {
     type Error = String;
 
     fn try_from(mut wire: MessageWire) -> Result<Self, String> {
-        let MessageWire { valid_for, value_size, truncated, .. } = wire;
-        Ok(Self { valid_for, owner: wire.owner.take(), value_size, truncated, message: wire.try_into()? })
+        let MessageWire { valid_for, value_size, truncated, waiting_for, .. } = wire;
+        Ok(Self {
+            valid_for,
+            owner: wire.owner.take(),
+            value_size,
+            truncated,
+            waiting_for,
+            message: wire.try_into()?,
+        })
     }
 }
 
@@ -276,6 +286,9 @@ struct MessageWire {
     /// The message's state. Only present when messages are read without being received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state: Option<MessageState>,
+    /// Why the message has not been delivered. Only present when a waiting message is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    waiting_for: Option<WaitingFor>,
     /// The value: a string for text, or embedded JSON for a JSON content type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
@@ -302,7 +315,7 @@ struct MessageWire {
     /// The priority in a queue of kind `priority`: 0 to 9, highest first.
     #[serde(default, skip_serializing_if = "is_zero")]
     priority: u8,
-    /// The message group, if any. At most one message of a group is in flight at a time.
+    /// The message group, if any. By default, one message of a group is in flight at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     /// Application-defined message headers.
@@ -376,6 +389,7 @@ impl From<Message> for MessageWire {
             content_type,
             value_size: None,
             truncated: false,
+            waiting_for: None,
             deliveries,
             sent,
             priority,

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Draining, Filling, QueueConfig};
-use crate::{Instant, SessionId, Span};
+use super::{Draining, Filling, QueueConfig, QueueDedup, QueueOrder, WaitingFor};
+use crate::{Instant, Rate, SessionId, Span};
 
 /// Response of `GET /v1/queues/{name}`: the current state of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +72,7 @@ pub struct QueueV2 {
     /// The queue's name.
     pub name: String,
     /// The effective configuration, including defaults.
+    #[cfg_attr(feature = "schema", schemars(with = "super::QueueConfigV2"))]
     pub config: QueueConfig,
     /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
     pub configured: bool,
@@ -129,6 +130,31 @@ pub struct QueueV2 {
     /// Absent if there is none among the eight oldest messages in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue_since: Option<Instant>,
+    /// `fair` if groups take turns. Absent for the default, as are the other settings of flow control.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<QueueOrder>,
+    /// How many messages of one group can be in flight, where 0 means any number. Absent if 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_concurrency: Option<u32>,
+    /// How many messages can be in flight. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_in_flight: Option<u32>,
+    /// The rate of deliveries, such as `100/1m`. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub rate: Option<Rate>,
+    /// How many deliveries an idle queue can make at once. Only present with `rate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+    /// `while_waiting` if a `dedup_id` lasts only until its message is delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup: Option<QueueDedup>,
+    /// Why the ready messages cannot be delivered: `paused`, `max_in_flight` or `rate`. Absent if they can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<WaitingFor>,
+    /// When the rate allows the next delivery. Only present if `waiting_for` is `rate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_delivery: Option<Instant>,
 }
 
 /// Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured queue

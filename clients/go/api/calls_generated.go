@@ -1267,6 +1267,166 @@ func (c *Client) QueuesTransfer(ctx context.Context, name string, params *Queues
 	return call[QueueConsuming](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/transfer", name).Params(params))
 }
 
+// RatesDeleteParams are the query parameters of [Client.RatesDelete].
+type RatesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// RatesDelete sends DELETE /v1/rates/{name}. Refill a rate limit's bucket.
+func (c *Client) RatesDelete(ctx context.Context, name string, params *RatesDeleteParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/rates/{name}", name).Params(params))
+}
+
+// RatesGetParams are the query parameters of [Client.RatesGet].
+type RatesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
+
+// RatesGet sends GET /v1/rates/{name}. Get a rate limit without taking a token. The result is nil if the
+// response has no body (204 or 304).
+func (c *Client) RatesGet(ctx context.Context, name string, params *RatesGetParams) (*RateLimit, error) {
+	return call[RateLimit](ctx, c, wire.New("GET", "/v1/rates/{name}", name).Param("format", "json").Params(params))
+}
+
+// RatesListParams are the query parameters of [Client.RatesList].
+type RatesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
+
+// RatesList sends GET /v1/rates. List the rate limits that are in use. The result is nil if the response has no
+// body (204 or 304).
+func (c *Client) RatesList(ctx context.Context, params *RatesListParams) (*RateLimitPage, error) {
+	return call[RateLimitPage](ctx, c, wire.New("GET", "/v1/rates").Param("format", "json").Params(params))
+}
+
+// RatesTakeParams are the query parameters of [Client.RatesTake].
+type RatesTakeParams struct {
+	Rate   string    `query:"rate,required"`
+	Burst  *int64    `query:"burst"`
+	Tokens *int64    `query:"tokens"`
+	Wait   *Duration `query:"wait"`
+	IfHeld []string  `query:"if_held"`
+}
+
+// RatesTake sends POST /v1/rates/{name}/take. Take tokens, or wait for them.
+func (c *Client) RatesTake(ctx context.Context, name string, params *RatesTakeParams) (*RateTaken, error) {
+	return call[RateTaken](ctx, c, wire.Keyed("POST", "/v1/rates/{name}/take", name).Params(params))
+}
+
+// SchedulesDeleteParams are the query parameters of [Client.SchedulesDelete].
+type SchedulesDeleteParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesDelete sends DELETE /v1/schedules/{name}. Delete a schedule, but not the messages that it has sent.
+func (c *Client) SchedulesDelete(ctx context.Context, name string, params *SchedulesDeleteParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/schedules/{name}", name).Params(params))
+}
+
+// SchedulesDeleteManyParams are the query parameters of [Client.SchedulesDeleteMany].
+type SchedulesDeleteManyParams struct {
+	Prefix string   `query:"prefix"`
+	All    *bool    `query:"all"`
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesDeleteMany sends DELETE /v1/schedules. Delete all schedules whose names start with a prefix.
+func (c *Client) SchedulesDeleteMany(ctx context.Context, params *SchedulesDeleteManyParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/schedules").Params(params))
+}
+
+// SchedulesGetParams are the query parameters of [Client.SchedulesGet].
+type SchedulesGetParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
+
+// SchedulesGet sends GET /v1/schedules/{name}. Get a schedule with its next times and recent runs. The result is
+// nil if the response has no body (204 or 304).
+func (c *Client) SchedulesGet(ctx context.Context, name string, params *SchedulesGetParams) (*Schedule, error) {
+	return call[Schedule](ctx, c, wire.New("GET", "/v1/schedules/{name}", name).Param("format", "json").Params(params))
+}
+
+// SchedulesListParams are the query parameters of [Client.SchedulesList].
+type SchedulesListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
+
+// SchedulesList sends GET /v1/schedules. List schedules. The result is nil if the response has no body (204 or
+// 304).
+func (c *Client) SchedulesList(ctx context.Context, params *SchedulesListParams) (*SchedulePage, error) {
+	return call[SchedulePage](ctx, c, wire.New("GET", "/v1/schedules").Param("format", "json").Params(params))
+}
+
+// SchedulesPauseParams are the query parameters of [Client.SchedulesPause].
+type SchedulesPauseParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesPause sends POST /v1/schedules/{name}/pause. Pause a schedule.
+func (c *Client) SchedulesPause(ctx context.Context, name string, params *SchedulesPauseParams) (*Schedule, error) {
+	return call[Schedule](ctx, c, wire.Keyed("POST", "/v1/schedules/{name}/pause", name).Params(params))
+}
+
+// SchedulesPutParams are the query parameters of [Client.SchedulesPut].
+type SchedulesPutParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesPut sends PUT /v1/schedules/{name}. Create or replace a schedule.
+func (c *Client) SchedulesPut(ctx context.Context, name string, body ScheduleConfigRequest, params *SchedulesPutParams) (*Schedule, error) {
+	return call[Schedule](ctx, c, wire.Keyed("PUT", "/v1/schedules/{name}", name).JSON(body).Params(params))
+}
+
+// SchedulesResumeParams are the query parameters of [Client.SchedulesResume].
+type SchedulesResumeParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesResume sends POST /v1/schedules/{name}/resume. Resume a schedule, without firing the times of the
+// pause.
+func (c *Client) SchedulesResume(ctx context.Context, name string, params *SchedulesResumeParams) (*Schedule, error) {
+	return call[Schedule](ctx, c, wire.Keyed("POST", "/v1/schedules/{name}/resume", name).Params(params))
+}
+
+// SchedulesTriggerParams are the query parameters of [Client.SchedulesTrigger].
+type SchedulesTriggerParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// SchedulesTrigger sends POST /v1/schedules/{name}/trigger. Run a schedule now, in addition to its due times.
+func (c *Client) SchedulesTrigger(ctx context.Context, name string, params *SchedulesTriggerParams) (*ScheduleTriggered, error) {
+	return call[ScheduleTriggered](ctx, c, wire.Keyed("POST", "/v1/schedules/{name}/trigger", name).Params(params))
+}
+
 // SemaphoresAcquireParams are the query parameters of [Client.SemaphoresAcquire].
 type SemaphoresAcquireParams struct {
 	Permits *int64    `query:"permits"`

@@ -117,6 +117,15 @@ const (
 	OverflowDropOldest Overflow = "drop_oldest"
 )
 
+// QueueDedup is an enumeration. A newer server may add values.
+type QueueDedup string
+
+// The known values of QueueDedup.
+const (
+	QueueDedupWindow       QueueDedup = "window"
+	QueueDedupWhileWaiting QueueDedup = "while_waiting"
+)
+
 // QueueDelivery is an enumeration. A newer server may add values.
 type QueueDelivery string
 
@@ -178,6 +187,15 @@ const (
 	QueueOnDeadlineBreak   QueueOnDeadline = "break"
 )
 
+// QueueOrder is an enumeration. A newer server may add values.
+type QueueOrder string
+
+// The known values of QueueOrder.
+const (
+	QueueOrderArrival QueueOrder = "arrival"
+	QueueOrderFair    QueueOrder = "fair"
+)
+
 // QueueSkipReason is an enumeration. A newer server may add values.
 type QueueSkipReason string
 
@@ -189,6 +207,23 @@ const (
 	QueueSkipReasonOther    QueueSkipReason = "other"
 )
 
+// QueueWaitingFor is an enumeration. A newer server may add values.
+type QueueWaitingFor string
+
+// The known values of QueueWaitingFor.
+const (
+	QueueWaitingForReceiver         QueueWaitingFor = "receiver"
+	QueueWaitingForGroup            QueueWaitingFor = "group"
+	QueueWaitingForGroupConcurrency QueueWaitingFor = "group_concurrency"
+	QueueWaitingForMaxInFlight      QueueWaitingFor = "max_in_flight"
+	QueueWaitingForRate             QueueWaitingFor = "rate"
+	QueueWaitingForPaused           QueueWaitingFor = "paused"
+	QueueWaitingForDelay            QueueWaitingFor = "delay"
+	QueueWaitingForRetry            QueueWaitingFor = "retry"
+	QueueWaitingForRelease          QueueWaitingFor = "release"
+	QueueWaitingForOther            QueueWaitingFor = "other"
+)
+
 // Role is an enumeration. A newer server may add values.
 type Role string
 
@@ -197,6 +232,41 @@ const (
 	RoleVoter   Role = "voter"
 	RoleLearner Role = "learner"
 	RoleUnknown Role = "unknown"
+)
+
+// ScheduleCatchUp is an enumeration. A newer server may add values.
+type ScheduleCatchUp string
+
+// The known values of ScheduleCatchUp.
+const (
+	ScheduleCatchUpLast ScheduleCatchUp = "last"
+	ScheduleCatchUpAll  ScheduleCatchUp = "all"
+	ScheduleCatchUpNone ScheduleCatchUp = "none"
+)
+
+// ScheduleOverlap is an enumeration. A newer server may add values.
+type ScheduleOverlap string
+
+// The known values of ScheduleOverlap.
+const (
+	ScheduleOverlapSkip  ScheduleOverlap = "skip"
+	ScheduleOverlapQueue ScheduleOverlap = "queue"
+	ScheduleOverlapAllow ScheduleOverlap = "allow"
+)
+
+// ScheduleRunState is an enumeration. A newer server may add values.
+type ScheduleRunState string
+
+// The known values of ScheduleRunState.
+const (
+	ScheduleRunStateActive    ScheduleRunState = "active"
+	ScheduleRunStateSucceeded ScheduleRunState = "succeeded"
+	ScheduleRunStateFailed    ScheduleRunState = "failed"
+	ScheduleRunStateCancelled ScheduleRunState = "cancelled"
+	ScheduleRunStatePublished ScheduleRunState = "published"
+	ScheduleRunStateSkipped   ScheduleRunState = "skipped"
+	ScheduleRunStateMissed    ScheduleRunState = "missed"
+	ScheduleRunStateOther     ScheduleRunState = "other"
 )
 
 // SessionState is an enumeration. A newer server may add values.
@@ -1612,10 +1682,14 @@ type Limits struct {
 	InstanceNoteBytesMax int64 `json:"instance_note_bytes_max,omitzero"`
 	// Maximum time for which a deleted key keeps its versions.
 	KeepDeletedMax Duration `json:"keep_deleted_max,omitzero"`
+	// Maximum count and burst of a rate.
+	RateTokensMax int64 `json:"rate_tokens_max,omitzero"`
 	// Maximum total size of the old values of the keys that have changed since a rollback's revision.
 	RollbackBytesMax int64 `json:"rollback_bytes_max,omitzero"`
 	// Maximum number of keys with versions under the prefix of one rollback.
 	RollbackKeysMax int64 `json:"rollback_keys_max,omitzero"`
+	// Maximum size of the message that a schedule sends.
+	ScheduleValueBytesMax int64 `json:"schedule_value_bytes_max,omitzero"`
 	// Maximum number of versioned prefixes.
 	VersionedPrefixesMax int64 `json:"versioned_prefixes_max,omitzero"`
 	// Maximum number of versions that a key keeps.
@@ -2238,9 +2312,25 @@ type Queue struct {
 	OldestAge Duration `json:"oldest_age,omitzero"`
 	// What has happened to the queue's messages since it was created. Absent below feature level 7.
 	Totals *QueueTotals `json:"totals,omitzero"`
+	// How many deliveries an idle queue can make at once. Only present with rate.
+	Burst int64 `json:"burst,omitzero"`
+	// while_waiting if a dedup_id lasts only until its message is delivered.
+	Dedup QueueDedup `json:"dedup,omitzero"`
+	// How many messages of one group can be in flight, where 0 means any number. Absent if 1.
+	GroupConcurrency int64 `json:"group_concurrency,omitzero"`
+	// How many messages can be in flight. Absent if there is no limit.
+	MaxInFlight int64 `json:"max_in_flight,omitzero"`
+	// When the rate allows the next delivery. Only present if waiting_for is rate.
+	NextDelivery time.Time `json:"next_delivery,omitzero"`
+	// fair if groups take turns. Absent for the default, as are the other settings of flow control.
+	Order QueueOrder `json:"order,omitzero"`
 	// When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck. Absent if
 	// there is none among the eight oldest messages in flight.
 	OverdueSince time.Time `json:"overdue_since,omitzero"`
+	// The rate of deliveries, such as 100/1m. Absent if there is no limit.
+	Rate string `json:"rate,omitzero"`
+	// Why the ready messages cannot be delivered: paused, max_in_flight or rate. Absent if they can.
+	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
 
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
@@ -2322,7 +2412,8 @@ type QueueBarrierRequest struct {
 }
 
 // QueueConfig: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
-// defaults.
+// defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
+// Those keep their values, require feature level 8, and are beside config in responses.
 type QueueConfig struct {
 	// The delivery order. The default is fifo.
 	Kind QueueKind `json:"kind"`
@@ -2350,10 +2441,23 @@ type QueueConfig struct {
 	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
 	// days, default 30 seconds.
 	Visibility Duration `json:"visibility,omitzero"`
+	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
+	Burst int64 `json:"burst,omitzero"`
+	// How long a dedup_id lasts. The default is window.
+	Dedup QueueDedup `json:"dedup,omitzero"`
+	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+	GroupConcurrency int64 `json:"group_concurrency,omitzero"`
+	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+	MaxInFlight int64 `json:"max_in_flight,omitzero"`
+	// The order among message groups. The default is arrival.
+	Order QueueOrder `json:"order,omitzero"`
+	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
+	Rate string `json:"rate,omitzero"`
 }
 
 // QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
-// defaults.
+// defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
+// Those keep their values, require feature level 8, and are beside config in responses.
 type QueueConfigRequest struct {
 	// The release condition and delivery mode. Only for a queue of kind barrier.
 	Barrier *QueueBarrierRequest `json:"barrier,omitzero"`
@@ -2381,6 +2485,18 @@ type QueueConfigRequest struct {
 	// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366
 	// days, default 30 seconds.
 	Visibility *Duration `json:"visibility,omitzero"`
+	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
+	Burst *int64 `json:"burst,omitzero"`
+	// How long a dedup_id lasts. The default is window.
+	Dedup QueueDedup `json:"dedup,omitzero"`
+	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
+	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+	MaxInFlight *int64 `json:"max_in_flight,omitzero"`
+	// The order among message groups. The default is arrival.
+	Order QueueOrder `json:"order,omitzero"`
+	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
+	Rate string `json:"rate,omitzero"`
 }
 
 // QueueConsumer: A receiver that is waiting for messages.
@@ -2558,7 +2674,7 @@ type QueueMessage struct {
 	Expires time.Time `json:"expires,omitzero"`
 	// The generation of a released barrier queue item, or of a batch or finalizer message.
 	Generation int64 `json:"generation,omitzero"`
-	// The message group, if any. At most one message of a group is in flight at a time.
+	// The message group, if any. By default, one message of a group is in flight at a time.
 	Group string `json:"group,omitzero"`
 	// Application-defined message headers.
 	Headers map[string]string `json:"headers,omitzero"`
@@ -2598,6 +2714,8 @@ type QueueMessage struct {
 	Value Value `json:"-"`
 	// The size of the whole value in bytes. Only present with preview.
 	ValueSize int64 `json:"value_size,omitzero"`
+	// Why the message has not been delivered. Only present when a waiting message is read.
+	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -2680,7 +2798,7 @@ type QueueSend struct {
 	DedupID string `json:"dedup_id,omitzero"`
 	// How long to wait before the first delivery.
 	Delay *Duration `json:"delay,omitzero"`
-	// The message group, if any. At most one message of a group is in flight at a time.
+	// The message group, if any. By default, one message of a group is in flight at a time.
 	Group string `json:"group,omitzero"`
 	// Application-defined message headers.
 	Headers map[string]string `json:"headers,omitzero"`
@@ -2776,6 +2894,47 @@ type QueueTotals struct {
 	Sent int64 `json:"sent"`
 	// When counting began.
 	Since time.Time `json:"since"`
+}
+
+// RateLimit: Response of GET /v1/rates/{name}: a token bucket that is in use.
+type RateLimit struct {
+	// The number of tokens in a full bucket.
+	Burst int64 `json:"burst"`
+	// When the bucket is full again, unless more tokens are taken.
+	FullAt time.Time `json:"full_at"`
+	// The rate limit's name.
+	Name string `json:"name"`
+	// The rate of the last allowed take, such as 100/1m.
+	Rate string `json:"rate"`
+	// The number of tokens that can be taken now.
+	Remaining int64 `json:"remaining"`
+}
+
+// RateLimitPage: One page of a list, at one revision.
+type RateLimitPage struct {
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
+	Items []RateLimit `json:"items"`
+	// The revision at which all pages of this list are read.
+	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
+	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
+}
+
+// RateTaken: Response of POST /v1/rates/{name}/take.
+type RateTaken struct {
+	// Whether the caller got the tokens and may proceed now. If not, nothing was taken.
+	Allowed bool `json:"allowed"`
+	// The number of tokens that were left after the take.
+	Remaining int64 `json:"remaining"`
+	// The time until the same take would be allowed, if nobody else takes tokens. It is 0s if allowed is true.
+	RetryAfter Duration `json:"retry_after"`
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
 }
 
 // Receipts: A list of receipts: the body of ack, nack and renew, and the response of receipts.
@@ -2917,6 +3076,187 @@ type RolledBack struct {
 	Skipped int64 `json:"skipped"`
 	// The number of keys that got their old value back.
 	Written int64 `json:"written"`
+}
+
+// Schedule: Response of GET /v1/schedules/{name}.
+type Schedule struct {
+	// The effective configuration, including defaults.
+	Config ScheduleConfig `json:"config"`
+	// The schedule's name.
+	Name string `json:"name"`
+	// The next five due times, without jitter. Empty while the schedule is paused, and after its last time.
+	Next []time.Time `json:"next"`
+	// Whether the schedule is paused.
+	Paused bool `json:"paused"`
+	// The last ten runs, newest first.
+	Runs []ScheduleRun `json:"runs"`
+	// The counts since the schedule was created.
+	Totals ScheduleTotals `json:"totals"`
+	// Why the first of next could not fire, such as a full queue. The schedule keeps trying.
+	Blocked string `json:"blocked,omitzero"`
+}
+
+// ScheduleConfig: Body of PUT /v1/schedules/{name}. It needs exactly one of cron, every and at. Absent fields
+// take their defaults.
+type ScheduleConfig struct {
+	// A single time.
+	At time.Time `json:"at,omitzero"`
+	// Which of the times that could not fire within grace still fire. The default is last.
+	CatchUp ScheduleCatchUp `json:"catch_up,omitzero"`
+	// The most times that catch_up=all fires: 1 to 1000, default 10.
+	CatchUpLimit int64 `json:"catch_up_limit,omitzero"`
+	// A cron expression with five fields, or with six that start with the second, or a name such as @daily.
+	Cron string `json:"cron,omitzero"`
+	// An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch.
+	Every Duration `json:"every,omitzero"`
+	// How late a time can be and still fire regardless of catch_up: 1 second to 24 hours, default 1 minute.
+	Grace Duration `json:"grace,omitzero"`
+	// Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+	Jitter Duration `json:"jitter,omitzero"`
+	// The message to send, of at most 64 KiB. It is empty by default.
+	Message *ScheduleMessage `json:"message,omitzero"`
+	// What happens while the previous run is still active. The default is skip. A topic supports only allow.
+	OnOverlap ScheduleOverlap `json:"on_overlap,omitzero"`
+	// The queue that gets the messages. Without queue and topic, it is the schedule's name followed by .runs.
+	Queue string `json:"queue,omitzero"`
+	// The topic that gets the messages, instead of a queue.
+	Topic string `json:"topic,omitzero"`
+	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
+	Zone string `json:"zone,omitzero"`
+}
+
+// ScheduleConfigRequest: Body of PUT /v1/schedules/{name}. It needs exactly one of cron, every and at. Absent
+// fields take their defaults.
+type ScheduleConfigRequest struct {
+	// A single time.
+	At time.Time `json:"at,omitzero"`
+	// Which of the times that could not fire within grace still fire. The default is last.
+	CatchUp ScheduleCatchUp `json:"catch_up,omitzero"`
+	// The most times that catch_up=all fires: 1 to 1000, default 10.
+	CatchUpLimit *int64 `json:"catch_up_limit,omitzero"`
+	// A cron expression with five fields, or with six that start with the second, or a name such as @daily.
+	Cron string `json:"cron,omitzero"`
+	// An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch.
+	Every *Duration `json:"every,omitzero"`
+	// How late a time can be and still fire regardless of catch_up: 1 second to 24 hours, default 1 minute.
+	Grace *Duration `json:"grace,omitzero"`
+	// Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+	Jitter *Duration `json:"jitter,omitzero"`
+	// The message to send, of at most 64 KiB. It is empty by default.
+	Message *ScheduleMessageRequest `json:"message,omitzero"`
+	// What happens while the previous run is still active. The default is skip. A topic supports only allow.
+	OnOverlap ScheduleOverlap `json:"on_overlap,omitzero"`
+	// The queue that gets the messages. Without queue and topic, it is the schedule's name followed by .runs.
+	Queue string `json:"queue,omitzero"`
+	// The topic that gets the messages, instead of a queue.
+	Topic string `json:"topic,omitzero"`
+	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
+	Zone string `json:"zone,omitzero"`
+}
+
+// ScheduleMessage: The message that a schedule sends.
+type ScheduleMessage struct {
+	// The stored bytes and their content type.
+	Value Value `json:"-"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (x *ScheduleMessage) UnmarshalJSON(data []byte) error {
+	type plain ScheduleMessage
+	var w struct {
+		*plain
+		valueFields
+	}
+	w.plain = (*plain)(x)
+	err := json.Unmarshal(data, &w)
+	x.Value = w.valueFields.decode()
+	return err
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x ScheduleMessage) MarshalJSON() ([]byte, error) {
+	type plain ScheduleMessage
+	var w struct {
+		*plain
+		valueFields
+	}
+	w.plain = (*plain)(&x)
+	w.valueFields.encode(x.Value)
+	return json.Marshal(w)
+}
+
+// ScheduleMessageRequest: The message that a schedule sends.
+type ScheduleMessageRequest struct {
+	// The stored bytes and their content type.
+	Value Value `json:"-"`
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x ScheduleMessageRequest) MarshalJSON() ([]byte, error) {
+	type plain ScheduleMessageRequest
+	var w struct {
+		*plain
+		valueFields
+	}
+	w.plain = (*plain)(&x)
+	w.valueFields.encode(x.Value)
+	return json.Marshal(w)
+}
+
+// SchedulePage: One page of a list, at one revision.
+type SchedulePage struct {
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
+	Items []Schedule `json:"items"`
+	// The revision at which all pages of this list are read.
+	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
+	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
+}
+
+// ScheduleRun: What became of one due time or trigger, or of several consecutive times that were skipped or
+// missed.
+type ScheduleRun struct {
+	// The number of times that were skipped or missed. Otherwise 1.
+	Count int64 `json:"count"`
+	// The run's stable ID, such as nightly@2026-11-22T02:12:00Z. Its message has it as the header schedule-run.
+	ID string `json:"id"`
+	// What became of the run.
+	State ScheduleRunState `json:"state"`
+	// The due time, or the time of the trigger. Of several times, the last.
+	Time time.Time `json:"time"`
+	// When the message left the queue.
+	Ended time.Time `json:"ended,omitzero"`
+	// The ID of the message in the queue.
+	MessageID string `json:"message_id,omitzero"`
+}
+
+// ScheduleTotals: The counts of a schedule's runs.
+type ScheduleTotals struct {
+	// The number of messages that were deleted.
+	Cancelled int64 `json:"cancelled"`
+	// The number of messages that became dead letters or expired.
+	Failed int64 `json:"failed"`
+	// The number of messages that were sent or published, including triggered ones.
+	Fired int64 `json:"fired"`
+	// The number of times that could not fire within grace, and were not caught up.
+	Missed int64 `json:"missed"`
+	// The number of times at which the previous run was still active.
+	Skipped int64 `json:"skipped"`
+	// The number of messages that were acknowledged.
+	Succeeded int64 `json:"succeeded"`
+}
+
+// ScheduleTriggered: Response of POST /v1/schedules/{name}/trigger.
+type ScheduleTriggered struct {
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+	// The new run.
+	Run ScheduleRun `json:"run"`
 }
 
 // Semaphore: Response of GET /v1/semaphores/{name}: the current state of a semaphore.

@@ -254,5 +254,11 @@ rules! {
         isolates_suspects,
         /// A service can have a default strategy for picks. Below, settings with one are rejected as malformed.
         service_strategies,
+        /// A queue can have flow control. Below, the operation that sets it is rejected as malformed.
+        queue_flow_control,
+        /// Rate limits exist. Below, their operations are rejected as malformed.
+        rate_limits,
+        /// Schedules exist. Below, their operations are rejected as malformed.
+        schedules,
     }
 }

@@ -11,8 +11,8 @@ use super::keys::MessageId;
 use super::state::{InFlightMessage, MessageBody};
 use super::txn::QueueTxn;
 use super::{
-    Backoff, Config, Kind, MAX_MESSAGES_PER_ENTRY, MIN_VISIBILITY, Outcome, Rejection, check_queue, decoded,
-    legacy, read,
+    Backoff, Config, FlowChange, Kind, MAX_MESSAGES_PER_ENTRY, MIN_VISIBILITY, Outcome, Rejection,
+    check_queue, decoded, legacy, read,
 };
 use crate::{EventCause, check_bounds};
 
@@ -63,6 +63,7 @@ pub(super) fn configure(
     txn: &mut Txn<'_>,
     queue: &str,
     config: Option<Config>,
+    change: FlowChange,
 ) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
@@ -70,8 +71,9 @@ pub(super) fn configure(
     let before = queue_txn.config.clone();
     let fresh = queue_txn.txn.get(&key).is_none();
     match config {
-        Some(config) => {
+        Some(mut config) => {
             check(queue, &config)?;
+            config.flow = change.apply_to(before.flow(), config.kind)?;
             check_kind_change(&queue_txn, &config)?;
             let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
             let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
@@ -101,6 +103,7 @@ pub(super) fn configure(
             queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
         }
     }
+    queue_txn.on_flow_changed(before.flow());
     if before.single_active && !queue_txn.config.single_active {
         queue_txn.delete(&queue_txn.keys.active());
     }

@@ -4,7 +4,7 @@ use coracle_store::{Timestamp, View};
 
 use super::keys::QueueKeys;
 use super::state::{MessageBody, QueueHead};
-use super::{decoded, read};
+use super::{Throttle, decoded, flow, read};
 
 /// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub struct Backlog {
     pub dropped: u64,
     /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
+    /// Why the ready messages are not being delivered. `None` if there are none.
+    pub throttle: Option<Throttle>,
 }
 
 impl Backlog {
@@ -38,15 +40,17 @@ impl Backlog {
 #[must_use]
 pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let keys = QueueKeys::current(view, queue);
-    let is_configured = view.get(&keys.config()).is_some();
+    let config = read::configured(view, &keys);
     let Some(head) = read::head(view, &keys).filter(QueueHead::is_visible) else {
-        return is_configured.then(Backlog::default);
+        return config.map(|_| Backlog::default());
     };
+    let throttle =
+        config.and_then(|config| flow::throttle(&config, &head, view.now())).filter(|_| head.ready > 0);
     let QueueHead { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
     let dropped = dropped.map_or(0, |dropped| dropped.count);
     let oldest = view
         .forward_from_prefix(keys.bodies())
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest })
+    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest, throttle })
 }

@@ -1,13 +1,16 @@
 //! Moves messages to the dead-letter queue, after they have failed or to make space in a full queue.
 
-use coracle_store::{Record, Rejection as StoreRejection};
+use coracle_store::{Key, Record, Rejection as StoreRejection};
 
 use super::barrier::{ItemOutcome, SweepReason};
 use super::keys::{MessageId, ReadyPosition};
 use super::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, MessageBody};
 use super::txn::{NewMessage, QueueTxn};
-use super::{DeadLetterOrigin, Kind, Overflow, Rejection, decoded, read};
+use super::{DeadLetterOrigin, Kind, Overflow, Rejection, decoded, groups, read};
 use crate::EventCause;
+
+/// The number of oldest messages among which a full fair queue looks for one to evict.
+const EXAMINED_FOR_EVICTION: usize = 100;
 
 impl QueueTxn<'_, '_> {
     /// Moves a message to the dead-letter queue. Its state key must already have been removed.
@@ -62,6 +65,8 @@ impl QueueTxn<'_, '_> {
             expires: None,
             headers: body.headers,
             death: Some(origin),
+            dedup_id: None,
+            schedule: None,
         };
         let mut queue_txn = QueueTxn::open(self.txn, &dead);
         queue_txn.add_unchecked(draft, None, EventCause::DeadLettered, &reason);
@@ -79,23 +84,47 @@ impl QueueTxn<'_, '_> {
             if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
                 return Err(full.into());
             }
-            let view = self.txn.view();
-            let first_of = |order| view.forward_from_prefix(self.keys.order(self.head.front, order)).next();
-            let Some(position) =
-                (0..=9).rev().find_map(first_of).and_then(|(key, _)| ReadyPosition::from_key(key))
-            else {
-                // All messages are in flight, delayed or blocked.
-                return Err(full.into());
-            };
-            let record = self.record(position.id).expect("a ready message must have a body");
+            // There is none if all messages are in flight, delayed or blocked.
+            let Some((id, key)) = self.message_to_evict() else { return Err(full.into()) };
+            let record = self.record(id).expect("a waiting message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
-            let key = self.keys.ready(position);
             let history: DeliveryHistory =
                 self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
-            self.remove_state(position.id, &body, true);
-            self.move_to_dead_letters(position.id, &record, &history, "overflow");
-            self.advance_group_of(&body);
+            let was_ready = self.remove_state(id, &body, true);
+            self.move_to_dead_letters(id, &record, &history, "overflow");
+            if was_ready {
+                self.leave_group(id, &body);
+            }
         }
         Ok(())
+    }
+
+    /// Returns the oldest ready message of the lowest priority, with its state key.
+    fn message_to_evict(&self) -> Option<(MessageId, Key)> {
+        let view = self.txn.view();
+        let first_of = |order| {
+            let ungrouped = view.forward_from_prefix(self.keys.order(self.head.front, order)).next();
+            let with_turn = self.head.turns.and_then(|_| self.first_with_turn(order));
+            let both = ungrouped.into_iter().chain(with_turn);
+            both.filter_map(|(key, _)| ReadyPosition::from_key(key)).min_by_key(|position| position.id)
+        };
+        let first = (0..=9).rev().find_map(first_of)?;
+        let oldest = self.head.turns.and_then(|_| self.oldest_waiting(first.order));
+        Some(oldest.unwrap_or_else(|| (first.id, self.keys.ready(first))))
+    }
+
+    /// Looks among the oldest messages for a ready or blocked one with this `order` or a later one. The next in turn of a
+    /// fair queue is often a quiet group's only message, whereas the oldest belongs to a group with a backlog.
+    fn oldest_waiting(&self, order: u8) -> Option<(MessageId, Key)> {
+        let view = self.txn.view();
+        view.forward_from_prefix(self.keys.bodies()).take(EXAMINED_FOR_EVICTION).find_map(|(key, record)| {
+            let (id, body) =
+                (MessageId::from_end(key.as_bytes())?, decoded::<MessageBody<'_>>(&record.value));
+            let position = Some(groups::position_if_ready(view, &self.keys, id, &body))
+                .filter(|it| it.order >= order)?;
+            let blocked = body.group.map(|group| self.keys.blocked(group, position));
+            let mut keys = [self.keys.ready(position)].into_iter().chain(blocked);
+            keys.find(|key| view.get(key).is_some()).map(|key| (id, key))
+        })
     }
 }

@@ -1,9 +1,12 @@
 //! Deduplicates sends. A `dedup_id` is remembered for the queue's window, even after its message is settled.
+//! Alternatively it lasts only until its message is first delivered, so that a send is never absorbed by work that has
+//! already started.
 
 use coracle_store::{Cause, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
 use super::keys::MessageId;
+use super::state::MessageBody;
 use super::txn::QueueTxn;
 use super::{decoded, encoded, timers};
 use crate::shared::names;
@@ -21,8 +24,11 @@ struct DedupRecord {
 }
 
 impl QueueTxn<'_, '_> {
-    /// Returns the message that was sent with this dedup ID within the window, if any.
+    /// Returns the message that a send with this dedup ID duplicates, if any.
     pub fn duplicate_of(&self, dedup_id: &str) -> Option<MessageId> {
+        if self.config.flow().dedup_while_waiting {
+            return self.waiting_message(dedup_id).filter(|id| !self.has_expired(*id));
+        }
         let known = self.dedup_record(dedup_id)?;
         let is_forgotten =
             || self.dedup_record(ALL).is_some_and(|deleted| known.id.revision < deleted.id.revision);
@@ -30,6 +36,33 @@ impl QueueTxn<'_, '_> {
     }
 
     pub fn record_dedup_id(&mut self, dedup_id: &str, id: MessageId) {
+        if self.config.flow().dedup_while_waiting {
+            self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
+        } else {
+            self.start_window(dedup_id, id);
+        }
+    }
+
+    /// Frees the dedup ID of a message that no longer waits.
+    pub fn release_dedup_id(&mut self, id: MessageId, body: &MessageBody<'_>) {
+        if let Some(dedup_id) = body.dedup_id.filter(|dedup_id| self.waiting_message(dedup_id) == Some(id)) {
+            self.delete(&self.keys.waiting_dedup(dedup_id));
+        }
+    }
+
+    /// Returns whether a message is past its TTL or the retention, although its timer has not fired yet.
+    fn has_expired(&self, id: MessageId) -> bool {
+        self.record(id).is_none_or(|record| {
+            let MessageBody { sent, expires, .. } = decoded(&record.value);
+            expires.into_iter().chain([sent.after(self.config.retention)]).any(|at| at <= self.txn.now())
+        })
+    }
+
+    fn waiting_message(&self, dedup_id: &str) -> Option<MessageId> {
+        self.txn.get(&self.keys.waiting_dedup(dedup_id)).map(|record| decoded(&record.value))
+    }
+
+    fn start_window(&mut self, dedup_id: &str, id: MessageId) {
         let until = self.txn.now().after(self.config.dedup_window);
         timers::set_dedup_expiry(self.txn, &self.keys, dedup_id, until);
         self.put(self.keys.dedup(dedup_id), encoded(DedupRecord { id, until }));
@@ -38,7 +71,7 @@ impl QueueTxn<'_, '_> {
     /// Invalidates all dedup IDs when the queue is deleted, so that later sends to the same name are not duplicates.
     pub fn invalidate_dedup_ids(&mut self) {
         if self.txn.view().forward_from_prefix(self.keys.dedups()).next().is_some() {
-            self.record_dedup_id(ALL, MessageId { revision: self.txn.revision(), number: 0 });
+            self.start_window(ALL, MessageId { revision: self.txn.revision(), number: 0 });
         }
     }
 
@@ -57,7 +90,7 @@ pub(super) fn end_window(txn: &mut Txn<'_>, queue: &str, dedup_id: &[u8]) {
     };
     if dedup_id == ALL && queue_txn.txn.view().forward_from_prefix(queue_txn.keys.dedups()).nth(1).is_some() {
         // Keep the marker, because the remaining records may be older and have a longer window.
-        return queue_txn.record_dedup_id(ALL, known.id);
+        return queue_txn.start_window(ALL, known.id);
     }
     queue_txn.txn.delete(&queue_txn.keys.dedup(&dedup_id), Cause::Command);
 }

@@ -10,8 +10,8 @@ use super::keys::{INCARNATION_TAGS, QueueKeyKind, QueueKeys};
 use super::state::{Delayed, InFlightMessage, MessageBody, QueueHead};
 use super::txn::QueueTxn;
 use super::{Outcome, Rejection, check_queue, decoded, read, timers};
-use crate::EventCause;
 use crate::event_detail::explain;
+use crate::{EventCause, schedule};
 
 pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
@@ -48,12 +48,15 @@ impl QueueTxn<'_, '_> {
         if let Some(at) = self.head.retention.take() {
             timers::clear_retention(self.txn, &self.keys, at);
         }
-        let QueueHead { waiting, configured, incarnation, incarnations_to_clean: clearing, .. } = self.head;
+        let QueueHead {
+            waiting, configured, incarnation, incarnations_to_clean: clearing, rate_timer, ..
+        } = self.head;
         self.head = QueueHead {
             waiting,
             configured,
             incarnation,
             incarnations_to_clean: clearing,
+            rate_timer,
             ..QueueHead::default()
         };
     }
@@ -84,7 +87,7 @@ impl QueueTxn<'_, '_> {
                 let cause = if part == INCARNATION_TAGS[0] { Cause::Broken } else { Cause::Command };
                 if let (Some((_, part)), Some(record)) = (QueueKeys::parse(&key), self.txn.take(&key, cause))
                 {
-                    self.cancel_timers(part, &record);
+                    self.on_key_deleted(part, &record);
                     if matches!(part, QueueKeyKind::Body(_)) {
                         explain(self.txn, &key, EventCause::Deleted, "");
                     }
@@ -94,8 +97,8 @@ impl QueueTxn<'_, '_> {
         true
     }
 
-    /// Cancels the timers of a deleted key.
-    fn cancel_timers(&mut self, part: QueueKeyKind, record: &Record) {
+    /// Cancels the timers of a deleted key, and the run of a scheduled message.
+    fn on_key_deleted(&mut self, part: QueueKeyKind, record: &Record) {
         let (txn, keys) = (&mut *self.txn, &self.keys);
         match part {
             QueueKeyKind::InFlight(id) => {
@@ -112,8 +115,12 @@ impl QueueTxn<'_, '_> {
                 }
             }
             QueueKeyKind::Body(id) => {
-                if let Some(at) = decoded::<MessageBody<'_>>(&record.value).expires {
+                let body: MessageBody<'_> = decoded(&record.value);
+                if let Some(at) = body.expires {
                     timers::clear_expiry(txn, keys, id, at);
+                }
+                if let Some(name) = body.schedule {
+                    schedule::on_message_removed(txn, name, id, EventCause::Deleted);
                 }
             }
             _ => {}

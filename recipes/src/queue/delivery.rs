@@ -10,7 +10,7 @@ use super::state::{
     BarrierMessageRole, DeliveryHistory, InFlightMessage, MessageBody, QueueReceiveOptions, ReceiverRecord,
 };
 use super::txn::QueueTxn;
-use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, read, timers};
+use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, flow, groups, read, timers};
 use crate::EventCause;
 use crate::event_detail::explain;
 use crate::shared::suspects::is_suspect;
@@ -38,13 +38,13 @@ impl DeliveryFailure<'_> {
 impl QueueTxn<'_, '_> {
     /// Returns the first message that can be delivered.
     pub fn next_ready(&self) -> Option<(ReadyPosition, DeliveryHistory)> {
-        if self.config.paused {
+        if flow::throttle(&self.config, &self.head, self.txn.now()).is_some() {
             return None;
         }
         let view = self.txn.view();
         let first = |part: Key| view.forward_from_prefix(part).next();
         let found = match &self.config.barrier {
-            None => first(self.keys.slot(0)),
+            None => self.next_in_turn(),
             Some(barrier) => self.next_ready_of_barrier(barrier, first),
         };
         let (key, record) = found?;
@@ -70,15 +70,6 @@ impl QueueTxn<'_, '_> {
                 of(BarrierMessageRole::Batch).or_else(|| of(BarrierMessageRole::Finalizer))
             }
             DeliveryMode::Own | DeliveryMode::Broadcast => of(BarrierMessageRole::Finalizer).or_else(aside),
-        }
-    }
-
-    /// Removes a message from the ready state.
-    fn remove_ready(&mut self, position: ReadyPosition, body: &MessageBody<'_>) {
-        self.delete(&self.keys.ready(position));
-        *self.counter_for(position) -= 1;
-        if let Some(group) = body.group {
-            self.set_group_head(group, None);
         }
     }
 
@@ -148,7 +139,15 @@ impl QueueTxn<'_, '_> {
                 self.drop_counted(position.id, EventCause::Expired);
                 continue;
             }
-            self.remove_ready(position, &body);
+            if !self.activate_message(position, &body) {
+                if self.is_over_budget() {
+                    self.schedule_continuation();
+                    return None;
+                }
+                continue;
+            }
+            self.release_dedup_id(position.id, &body);
+            self.take_token();
             history.deliveries = history.deliveries.saturating_add(1);
             let (delivery, since) = (self.txn.revision(), self.txn.now());
             self.head.in_flight += 1;
@@ -235,7 +234,7 @@ impl QueueTxn<'_, '_> {
         if body.expires.is_some_and(|at| at <= self.txn.now()) {
             self.delete_message(id, &body, ItemOutcome::Dropped, EventCause::Expired);
             self.count_dropped();
-            self.advance_group_of(&body);
+            self.leave_group(id, &body);
         } else if mortal && (failure.fatal || (failure.counted && most > 0 && history.deliveries >= most)) {
             let why = if failure.fatal { "fatal" } else { "max_deliveries" };
             if self.is_over_budget() {
@@ -243,7 +242,7 @@ impl QueueTxn<'_, '_> {
                 return self.defer_dead_letter(id, history, why);
             }
             self.move_to_dead_letters(id, &record, &history, why);
-            self.advance_group_of(&body);
+            self.leave_group(id, &body);
         } else {
             let backoff = || self.config.retry.filter(|_| failure.counted);
             let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
@@ -255,11 +254,16 @@ impl QueueTxn<'_, '_> {
                 delay = self.add_suspect(id, &body, delay);
             }
             if delay.0 > 0 {
-                self.delay(id, history, self.txn.now().after(delay), true);
+                let stays_active = self.stays_active(&body);
+                self.delay(id, history, self.txn.now().after(delay), stays_active);
+                if !stays_active {
+                    self.leave_group(id, &body);
+                }
                 self.explain_failure(&self.keys.delayed(id), failure);
             } else {
                 self.requeue(id, &body, &history);
-                self.explain_failure(&self.keys.ready(in_flight.position), failure);
+                let position = groups::position_if_ready(self.txn.view(), &self.keys, id, &body);
+                self.explain_failure(&self.keys.ready(position), failure);
             }
         }
     }

@@ -31,7 +31,7 @@ pub struct Ticket {
 /// The sort position of a ready message: by generation slot, then by priority, then by send order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(super) struct ReadyPosition {
-    /// Always 0, except in a barrier queue.
+    /// The generation in a barrier queue, or the [turn](super::turns) in a fair queue. Otherwise 0.
     #[n(0)]
     pub slot: u64,
     #[n(1)]
@@ -80,6 +80,7 @@ const WAITER: u8 = b'w';
 const ASSIGNMENT: u8 = b'p';
 const ACTIVE: u8 = b'k';
 const DEDUP: u8 = b'u';
+const WAITING_DEDUP: u8 = b'v';
 const GENERATION: u8 = b'n';
 const NAMED_ITEM: u8 = b'y';
 const DECLARED: u8 = b'e';
@@ -89,8 +90,19 @@ const HOLES: u8 = b'x';
 /// Precedes the message keys of a later incarnation. It is followed by the incarnation's number and a tag from above.
 const INCARNATION: u8 = b'l';
 /// The tags of the keys that belong to an incarnation, in cleanup order.
-pub(super) const INCARNATION_TAGS: [u8; 10] =
-    [IN_FLIGHT, DELAYED, READY, BLOCKED, GROUP_HEAD, NAMED_ITEM, RELEASED, HOLES, GENERATION, BODY];
+pub(super) const INCARNATION_TAGS: [u8; 11] = [
+    IN_FLIGHT,
+    DELAYED,
+    READY,
+    BLOCKED,
+    GROUP_HEAD,
+    WAITING_DEDUP,
+    NAMED_ITEM,
+    RELEASED,
+    HOLES,
+    GENERATION,
+    BODY,
+];
 
 impl QueueKeys {
     pub fn new(name: &str) -> Self {
@@ -130,7 +142,7 @@ impl QueueKeys {
             WAITER => QueueKeyKind::Waiter,
             ASSIGNMENT => QueueKeyKind::Assignment(Ticket::from_bytes(rest)?),
             ACTIVE => QueueKeyKind::Active,
-            DEDUP => QueueKeyKind::Dedup,
+            DEDUP | WAITING_DEDUP => QueueKeyKind::Dedup,
             GENERATION => QueueKeyKind::Generation(u64::from_be_bytes(*rest.first_chunk()?)),
             NAMED_ITEM | DECLARED | FINALIZER | RELEASED | HOLES => QueueKeyKind::Barrier,
             _ => return None,
@@ -202,6 +214,9 @@ impl QueueKeys {
     pub fn group_head(&self, group: &str) -> Key {
         self.key(GROUP_HEAD, &names::encode(group), &[])
     }
+    pub fn all_group_heads(&self) -> Key {
+        self.key(GROUP_HEAD, &[], &[])
+    }
     pub fn delayed(&self, id: MessageId) -> Key {
         self.key(DELAYED, &id.bytes(), &[])
     }
@@ -228,6 +243,10 @@ impl QueueKeys {
     }
     pub fn dedup(&self, id: &str) -> Key {
         self.key(DEDUP, &names::encode(id), &[])
+    }
+    /// The key of a dedup ID that lasts while its message waits.
+    pub fn waiting_dedup(&self, id: &str) -> Key {
+        self.key(WAITING_DEDUP, &names::encode(id), &[])
     }
     pub fn dedups(&self) -> Key {
         self.key(DEDUP, &[], &[])

@@ -51,6 +51,8 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
             expires: None,
             headers: body.headers,
             death: None,
+            dedup_id: None,
+            schedule: None,
         };
         let mut queue_txn = QueueTxn::open(txn, target);
         queue_txn.add_unchecked(draft, None, EventCause::Redriven, "");

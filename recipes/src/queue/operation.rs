@@ -5,7 +5,7 @@ use coracle_store::{ContentType, Millis, Revision, SessionId, Value};
 use minicbor::{Decode, Encode};
 
 use super::barrier::{BarrierQueueConfig, Control};
-use super::{MessageId, QueueReceiveOptions, Ticket};
+use super::{Flow, FlowChange, MessageId, QueueReceiveOptions, Ticket};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -36,7 +36,7 @@ pub enum Operation {
     /// maximum number of messages, and the message after which to start.
     #[n(9)]
     Redrive(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] u32, #[n(3)] Option<MessageId>),
-    /// Sets the configuration. `None` restores the defaults.
+    /// Sets the configuration, and keeps the stored flow control. `None` restores all defaults.
     #[n(10)]
     Configure(#[n(0)] Box<str>, #[n(1)] Option<Config>),
     /// Pauses (true) or resumes delivery.
@@ -54,6 +54,9 @@ pub enum Operation {
     /// Like [`Self::Redrive`], but moves only these 1..=100 dead letters. The IDs are those in the dead-letter queue.
     #[n(15)]
     RedriveIds(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] Vec<MessageId>),
+    /// Sets the configuration, and changes the flow control.
+    #[n(16)]
+    ConfigureFlow(#[n(0)] Box<str>, #[n(1)] Config, #[n(2)] FlowChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -77,7 +80,7 @@ pub struct Message {
     /// 0..=9, highest first. Only allowed in a priority queue.
     #[n(2)]
     pub priority: u8,
-    /// The message group. At most one message of a group is in flight at a time.
+    /// The message group. At most [`Flow::group_concurrency`] of its messages are in flight at a time.
     #[n(3)]
     pub group: Option<Box<str>>,
     #[n(4)]
@@ -221,6 +224,9 @@ pub struct Config {
     /// Set if the configuration exists only because the queue is paused. It is then deleted when the queue resumes.
     #[n(12)]
     pub implied: Option<bool>,
+    /// `None` for the defaults. Ignored in an operation, which has a [`FlowChange`] instead.
+    #[n(13)]
+    pub flow: Option<Flow>,
 }
 
 /// Exponential backoff. The delay after the nth failed delivery is `min * factor^(n-1)`, at most `max`.
@@ -251,6 +257,7 @@ impl Default for Config {
             paused: false,
             barrier: None,
             implied: None,
+            flow: None,
         }
     }
 }

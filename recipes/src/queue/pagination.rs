@@ -12,7 +12,8 @@ use super::state::BarrierMessageRole;
 /// Which messages to list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MessageQuery {
-    /// Ready messages are listed in delivery order, blocked ones by group, and all others in send order.
+    /// Ready messages are listed in delivery order, blocked ones by group, and all others in send order. A fair queue lists
+    /// its ready messages without a group first.
     pub state: Option<MessageStateKind>,
     /// The cursor to continue after, from [`MessageDetails::position`].
     pub after: Option<Vec<u8>>,
@@ -86,7 +87,7 @@ fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {
 fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
     let head = head(view, keys).unwrap_or_default();
     let mut parts = match read::config(view, keys, queue).barrier {
-        None => vec![keys.slot(0)],
+        None => return full_range(keys.all_ready()).1,
         Some(_) if head.front == head.filling => Vec::new(),
         Some(barrier) if barrier.delivery == DeliveryMode::Work => vec![keys.slot(head.front)],
         Some(_) => {

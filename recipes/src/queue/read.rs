@@ -5,13 +5,14 @@ use std::sync::Arc;
 use coracle_store::{ContentType, Key, Record, Revision, SessionId, Timestamp, Value, View};
 
 use super::barrier::{self, Generation};
-use super::keys::{MessageId, QueueKeys, ReadyPosition};
+use super::keys::{MessageId, QueueKeys};
 use super::state::{
     BarrierMessageRole, Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead,
     QueueReceiveOptions, ReceiverRecord,
 };
 use super::{
-    Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Ticket, Totals, decoded, overdue,
+    Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Throttle, Ticket, Totals,
+    WaitingFor, decoded, flow, groups, overdue, waiting_for,
 };
 
 /// The state of a receiver that had to wait.
@@ -55,6 +56,8 @@ pub struct Statistics {
     pub consumer: Option<SessionId>,
     /// `None` until the queue is first written at feature level 7.
     pub totals: Option<Totals>,
+    /// Why the ready messages are not being delivered. `None` if there are none.
+    pub throttle: Option<Throttle>,
 }
 
 impl Statistics {
@@ -78,6 +81,7 @@ impl Statistics {
             overdue_since: None,
             consumer: None,
             totals: None,
+            throttle: None,
         }
     }
 }
@@ -109,6 +113,7 @@ pub enum MessageStateKind {
 pub struct MessageDetails {
     pub id: MessageId,
     pub status: MessageStatus,
+    pub waiting_for: Option<WaitingFor>,
     /// The number of deliveries that count towards `max_deliveries`.
     pub deliveries: u32,
     /// Why the last delivery failed.
@@ -203,8 +208,8 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     if head.is_none() && !configured {
         return None;
     }
-    let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, totals, .. } =
-        head.unwrap_or_default();
+    let head = head.unwrap_or_default();
+    let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, totals, .. } = head;
     let config = super::barrier::progress::with_large_fields(view, &keys, config(view, &keys, queue));
     let dead_letter = dead_letter(&config, queue);
     let dead = dead_letter.as_ref().and_then(|dead| self::head(view, &QueueKeys::new(dead)));
@@ -225,6 +230,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
         oldest: oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent),
         consumer: view.get(&keys.active()).and_then(|record| record.session),
         totals,
+        throttle: flow::throttle(&config, &head, view.now()).filter(|_| ready > 0),
         config,
     })
 }
@@ -329,6 +335,7 @@ pub struct MessageHandle {
     id: MessageId,
     record: Arc<Record>,
     status: MessageStatus,
+    waiting_for: Option<WaitingFor>,
     history: DeliveryHistory,
     owner: Option<Box<str>>,
     generation_info: Option<GenerationInfo>,
@@ -354,8 +361,9 @@ pub(super) fn message_handle(
         (status, history, None)
     };
     let place = body.item.as_ref().and_then(|arrival| generation_info(view, keys, arrival));
+    let waiting_for = waiting_for::waiting_for(view, keys, &body, &status);
     drop(body);
-    Some(MessageHandle { id, record, status, history, owner, generation_info: place, position })
+    Some(MessageHandle { id, record, status, waiting_for, history, owner, generation_info: place, position })
 }
 
 impl MessageHandle {
@@ -371,6 +379,7 @@ impl MessageHandle {
         MessageDetails {
             id: self.id,
             status: self.status.clone(),
+            waiting_for: self.waiting_for,
             deliveries: self.history.deliveries,
             reason: self.history.reason.clone(),
             sent: body.sent,
@@ -399,9 +408,9 @@ fn undelivered_status(
 ) -> (MessageStatus, DeliveryHistory) {
     if let Some(record) = view.get(&keys.delayed(id)) {
         let Delayed { history, until, retry, .. } = decoded(&record.value);
-        return (MessageStatus::Delayed { until, retry }, history);
+        return (MessageStatus::Delayed { until, retry: retry || history.deliveries > 0 }, history);
     }
-    let position: ReadyPosition = super::txn::QueueTxn::ready_position(id, body);
+    let position = groups::position_if_ready(view, keys, id, body);
     let history = |key: &Key| view.get(key).map(|record| decoded::<DeliveryHistory>(&record.value));
     if let Some(history) = history(&keys.ready(position)) {
         let held = body.item.as_ref().is_some_and(|arrival| is_held(view, keys, arrival));

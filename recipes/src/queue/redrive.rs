@@ -11,7 +11,7 @@ use super::state::MessageBody;
 use super::txn::{NewMessage, QueueTxn};
 use super::{
     DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, MAX_REDRIVE_IDS, Outcome, Rejection,
-    SkipReason, SkippedMessage, check_queue, decoded, legacy, read,
+    SkipReason, SkippedMessage, check_queue, decoded, groups, legacy, read,
 };
 use crate::{EventCause, check_bounds};
 
@@ -187,7 +187,12 @@ impl RedrivenMessage {
             to.or(death.as_ref().map(|origin| &*origin.queue)).ok_or(SkipReason::NoOrigin)?.to_owned();
         queue_txn
             .txn
-            .get(&queue_txn.keys.ready(QueueTxn::ready_position(id, &body)))
+            .get(&queue_txn.keys.ready(groups::position_if_ready(
+                queue_txn.txn.view(),
+                &queue_txn.keys,
+                id,
+                &body,
+            )))
             .ok_or(SkipReason::NotReady)?;
         Ok(Self { id, target, death, record: record.clone() })
     }
@@ -206,6 +211,8 @@ impl RedrivenMessage {
             expires: None,
             headers: body.headers,
             death: None,
+            dedup_id: None,
+            schedule: None,
         };
         let slot = queue_txn.head.filling;
         let taken = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_some();

@@ -33,29 +33,30 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     }
     let session = queue_txn.txn.attach(&attach, None)?;
     let mut sent = Vec::with_capacity(messages.len());
-    for message in messages {
-        sent.push(send_one(&mut queue_txn, message, session)?);
+    for message in &messages {
+        sent.push(send_one(&mut queue_txn, message, session, None)?);
     }
     queue_txn.finish();
     Ok(Outcome::Sent(sent))
 }
 
-fn send_one(
+pub(super) fn send_one(
     queue_txn: &mut QueueTxn<'_, '_>,
-    message: Message,
+    message: &Message,
     session: Option<SessionId>,
+    schedule: Option<&str>,
 ) -> Result<Sent, StoreRejection> {
     if let Some(dedup_id) = &message.dedup_id
         && let Some(id) = queue_txn.duplicate_of(dedup_id)
     {
         return Ok(Sent { id, duplicate: true, generation: None, session: None });
     }
-    if let Some(known) = queue_txn.existing_item(&message, session)? {
+    if let Some(known) = queue_txn.existing_item(message, session)? {
         return Ok(known);
     }
     queue_txn.check_delay(message.delay, message.ttl)?;
     queue_txn.enforce_max_length()?;
-    queue_txn.txn.check_quota(quota_bytes(queue_txn, &message))?;
+    queue_txn.txn.check_quota(quota_bytes(queue_txn, message))?;
     let now = queue_txn.txn.now();
     let draft = NewMessage {
         value: &message.value,
@@ -65,6 +66,8 @@ fn send_one(
         expires: message.ttl.map(|ttl| now.after(ttl)),
         headers: message.headers.clone(),
         death: None,
+        dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.config.flow().dedup_while_waiting),
+        schedule,
     };
     let sent = if queue_txn.config.kind == Kind::Barrier {
         queue_txn.check_items()?;
@@ -78,8 +81,8 @@ fn send_one(
         }
         Sent { id, duplicate: false, generation: None, session: None }
     };
-    if let Some(dedup_id) = message.dedup_id {
-        queue_txn.record_dedup_id(&dedup_id, sent.id);
+    if let Some(dedup_id) = &message.dedup_id {
+        queue_txn.record_dedup_id(dedup_id, sent.id);
     }
     Ok(sent)
 }

@@ -6,7 +6,9 @@ use minicbor::{Decode, Encode};
 use super::dropped::DroppedCount;
 use super::keys::{MessageId, ReadyPosition};
 use super::suspects::Suspect;
+use super::turns::Turns;
 use super::{DeadLetterOrigin, Header, Totals};
+use crate::shared::token_bucket::Bucket;
 
 /// The counts of a queue. The record exists while the queue has messages or waiters. A configured queue keeps it for its
 /// totals, and a barrier queue also because it numbers the generations.
@@ -69,6 +71,14 @@ pub(super) struct QueueHead {
     /// The messages that get their last delivery in turn, the current one first. Never an empty list.
     #[n(18)]
     pub suspects: Option<Vec<Suspect>>,
+    #[n(19)]
+    pub turns: Option<Turns>,
+    /// The tokens of the queue's rate. `None` is a full bucket.
+    #[n(20)]
+    pub bucket: Option<Bucket>,
+    /// When the timer for the next token fires.
+    #[n(21)]
+    pub rate_timer: Option<Timestamp>,
 }
 
 /// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.
@@ -93,6 +103,12 @@ pub(super) struct MessageBody<'b> {
     /// Set if the message belongs to a generation of a barrier queue.
     #[b(7)]
     pub item: Option<ItemArrival<'b>>,
+    /// The dedup ID, if it lasts while the message waits.
+    #[b(8)]
+    pub dedup_id: Option<&'b str>,
+    /// The schedule that sent the message.
+    #[b(9)]
+    pub schedule: Option<&'b str>,
 }
 
 /// The place of a message in a generation.
@@ -143,7 +159,7 @@ pub(super) struct Delayed {
     pub history: DeliveryHistory,
     #[n(1)]
     pub until: Timestamp,
-    /// Whether the message was delivered before. If so, it is still the head of its group.
+    /// Whether the message awaits a retry and is still active in its [group](super::groups).
     #[n(2)]
     pub retry: bool,
     /// If set, the message is dead-lettered with this reason when the delay ends. This is used when the entry in which
@@ -223,13 +239,6 @@ pub(super) struct Assignment {
     /// The messages are requeued unless they are collected by this time, for which a timer is set.
     #[n(2)]
     pub until: Timestamp,
-}
-
-/// The head of a message group: the position of its ready message, or `None` if one is in flight or awaits a retry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct GroupHead {
-    #[n(0)]
-    pub ready: Option<ReadyPosition>,
 }
 
 impl QueueHead {

@@ -66,7 +66,7 @@ impl QueueTxn<'_, '_> {
         if let Some(delayed) = delayed.filter(|delayed| delayed.until > until) {
             timers::clear_delay(self.txn, &self.keys, id, delayed.until);
             self.head.delayed -= 1;
-            self.delay(id, delayed.history, until, true);
+            self.delay(id, delayed.history, until, delayed.retry);
         }
     }
 }

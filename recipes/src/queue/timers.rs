@@ -22,6 +22,9 @@ const CONTINUE: u8 = b't';
 const CLEANUP: u8 = b'c';
 /// This timer only causes a call of `finish`, which deletes the record of an idle queue.
 const DROPPED_EXPIRY: u8 = b'g';
+/// This one too, so that waiting receivers are served.
+const NEXT_TOKEN: u8 = b'r';
+const GROUP_REVIEW: u8 = b'v';
 
 /// Handles a timer. It may be stale, so each handler checks the current state first.
 pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
@@ -38,6 +41,7 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
         (COLLECT, _) => on_collect_timeout(&mut queue_txn, rest),
         (CONTINUE, _) => queue_txn.resume_draining(),
         (CLEANUP, _) => queue_txn.continue_cleanup(Some(slot()).filter(|incarnation| *incarnation > 0)),
+        (GROUP_REVIEW, _) => queue_txn.review_groups(rest),
         (DELAY, Some(id)) => queue_txn.end_delay(id),
         (VISIBILITY, Some(id)) => time_out(&mut queue_txn, id),
         (EXPIRY, Some(id)) => expire(&mut queue_txn, id),
@@ -158,6 +162,20 @@ pub(super) fn set_dropped_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timest
 
 pub(super) fn clear_dropped_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
     timer::clear_for_object(txn, at, keys.prefix(), DROPPED_EXPIRY, &[]);
+}
+
+pub(super) fn set_next_token(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
+    timer::set_for_object(txn, at, keys.prefix(), NEXT_TOKEN, &[]);
+}
+
+pub(super) fn clear_next_token(txn: &mut Txn<'_>, keys: &QueueKeys, at: Timestamp) {
+    timer::clear_for_object(txn, at, keys.prefix(), NEXT_TOKEN, &[]);
+}
+
+/// Schedules the review of the next batch of groups, which starts with `group`.
+pub(super) fn set_group_review(txn: &mut Txn<'_>, keys: &QueueKeys, group: &str) {
+    let at = txn.now().after(Millis(1));
+    timer::set_for_object(txn, at, keys.prefix(), GROUP_REVIEW, &names::encode(group));
 }
 
 pub(super) fn set_dedup_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, dedup_id: &str, at: Timestamp) {

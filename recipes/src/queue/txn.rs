@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, ContentType, InjectedBug, Key, Millis, Record, Timestamp, Txn, Value};
+use coracle_store::{Cause, ContentType, Key, Millis, Record, Timestamp, Txn, Value};
 
 use super::barrier::ItemOutcome;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
-use super::state::{
-    Delayed, DeliveryHistory, GroupHead, InFlightMessage, ItemArrival, MessageBody, QueueHead,
-};
-use super::{Config, DeadLetterOrigin, Header, Kind, decoded, encoded, read, timers};
-use crate::EventCause;
+use super::state::{Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead};
+use super::{Config, DeadLetterOrigin, Header, Kind, decoded, encoded, groups, read, timers};
 use crate::event_detail::explain;
 use crate::shared::timer;
+use crate::{EventCause, schedule};
 
 /// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
 /// [`QueueTxn::save`].
@@ -33,6 +31,8 @@ pub(super) struct NewMessage<'d> {
     pub expires: Option<Timestamp>,
     pub headers: Vec<Header>,
     pub death: Option<DeadLetterOrigin>,
+    pub dedup_id: Option<&'d str>,
+    pub schedule: Option<&'d str>,
 }
 
 impl<'t, 'a> QueueTxn<'t, 'a> {
@@ -74,6 +74,8 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         if empty && let Some(at) = self.head.retention.take() {
             timers::clear_retention(self.txn, &self.keys, at);
         }
+        self.head.turns.take_if(|_| empty);
+        self.update_rate_timer();
         let remains = self.config.kind == Kind::Barrier
             || self.head.incarnations_to_clean.is_some()
             || self.keeps_dropped_count()
@@ -129,6 +131,8 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             value: draft.value,
             death: draft.death,
             item,
+            dedup_id: draft.dedup_id,
+            schedule: draft.schedule,
         };
         if let Some(at) = body.expires {
             timers::set_expiry(self.txn, &self.keys, id, at);
@@ -149,34 +153,11 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         timers::set_retention(self.txn, &self.keys, at);
     }
 
-    /// Returns the position that a message has when it is ready.
+    /// Returns the position of a ready or blocked message, without a turn.
     pub fn ready_position(id: MessageId, body: &MessageBody<'_>) -> ReadyPosition {
         match &body.item {
             None => ReadyPosition { slot: 0, order: 9 - body.priority.min(9), id },
             Some(arrival) => ReadyPosition { slot: arrival.slot, order: arrival.role.order(), id },
-        }
-    }
-
-    /// Makes a message ready, or blocks it behind the head of its group.
-    pub fn make_ready(&mut self, id: MessageId, body: &MessageBody<'_>, history: &DeliveryHistory) {
-        let position = Self::ready_position(id, body);
-        let Some(group) = body.group else { return self.put_ready(position, history) };
-        match self.group_head(group) {
-            None => {
-                self.set_group_head(group, Some(position));
-                self.put_ready(position, history);
-            }
-            // The message sorts before the group's current head, and replaces it.
-            Some(GroupHead { ready: Some(other) }) if position < other => {
-                let key = self.keys.ready(other);
-                let behind = self.txn.get(&key).map(|record| decoded::<DeliveryHistory>(&record.value));
-                self.delete(&key);
-                self.head.ready -= 1;
-                self.block(group, other, &behind.unwrap_or_default());
-                self.set_group_head(group, Some(position));
-                self.put_ready(position, history);
-            }
-            Some(_) => self.block(group, position, history),
         }
     }
 
@@ -217,63 +198,11 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             .filter(|_| read::dead_letter(&self.config, &self.keys.name()).is_some());
         if let Some(why) = dies {
             self.move_to_dead_letters(id, &record, &delayed.history, &why);
-            self.advance_group_of(&body);
+            self.leave_group(id, &body);
         } else if delayed.retry {
             self.requeue(id, &body, &delayed.history);
         } else {
             self.make_ready(id, &body, &delayed.history);
-        }
-    }
-
-    /// Requeues a message at its old position, ahead of the later messages of its group.
-    pub fn requeue(&mut self, id: MessageId, body: &MessageBody<'_>, history: &DeliveryHistory) {
-        let Some(group) = body.group else { return self.make_ready(id, body, history) };
-        if InjectedBug::GroupOvertakes.is_on()
-            && self.txn.view().forward_from_prefix(self.keys.blocked_of(group)).next().is_some()
-        {
-            self.advance_group(group);
-            return self.block(group, Self::ready_position(id, body), history);
-        }
-        self.block(group, Self::ready_position(id, body), history);
-        self.advance_group(group);
-    }
-
-    fn put_ready(&mut self, position: ReadyPosition, history: &DeliveryHistory) {
-        self.put(self.keys.ready(position), encoded(history));
-        *self.counter_for(position) += 1;
-    }
-
-    fn block(&mut self, group: &str, position: ReadyPosition, history: &DeliveryHistory) {
-        self.put(self.keys.blocked(group, position), encoded(history));
-        self.head.blocked += 1;
-    }
-
-    fn group_head(&self, group: &str) -> Option<GroupHead> {
-        self.txn.get(&self.keys.group_head(group)).map(|record| decoded(&record.value))
-    }
-
-    pub fn set_group_head(&mut self, group: &str, ready: Option<ReadyPosition>) {
-        self.put(self.keys.group_head(group), encoded(GroupHead { ready }));
-    }
-
-    /// Makes the next message of a group ready, after the group's head was removed.
-    pub fn advance_group(&mut self, group: &str) {
-        let first = self.txn.view().forward_from_prefix(self.keys.blocked_of(group)).next();
-        let Some((key, record)) = first.map(|(key, record)| (key.clone(), record.clone())) else {
-            self.delete(&self.keys.group_head(group));
-            return;
-        };
-        let position = ReadyPosition::from_key(&key).expect("a blocked key ends with a position");
-        self.delete(&key);
-        self.head.blocked -= 1;
-        self.set_group_head(group, Some(position));
-        self.put_ready(position, &decoded(&record.value));
-    }
-
-    /// Advances the group of this message, if it has one, after the group's head was removed.
-    pub fn advance_group_of(&mut self, body: &MessageBody<'_>) {
-        if let Some(group) = body.group {
-            self.advance_group(group);
         }
     }
 
@@ -283,7 +212,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         let Some(record) = self.record(id) else { return false };
         let body: MessageBody<'_> = decoded(&record.value);
         if self.remove_state(id, &body, end != ItemOutcome::Acked) {
-            self.advance_group_of(&body);
+            self.leave_group(id, &body);
         }
         self.delete_message(id, &body, end, cause);
         true
@@ -297,13 +226,13 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         let Some(record) = self.txn.take(&key, Cause::Command) else { return false };
         explain(self.txn, &key, EventCause::Acked, "");
         let body: MessageBody<'_> = decoded(&record.value);
-        self.advance_group_of(&body);
+        self.leave_group(id, &body);
         self.on_body_deleted(id, &body, EventCause::Acked);
         self.end_item(&body, ItemOutcome::Acked);
         true
     }
 
-    /// Deletes a message's state key. Returns whether it was the head of its group. `taken` is true if a delivery is
+    /// Deletes a message's state key. Returns whether it was ready or active. `taken` is true if a delivery is
     /// being revoked from its consumer.
     pub fn remove_state(&mut self, id: MessageId, body: &MessageBody<'_>, taken: bool) -> bool {
         if let Some(in_flight) = self.in_flight(id) {
@@ -317,7 +246,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.head.delayed -= 1;
             return waits.retry;
         }
-        let position = Self::ready_position(id, body);
+        let position = groups::position_if_ready(self.txn.view(), &self.keys, id, body);
         if self.delete(&self.keys.ready(position)) {
             *self.counter_for(position) -= 1;
             return true;
@@ -360,6 +289,10 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
     fn on_body_deleted(&mut self, id: MessageId, body: &MessageBody<'_>, cause: EventCause) {
         if cause == EventCause::Acked {
             self.count_message(body, |totals| &mut totals.acked);
+        }
+        self.release_dedup_id(id, body);
+        if let Some(name) = body.schedule {
+            schedule::on_message_removed(self.txn, name, id, cause);
         }
         if let Some(at) = body.expires {
             timers::clear_expiry(self.txn, &self.keys, id, at);

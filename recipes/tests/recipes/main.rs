@@ -14,8 +14,10 @@ mod group;
 mod latch;
 mod lock;
 mod queue;
+mod rate;
 #[path = "../../../core/store/tests/store/runs.rs"]
 mod runs;
+mod schedule;
 mod semaphore;
 mod service;
 mod topic;

@@ -1,7 +1,9 @@
 //! Tests of queues.
 
 mod feature_level;
+mod flow;
 pub(crate) mod golden_commands;
+pub(crate) mod golden_flow;
 mod large;
 mod limits;
 mod model;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_host::log_throttle::LogReminder;
 use coracle_host::{Config, otlp};
 use coracle_raft::node::Node;

@@ -25,7 +25,7 @@ pub mod token_expiry;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_host::audit::{AuditEntry, AuditLog, truncate};
 use coracle_raft::runtime;
 use coracle_store::auth::{AuthKeyKind, Denial, RequiredPermission};

@@ -6,7 +6,7 @@ pub mod health;
 pub mod member;
 pub mod summary;
 
-use coracle_api::{ByteSize, Code, HistoryStatus, Limit, Span};
+use coracle_api::{ByteSize, CodeV2 as Code, HistoryStatus, Limit, Span};
 use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
 use coracle_store::{Action, FeatureLevel, HistoryError, Outcome, Revision, Settings, Store};
 

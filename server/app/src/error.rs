@@ -11,7 +11,9 @@ mod group;
 mod latch;
 pub(crate) mod lock;
 pub(crate) mod queue;
+mod rate;
 pub mod rejection;
+mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod service;
 pub(crate) mod topic;
@@ -19,7 +21,7 @@ mod versions;
 
 use std::ops::Deref;
 
-use coracle_api::{Code, Effect, Instant, Retry};
+use coracle_api::{CodeV2 as Code, Effect, Instant, Retry};
 use coracle_store::{Revision, SessionId};
 
 use claim::Blocker;

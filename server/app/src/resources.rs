@@ -11,6 +11,8 @@ pub mod kv;
 pub mod latch;
 pub mod lock;
 pub mod queue;
+pub mod rate;
+pub mod schedule;
 pub mod semaphore;
 pub mod service;
 pub mod session;

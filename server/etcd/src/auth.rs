@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::ApiError;
 use coracle_app::auth::RequestCredentials;
 use coracle_app::auth::pipeline::{

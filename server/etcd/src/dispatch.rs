@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
 use coracle_app::auth::{ClientIdentity, RequestCredentials, UsageKind};
 use coracle_app::{ApiError, App, etcd};

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use coracle_api::{Code, Effect};
+use coracle_api::{CodeV2 as Code, Effect};
 use coracle_app::etcd::lease;
 use coracle_app::{ApiError, ErrorField};
 use http::StatusCode;

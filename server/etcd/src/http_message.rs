@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use bytes::Bytes;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::request::body_budget::Packed;
 use coracle_app::{ApiError, App, ErrorField};
 use futures::{Stream, StreamExt};

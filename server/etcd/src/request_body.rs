@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::error::rejection::too_large;
 use coracle_app::request::body_budget::{BudgetReservation, SMALL};
 use coracle_app::{ApiError, App};

@@ -10,7 +10,7 @@ pub mod search;
 use std::fmt::Write as _;
 use std::sync::OnceLock;
 
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use http::{StatusCode, header};
 use pulldown_cmark::{Event, HeadingLevel, Parser, Tag, TagEnd};
 
@@ -30,7 +30,7 @@ pub async fn page(call: HttpCall) -> HandlerResult {
     let name = call.uri.path().strip_prefix("/docs/").unwrap_or_default().trim_end_matches(".md").to_owned();
     call.query.finish()?;
     let Some((name, text)) = find(&name).or_else(|| moved::find(&name)) else {
-        return Err(Problem::new(
+        return Err(Problem::new_v2(
             Code::RouteNotFound,
             format!("documentation page not found; see /docs for the contents page={name:?}"),
         )
@@ -47,7 +47,7 @@ pub async fn problem(call: HttpCall) -> HandlerResult {
     let known =
         name.parse::<Code>().ok().and_then(|code| Some((code, find(&format!("reference/errors/{code}"))?)));
     let Some((code, (page, text))) = known else {
-        return Err(HttpError::from(Problem::new(
+        return Err(HttpError::from(Problem::new_v2(
             Code::RouteNotFound,
             format!("unknown error code code={name}"),
         )));

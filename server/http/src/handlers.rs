@@ -14,6 +14,8 @@ pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod operations;
 pub(crate) mod queues;
+pub(crate) mod rates;
+pub(crate) mod schedules;
 pub(crate) mod semaphores;
 pub(crate) mod services;
 pub(crate) mod sessions;

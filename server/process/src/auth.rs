@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::App;
 use coracle_app::auth::exposure;
 use coracle_app::auth::{AuditOutcome, admin, token_expiry};

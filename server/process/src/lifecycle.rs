@@ -8,6 +8,7 @@ use std::time::Duration;
 use coracle_api::{ByteSize, Span};
 use coracle_app::App;
 use coracle_app::cluster::summary::samples;
+use coracle_app::resources::schedule;
 use coracle_dns::DnsListener;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
@@ -184,6 +185,7 @@ impl Server {
         let sampled = edge.clone();
         tasks
             .spawn(samples::record_periodically(edge.app.clone(), move || sampled.metrics.response_totals()));
+        tasks.spawn(schedule::fire_due_schedules(edge.app.clone()));
         tokio::spawn(edge.app.clone().discover_own_address());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());

@@ -573,6 +573,66 @@ export class Api extends ApiBase {
     return this.call('POST /v1/queues/{name}/transfer', params, options);
   }
 
+  /** Refill a rate limit's bucket. */
+  ratesDelete(params: { name: string }, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/rates/{name}', params, options);
+  }
+
+  /** Get a rate limit without taking a token. */
+  ratesGet(params: { name: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.RateLimit | undefined> {
+    return this.call('GET /v1/rates/{name}?format=json', params, options);
+  }
+
+  /** List the rate limits that are in use. */
+  ratesList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.RateLimitPage | undefined> {
+    return this.call('GET /v1/rates?format=json', params, options);
+  }
+
+  /** Take tokens, or wait for them. */
+  ratesTake(params: { name: string; rate: string; burst?: number; tokens?: number; wait?: Duration }, options?: WriteOptions): Promise<api.RateTaken> {
+    return this.call('POST /v1/rates/{name}/take', params, options);
+  }
+
+  /** Delete a schedule, but not the messages that it has sent. */
+  schedulesDelete(params: { name: string }, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/schedules/{name}', params, options);
+  }
+
+  /** Delete all schedules whose names start with a prefix. */
+  schedulesDeleteMany(params: { prefix?: string; all?: boolean } = {}, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/schedules', params, options);
+  }
+
+  /** Get a schedule with its next times and recent runs. */
+  schedulesGet(params: { name: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.Schedule | undefined> {
+    return this.call('GET /v1/schedules/{name}?format=json', params, options);
+  }
+
+  /** List schedules. */
+  schedulesList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SchedulePage | undefined> {
+    return this.call('GET /v1/schedules?format=json', params, options);
+  }
+
+  /** Pause a schedule. */
+  schedulesPause(params: { name: string }, options?: WriteOptions): Promise<api.Schedule> {
+    return this.call('POST /v1/schedules/{name}/pause', params, options);
+  }
+
+  /** Create or replace a schedule. */
+  schedulesPut(params: { name: string; body: api.ScheduleConfigRequest }, options?: WriteOptions): Promise<api.Schedule> {
+    return this.call('PUT /v1/schedules/{name}', params, options, { body: 'json' });
+  }
+
+  /** Resume a schedule, without firing the times of the pause. */
+  schedulesResume(params: { name: string }, options?: WriteOptions): Promise<api.Schedule> {
+    return this.call('POST /v1/schedules/{name}/resume', params, options);
+  }
+
+  /** Run a schedule now, in addition to its due times. */
+  schedulesTrigger(params: { name: string }, options?: WriteOptions): Promise<api.ScheduleTriggered> {
+    return this.call('POST /v1/schedules/{name}/trigger', params, options);
+  }
+
   /** Acquire permits, or wait for them. */
   semaphoresAcquire(params: { name: string; permits?: number; limit?: number; wait?: Duration; keep?: boolean; owner?: string; note?: string; session?: string; ttl?: Duration; claim?: string }, options?: WriteOptions): Promise<api.PermitsAcquiredOrWaiting> {
     return this.call('POST /v1/semaphores/{name}/acquire', params, options);

@@ -17,14 +17,20 @@ export type MemberState = 'up' | 'down' | 'unknown';
 export type Mode = 'exclusive' | 'shared';
 export type OnExpire = 'release' | 'delete';
 export type Overflow = 'reject' | 'drop_oldest';
+export type QueueDedup = 'window' | 'while_waiting';
 export type QueueDelivery = 'work' | 'batch' | 'self' | 'broadcast';
 export type QueueKind = 'fifo' | 'priority' | 'barrier';
 export type QueueMessageRole = 'batch' | 'finalizer';
 export type QueueMessageState = 'ready' | 'delayed' | 'in_flight' | 'blocked' | 'held';
 export type QueueOnBreak = 'dead_letter' | 'drop' | 'carry_over';
 export type QueueOnDeadline = 'release' | 'break';
+export type QueueOrder = 'arrival' | 'fair';
 export type QueueSkipReason = 'not_found' | 'not_ready' | 'no_origin' | 'other';
+export type QueueWaitingFor = 'receiver' | 'group' | 'group_concurrency' | 'max_in_flight' | 'rate' | 'paused' | 'delay' | 'retry' | 'release' | 'other';
 export type Role = 'voter' | 'learner' | 'unknown';
+export type ScheduleCatchUp = 'last' | 'all' | 'none';
+export type ScheduleOverlap = 'skip' | 'queue' | 'allow';
+export type ScheduleRunState = 'active' | 'succeeded' | 'failed' | 'cancelled' | 'published' | 'skipped' | 'missed' | 'other';
 export type SessionState = 'active' | 'expired' | 'unknown' | 'suspect' | 'stalled';
 export type Severity = 'critical' | 'warning';
 export type SubscriptionMode = 'shared' | 'exclusive';
@@ -1295,10 +1301,14 @@ export interface Limits {
   instance_note_bytes_max?: number;
   /** Maximum time for which a deleted key keeps its versions. */
   keep_deleted_max?: string;
+  /** Maximum count and burst of a rate. */
+  rate_tokens_max?: number;
   /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
   rollback_bytes_max?: number;
   /** Maximum number of keys with versions under the prefix of one rollback. */
   rollback_keys_max?: number;
+  /** Maximum size of the message that a schedule sends. */
+  schedule_value_bytes_max?: number;
   /** Maximum number of versioned prefixes. */
   versioned_prefixes_max?: number;
   /** Maximum number of versions that a key keeps. */
@@ -1860,11 +1870,27 @@ export interface Queue {
   oldest_age?: string;
   /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
   totals?: QueueTotals;
+  /** How many deliveries an idle queue can make at once. Only present with `rate`. */
+  burst?: number;
+  /** `while_waiting` if a `dedup_id` lasts only until its message is delivered. */
+  dedup?: Open<QueueDedup>;
+  /** How many messages of one group can be in flight, where 0 means any number. Absent if 1. */
+  group_concurrency?: number;
+  /** How many messages can be in flight. Absent if there is no limit. */
+  max_in_flight?: number;
+  /** When the rate allows the next delivery. Only present if `waiting_for` is `rate`. */
+  next_delivery?: string;
+  /** `fair` if groups take turns. Absent for the default, as are the other settings of flow control. */
+  order?: Open<QueueOrder>;
   /**
    * When a delivery started that has now lasted over ten visibility timeouts. Its handler may be stuck. Absent if
    * there is none among the eight oldest messages in flight.
    */
   overdue_since?: string;
+  /** The rate of deliveries, such as `100/1m`. Absent if there is no limit. */
+  rate?: string;
+  /** Why the ready messages cannot be delivered: `paused`, `max_in_flight` or `rate`. Absent if they can. */
+  waiting_for?: Open<QueueWaitingFor>;
 }
 
 /**
@@ -1949,7 +1975,11 @@ export interface QueueBarrierRequest {
   when?: BarrierMode | undefined;
 }
 
-/** A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults. */
+/**
+ * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
+ * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
+ * their values, require feature level 8, and are beside `config` in responses.
+ */
 export interface QueueConfig {
   /** The delivery order. The default is `fifo`. */
   kind: Open<QueueKind>;
@@ -1981,9 +2011,25 @@ export interface QueueConfig {
    * days, default 30 seconds.
    */
   visibility?: string;
+  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
+  burst?: number;
+  /** How long a `dedup_id` lasts. The default is `window`. */
+  dedup?: Open<QueueDedup>;
+  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+  group_concurrency?: number;
+  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+  max_in_flight?: number;
+  /** The order among message groups. The default is `arrival`. */
+  order?: Open<QueueOrder>;
+  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
+  rate?: string;
 }
 
-/** A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults. */
+/**
+ * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
+ * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
+ * their values, require feature level 8, and are beside `config` in responses.
+ */
 export interface QueueConfigRequest {
   /** The release condition and delivery mode. Only for a queue of kind `barrier`. */
   barrier?: QueueBarrierRequest | undefined;
@@ -2015,6 +2061,18 @@ export interface QueueConfigRequest {
    * days, default 30 seconds.
    */
   visibility?: Duration | undefined;
+  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
+  burst?: number | undefined;
+  /** How long a `dedup_id` lasts. The default is `window`. */
+  dedup?: QueueDedup | undefined;
+  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+  group_concurrency?: number | undefined;
+  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+  max_in_flight?: number | undefined;
+  /** The order among message groups. The default is `arrival`. */
+  order?: QueueOrder | undefined;
+  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
+  rate?: string | undefined;
 }
 
 /** A receiver that is waiting for messages. */
@@ -2155,7 +2213,7 @@ export interface QueueMessage {
   expires?: string;
   /** The generation of a released barrier queue item, or of a batch or finalizer message. */
   generation?: number;
-  /** The message group, if any. At most one message of a group is in flight at a time. */
+  /** The message group, if any. By default, one message of a group is in flight at a time. */
   group?: string;
   /** Application-defined message headers. */
   headers?: Record<string, string>;
@@ -2199,6 +2257,8 @@ export interface QueueMessage {
   value?: Value;
   /** The size of the whole value in bytes. Only present with `preview`. */
   value_size?: number;
+  /** Why the message has not been delivered. Only present when a waiting message is read. */
+  waiting_for?: Open<QueueWaitingFor>;
 }
 
 /** One page of a list, at one revision. */
@@ -2262,7 +2322,7 @@ export interface QueueSend {
   dedup_id?: string | undefined;
   /** How long to wait before the first delivery. */
   delay?: Duration | undefined;
-  /** The message group, if any. At most one message of a group is in flight at a time. */
+  /** The message group, if any. By default, one message of a group is in flight at a time. */
   group?: string | undefined;
   /** Application-defined message headers. */
   headers?: Record<string, string> | undefined;
@@ -2351,6 +2411,49 @@ export interface QueueTotals {
   sent: number;
   /** When counting began. */
   since: string;
+}
+
+/** Response of `GET /v1/rates/{name}`: a token bucket that is in use. */
+export interface RateLimit {
+  /** The number of tokens in a full bucket. */
+  burst: number;
+  /** When the bucket is full again, unless more tokens are taken. */
+  full_at: string;
+  /** The rate limit's name. */
+  name: string;
+  /** The rate of the last allowed take, such as `100/1m`. */
+  rate: string;
+  /** The number of tokens that can be taken now. */
+  remaining: number;
+}
+
+/** One page of a list, at one revision. */
+export interface RateLimitPage {
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+  items: RateLimit[];
+  /** The revision at which all pages of this list are read. */
+  revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
+  /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
+  next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
+}
+
+/** Response of `POST /v1/rates/{name}/take`. */
+export interface RateTaken {
+  /** Whether the caller got the tokens and may proceed now. If not, nothing was taken. */
+  allowed: boolean;
+  /** The number of tokens that were left after the take. */
+  remaining: number;
+  /** The time until the same take would be allowed, if nobody else takes tokens. It is `0s` if `allowed` is true. */
+  retry_after: string;
+  /** The revision at which the request was applied or read. */
+  revision: number;
 }
 
 /** A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`. */
@@ -2499,6 +2602,155 @@ export interface RolledBack {
   skipped: number;
   /** The number of keys that got their old value back. */
   written: number;
+}
+
+/** Response of `GET /v1/schedules/{name}`. */
+export interface Schedule {
+  /** The effective configuration, including defaults. */
+  config: ScheduleConfig;
+  /** The schedule's name. */
+  name: string;
+  /** The next five due times, without jitter. Empty while the schedule is paused, and after its last time. */
+  next: string[];
+  /** Whether the schedule is paused. */
+  paused: boolean;
+  /** The last ten runs, newest first. */
+  runs: ScheduleRun[];
+  /** The counts since the schedule was created. */
+  totals: ScheduleTotals;
+  /** Why the first of `next` could not fire, such as a full queue. The schedule keeps trying. */
+  blocked?: string;
+}
+
+/**
+ * Body of `PUT /v1/schedules/{name}`. It needs exactly one of `cron`, `every` and `at`. Absent fields take their
+ * defaults.
+ */
+export interface ScheduleConfig {
+  /** A single time. */
+  at?: string;
+  /** Which of the times that could not fire within `grace` still fire. The default is `last`. */
+  catch_up?: Open<ScheduleCatchUp>;
+  /** The most times that `catch_up=all` fires: 1 to 1000, default 10. */
+  catch_up_limit?: number;
+  /** A cron expression with five fields, or with six that start with the second, or a name such as `@daily`. */
+  cron?: string;
+  /** An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch. */
+  every?: string;
+  /** How late a time can be and still fire regardless of `catch_up`: 1 second to 24 hours, default 1 minute. */
+  grace?: string;
+  /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+  jitter?: string;
+  /** The message to send, of at most 64 KiB. It is empty by default. */
+  message?: ScheduleMessage;
+  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
+  on_overlap?: Open<ScheduleOverlap>;
+  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
+  queue?: string;
+  /** The topic that gets the messages, instead of a queue. */
+  topic?: string;
+  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
+  zone?: string;
+}
+
+/**
+ * Body of `PUT /v1/schedules/{name}`. It needs exactly one of `cron`, `every` and `at`. Absent fields take their
+ * defaults.
+ */
+export interface ScheduleConfigRequest {
+  /** A single time. */
+  at?: string | undefined;
+  /** Which of the times that could not fire within `grace` still fire. The default is `last`. */
+  catch_up?: ScheduleCatchUp | undefined;
+  /** The most times that `catch_up=all` fires: 1 to 1000, default 10. */
+  catch_up_limit?: number | undefined;
+  /** A cron expression with five fields, or with six that start with the second, or a name such as `@daily`. */
+  cron?: string | undefined;
+  /** An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch. */
+  every?: Duration | undefined;
+  /** How late a time can be and still fire regardless of `catch_up`: 1 second to 24 hours, default 1 minute. */
+  grace?: Duration | undefined;
+  /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+  jitter?: Duration | undefined;
+  /** The message to send, of at most 64 KiB. It is empty by default. */
+  message?: ScheduleMessageRequest | undefined;
+  /** What happens while the previous run is still active. The default is `skip`. A topic supports only `allow`. */
+  on_overlap?: ScheduleOverlap | undefined;
+  /** The queue that gets the messages. Without `queue` and `topic`, it is the schedule's name followed by `.runs`. */
+  queue?: string | undefined;
+  /** The topic that gets the messages, instead of a queue. */
+  topic?: string | undefined;
+  /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
+  zone?: string | undefined;
+}
+
+/** The message that a schedule sends. */
+export interface ScheduleMessage {
+  /** The stored value and its content type. */
+  value?: Value;
+}
+
+/** The message that a schedule sends. */
+export interface ScheduleMessageRequest {
+  /** The stored value and its content type. */
+  value?: ValueInput | undefined;
+}
+
+/** One page of a list, at one revision. */
+export interface SchedulePage {
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+  items: Schedule[];
+  /** The revision at which all pages of this list are read. */
+  revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
+  /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
+  next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
+}
+
+/** What became of one due time or trigger, or of several consecutive times that were skipped or missed. */
+export interface ScheduleRun {
+  /** The number of times that were skipped or missed. Otherwise 1. */
+  count: number;
+  /** The run's stable ID, such as `nightly@2026-11-22T02:12:00Z`. Its message has it as the header `schedule-run`. */
+  id: string;
+  /** What became of the run. */
+  state: Open<ScheduleRunState>;
+  /** The due time, or the time of the trigger. Of several times, the last. */
+  time: string;
+  /** When the message left the queue. */
+  ended?: string;
+  /** The ID of the message in the queue. */
+  message_id?: string;
+}
+
+/** The counts of a schedule's runs. */
+export interface ScheduleTotals {
+  /** The number of messages that were deleted. */
+  cancelled: number;
+  /** The number of messages that became dead letters or expired. */
+  failed: number;
+  /** The number of messages that were sent or published, including triggered ones. */
+  fired: number;
+  /** The number of times that could not fire within `grace`, and were not caught up. */
+  missed: number;
+  /** The number of times at which the previous run was still active. */
+  skipped: number;
+  /** The number of messages that were acknowledged. */
+  succeeded: number;
+}
+
+/** Response of `POST /v1/schedules/{name}/trigger`. */
+export interface ScheduleTriggered {
+  /** The revision at which the request was applied or read. */
+  revision: number;
+  /** The new run. */
+  run: ScheduleRun;
 }
 
 /** Response of `GET /v1/semaphores/{name}`: the current state of a semaphore. */

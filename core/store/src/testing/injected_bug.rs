@@ -107,6 +107,16 @@ flaws! {
     TrimWithoutGap,
     /// Log time follows the leader's wall clock alone.
     LeaderClockAlone,
+
+    // Flow control, rate limits and schedules.
+    /// A group of a fair queue does not go to the back after its turn.
+    GroupKeepsTurn,
+    /// A queue has one more message in flight than `max_in_flight` allows.
+    InFlightBeyondLimit,
+    /// A take that has to wait does not reserve its tokens.
+    WaitingTakeIsFree,
+    /// A due time that cannot fire is dropped instead of being tried again.
+    BlockedTimeDropped,
 }
 
 impl InjectedBug {

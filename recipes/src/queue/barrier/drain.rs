@@ -87,6 +87,8 @@ impl QueueTxn<'_, '_> {
             expires: None,
             headers: headers.to_vec(),
             death: None,
+            dedup_id: None,
+            schedule: None,
         };
         let (id, body) = self.write_body(draft, Some(ItemArrival { slot, number: of, id: None, role }));
         self.make_ready(id, &body, &DeliveryHistory::default());

@@ -29,7 +29,10 @@ const RECIPES: &[&dyn GoldenCommands] = &[
     &crate::group::golden_commands::Commands,
     &crate::latch::golden_commands::Commands,
     &crate::lock::golden_commands::Commands,
+    &crate::queue::golden_flow::Commands,
     &crate::queue::golden_commands::Commands,
+    &crate::rate::golden_commands::Commands,
+    &crate::schedule::golden_commands::Commands,
     &crate::semaphore::golden_commands::Commands,
     &crate::service::golden_commands::Commands,
     &crate::topic::golden_commands::Commands,
@@ -42,10 +45,16 @@ pub trait GoldenCommands {
     fn query(&self, script: &mut Script, words: &mut CommandArgs) -> Option<String>;
     /// Parses a command into an operation.
     fn operation(&self, script: &mut Script, words: &mut CommandArgs) -> Option<coracle_recipes::Operation>;
-    fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String>;
-    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String>;
+    fn outcome(&self, _: &Script, _: &Outcome) -> Option<String> {
+        None
+    }
+    fn rejection(&self, _: &Script, _: &Rejection) -> Option<String> {
+        None
+    }
     /// Parses a guard or comparison, such as `held deploy 4`.
-    fn condition(&self, line: &[&str]) -> Option<coracle_recipes::Condition>;
+    fn condition(&self, _: &[&str]) -> Option<coracle_recipes::Condition> {
+        None
+    }
 }
 
 pub struct Script {

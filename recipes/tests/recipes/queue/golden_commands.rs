@@ -344,7 +344,7 @@ fn attach(script: &mut Script, words: &mut script::CommandArgs) -> Attach {
     if words.has("session") || words.has("private") { script.attach(words) } else { Attach::None }
 }
 
-fn config(words: &mut script::CommandArgs) -> Config {
+pub fn config(words: &mut script::CommandArgs) -> Config {
     let plain = Config::default();
     let kind = match words.maybe("kind").as_deref() {
         None | Some("fifo") => queue::Kind::Fifo,
@@ -370,6 +370,7 @@ fn config(words: &mut script::CommandArgs) -> Config {
         single_active: words.flag("single_active"),
         paused: words.flag("paused"),
         implied: None,
+        flow: None,
     }
 }
 
@@ -452,7 +453,7 @@ fn ticket(ticket: Ticket) -> String {
     format!("{}-{}", ticket.revision, ticket.number)
 }
 
-fn span(words: &mut script::CommandArgs, name: &str) -> Option<Millis> {
+pub fn span(words: &mut script::CommandArgs, name: &str) -> Option<Millis> {
     let text = words.maybe(name)?;
     let (number, scale) = match text.strip_suffix("ms") {
         Some(number) => (number, 1),

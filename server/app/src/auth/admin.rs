@@ -2,7 +2,7 @@
 
 use coracle_api::auth::{Secret, is_misplaced};
 use coracle_api::name::fold;
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_raft::runtime;
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, CredentialId, Denial, Digest, PasswordHash, Policy,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_api::auth::{Secret, TOKEN_PREFIX};
 use coracle_api::name::fold;
 use coracle_store::auth::{CredentialId, Digest, Policy};

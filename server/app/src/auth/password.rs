@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_api::auth::{Secret, WEAK_PASSWORD};
 use coracle_raft::runtime;
 use coracle_store::Principal;

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::Revision;
 use coracle_store::auth::RequiredPermission;
 use futures::{Stream, StreamExt, stream};

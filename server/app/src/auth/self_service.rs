@@ -1,6 +1,6 @@
 //! Token changes that need no administrator: a token rotates itself, and a user manages its own tokens.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_store::Millis;
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, CredentialId, Denial, Digest, own_token_name,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::runtime;
 use coracle_recipes::group;
 use tokio::sync::OnceCell;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 pub use coracle_raft::backup::{Backup, BackupError};
 use coracle_store::{Principal, Selection, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_host::addresses::{self, AdvertisedAddresses};
 use coracle_raft::node::{MemberError, MemberStatus};
 use coracle_raft::types::Member;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes as recipes;
 use coracle_store::auth::{PolicyVersion, Rights, Role, Verb};
 use coracle_store::{Principal, ResourceType, Store};

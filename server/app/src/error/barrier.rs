@@ -1,6 +1,6 @@
 //! Converts the rejections of barrier operations into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::barrier::{BreakReason, Kind, Rejection};
 
 use crate::ApiError;

@@ -1,6 +1,6 @@
 //! Converts the rejections of counter operations into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::counter::Rejection;
 
 use crate::ApiError;

@@ -1,6 +1,6 @@
 //! Converts the rejections of group operations into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::group::Rejection;
 
 use crate::ApiError;

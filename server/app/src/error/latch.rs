@@ -1,6 +1,6 @@
 //! Converts the rejections of latch operations into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::latch::{Latch, Rejection};
 
 use crate::ApiError;

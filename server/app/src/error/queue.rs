@@ -1,6 +1,6 @@
 //! Converts the rejections of queue operations into an [`ApiError`].
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::queue::{Kind, Rejection};
 use coracle_store::Millis;
 

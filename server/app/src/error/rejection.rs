@@ -1,13 +1,14 @@
 //! Converts rejections by the state machine, and history and membership errors, into an [`ApiError`]. The matches are
 //! exhaustive on purpose.
 
-use coracle_api::{Code, Instant};
+use coracle_api::{CodeV2 as Code, Instant};
 use coracle_raft::node::{MemberError, RenewError};
 use coracle_recipes::Rejection as Program;
 use coracle_store::{Epoch, HistoryError, Key, Rejection, Revision, SessionId};
 
 use super::{
-    barrier, claim, counter, election, fence, group, latch, lock, queue, semaphore, service, topic, versions,
+    barrier, claim, counter, election, fence, group, latch, lock, queue, rate, schedule, semaphore, service,
+    topic, versions,
 };
 use crate::ApiError;
 
@@ -112,6 +113,8 @@ fn recipe_rejection_to_error(bytes: &[u8]) -> ApiError {
         Ok(Program::Group(rejection)) => group::rejection_error(&rejection),
         Ok(Program::Fence(rejection)) => fence::rejection_error(&rejection),
         Ok(Program::Topic(rejection)) => topic::rejection_error(&rejection),
+        Ok(Program::Rate(rejection)) => rate::rejection_error(&rejection),
+        Ok(Program::Schedule(rejection)) => schedule::rejection_error(&rejection),
         // The only caller of v2 operations handles these rejections itself.
         Ok(Program::V2(rejection)) => ApiError::unexpected_outcome(&rejection),
         Err(_) => ApiError::new(

@@ -1,6 +1,6 @@
 //! Converts the rejections of semaphore operations into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::semaphore::{Hold, Rejection};
 
 use super::claim::{Blocker, blocker_name, stale_token, wait_queue_full};

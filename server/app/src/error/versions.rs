@@ -1,6 +1,6 @@
 //! Converts the errors of key versions into an [`ApiError`].
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::versions::VersionError;
 
 use super::rejection::key_text;

@@ -8,7 +8,7 @@
 //! its key ([`coracle_store::session::claim`]). A waiting key is deleted when its latest request gives up. A holding key is
 //! deleted only when all its requests have given up, because one of them may have reported the grant.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::runtime;
 use coracle_store::ClaimStep::{Abandon, Request, Withdraw};
 use coracle_store::command::Comparison;

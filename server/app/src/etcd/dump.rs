@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::etcd::EtcdKeyRange;
 use coracle_store::{
     Change, HistoryError, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,

@@ -4,7 +4,7 @@ mod past_ranges;
 mod read_txn;
 mod scan;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::etcd::{
     EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, max_bump_revision,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::node::{RenewError, Unavailable};
 use coracle_store::etcd::EtcdCommand;
 use coracle_store::{Key, Millis, ResourceType, Revision, Selection, SessionId};

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::node::Unavailable;
 use coracle_recipes as recipes;
 use coracle_store::{Rejection, Reply};

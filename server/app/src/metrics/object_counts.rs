@@ -1,25 +1,27 @@
-//! Computes totals over all locks, queues, subscriptions and service instances, for metrics.
+//! Computes totals over all locks, queues, subscriptions, service instances, schedules and rate limits, for metrics.
 //!
 //! The state does not maintain these totals, so they are counted incrementally: [`SLICE`] objects per acquisition of
 //! the state lock, and at most [`STEP`] objects of a resource type per scrape. The next scrape continues an unfinished
 //! count. Every scrape gets the last finished count and its age.
 
 mod instances;
+mod schedules;
 mod subscriptions;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coracle_recipes::lock;
 pub use coracle_recipes::queue::Backlog;
-use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX};
+use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Throttle};
+use coracle_recipes::{lock, rate};
 use coracle_store::{Timestamp, View};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::App;
 pub use instances::InstanceTotals;
+pub use schedules::ScheduleTotals;
 pub use subscriptions::SubscriptionTotals;
 
 const OBJECTS_PER_BATCH: usize = 100;
@@ -32,6 +34,8 @@ type ListObjectsFn = fn(View<'_>, &str, Option<&str>, usize) -> Vec<String>;
 pub struct ObjectCounts {
     locks: Mutex<CountProgress<LockTotals>>,
     queues: Mutex<CountProgress<QueueTotals>>,
+    schedules: Mutex<CountProgress<ScheduleTotals>>,
+    rates: Mutex<CountProgress<u64>>,
     subscriptions: Mutex<CountProgress<SubscriptionTotals>>,
     instances: Mutex<CountProgress<InstanceTotals, instances::Position>>,
 }
@@ -62,6 +66,9 @@ pub struct QueueTotals {
     pub oldest_of_backlog: Duration,
     /// The sum of [`Backlog::dropped`].
     pub dropped: u64,
+    /// Queues whose ready messages wait because of `max_in_flight`, and because of `rate`.
+    pub at_max_in_flight: u64,
+    pub at_rate: u64,
     /// Non-empty queues that are not reported by name, because of the limit on named queues.
     pub unnamed: u64,
     named: BTreeMap<QueueRank, Backlog>,
@@ -86,6 +93,11 @@ impl ObjectCounts {
         self.locks.lock().await.advance(app, lock::names, add).await
     }
 
+    /// The number of rate limits in use. `None` until the first count has finished.
+    pub async fn rates(&self, app: &App) -> Option<FinishedCount<u64>> {
+        self.rates.lock().await.advance(app, rate::names, |count, _, _| *count += 1).await
+    }
+
     /// Totals over all queues, with ages as of the log time `now`. `None` until the first count has finished.
     pub async fn queues(&self, app: &App, now: Timestamp) -> Option<FinishedCount<QueueTotals>> {
         let add = |sum: &mut QueueTotals, view: View<'_>, name: &str| {
@@ -106,6 +118,8 @@ impl QueueTotals {
     fn add(&mut self, name: &str, backlog: Backlog, now: Timestamp, named_max: usize) {
         self.all += 1;
         self.dropped += backlog.dropped;
+        self.at_max_in_flight += u64::from(backlog.throttle == Some(Throttle::MaxInFlight));
+        self.at_rate += u64::from(matches!(backlog.throttle, Some(Throttle::Rate(_))));
         let Some(sent) = backlog.oldest else { return };
         let (age, is_alive) =
             (Duration::from_millis(now.0.saturating_sub(sent.0)), !name.ends_with(DEAD_LETTER_SUFFIX));

@@ -1,6 +1,6 @@
 //! Checks that the cluster has the feature level that an operation needs.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::{FeatureLevel, Store};
 use tokio::time::Instant;
 

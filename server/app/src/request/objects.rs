@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::Node;
 use coracle_raft::node::PinnedReader;
 pub use coracle_raft::runtime::run_blocking_serially as aside;

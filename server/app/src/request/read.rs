@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_raft::node::{Node, Unavailable, Watch};
 use coracle_raft::runtime;
 use coracle_store::{HistoryError, Revision, Selection, Store};

@@ -31,9 +31,18 @@ pub const SESSIONS: &str = "sessions";
 /// Returns whether objects of this resource type can need attention.
 #[must_use]
 pub fn has_attention_filter(family: &str) -> bool {
-    use recipes::{election, lock, queue, semaphore, service, topic};
-    [lock::NAME, semaphore::NAME, election::NAME, queue::NAME, service::NAME, topic::NAME, SESSIONS]
-        .contains(&family)
+    use recipes::{election, lock, queue, schedule, semaphore, service, topic};
+    [
+        lock::NAME,
+        semaphore::NAME,
+        election::NAME,
+        queue::NAME,
+        schedule::NAME,
+        service::NAME,
+        topic::NAME,
+        SESSIONS,
+    ]
+    .contains(&family)
 }
 
 /// The conditions that an object must meet, in addition to its prefix.

@@ -1,6 +1,6 @@
 //! The write path: proposes one operation to the Raft log and decodes its outcome.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_raft::node::Unavailable;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{Action, Operation, Outcome, Rejection, Reply, Revision};

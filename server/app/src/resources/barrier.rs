@@ -3,7 +3,7 @@
 
 mod entry;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::barrier::{self, Barrier, Create, Kind, Operation, Outcome, Party};
 use coracle_store::{FeatureLevel, Millis, Revision, Selection, View};
 

@@ -1,6 +1,6 @@
 //! Elections: one leader, the value that it proclaims, and a wait queue of candidates.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::election::{
     self, Candidacy, CandidateRef as Held, ElectionDetails, Leader, NAME, Operation, Outcome, Rejection,
 };

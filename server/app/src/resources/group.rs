@@ -1,6 +1,6 @@
 //! Groups: their live members, and the assignment of work slots to those members.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::group::{self, GroupSummary, Join, Leave, Operation, Outcome};
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 

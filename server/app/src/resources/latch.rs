@@ -1,6 +1,6 @@
 //! Countdown latches: a latch opens permanently when its count reaches zero.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::latch::{self, CountDown, Create, Latch, Operation, Outcome};
 use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, View};
 

@@ -1,6 +1,6 @@
 //! Locks: exclusive or shared, acquired singly or several at once, and granted in strict order.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::lock::{
     self, Config, Hold, LockClaimRef as Held, LockDetails, Operation, Outcome, Rejection,
 };

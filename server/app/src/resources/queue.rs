@@ -9,7 +9,7 @@ pub mod receive;
 mod redrive;
 mod search;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::queue::{
     self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Send, Sent,
     Statistics, WaitingReceiver,

@@ -1,6 +1,6 @@
 //! Semaphores: a limited number of permits, and a wait queue of the sessions that request them.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::semaphore::{
     self, Hold, Operation, Outcome, PermitClaimRef as Held, Rejection, SemaphoreDetails,
 };

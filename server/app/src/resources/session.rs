@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::{AttachmentCounts, Code, Span};
+use coracle_api::{AttachmentCounts, CodeV2 as Code, Span};
 use coracle_raft::node::RenewError;
 use coracle_recipes::EventDescription;
 use coracle_store::command::{OpenSession, UpdateSession};

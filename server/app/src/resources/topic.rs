@@ -7,7 +7,7 @@ mod receive;
 mod subscription;
 mod watch;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::topic::{self, Operation, Outcome, Publish, Retention, TopicDetails};
 use coracle_store::Revision;
 

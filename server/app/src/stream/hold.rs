@@ -14,7 +14,7 @@ mod session_keeper;
 
 use std::future::Future;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, ClaimStep, Revision, SessionId, Timestamp, session};
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::task::Poll;
 
-use coracle_api::{ByeReason, Code};
+use coracle_api::{ByeReason, CodeV2 as Code};
 use coracle_raft::node::{Node, Watch};
 use coracle_raft::telemetry::request_trace::{self, TraceStage};
 use coracle_store::{HistoryError, Selection};

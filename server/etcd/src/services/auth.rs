@@ -4,7 +4,7 @@ mod permission;
 pub mod roles;
 pub mod users;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_api::auth::Secret;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};

@@ -1,6 +1,6 @@
 //! etcd's Cluster service, and `Maintenance.MoveLeader`.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::cluster::member;
 use coracle_app::etcd;
 use coracle_raft::node::MemberStatus;

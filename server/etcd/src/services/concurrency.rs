@@ -3,7 +3,7 @@
 //! etcd implements them as clients of its other services, so their errors have the gRPC code `Unknown`.
 
 use bytes::Bytes;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::ApiError;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::etcd::concurrency::{self, ElectionObserver, EtcdGrant, WaiterKey};

@@ -3,7 +3,7 @@
 mod request;
 
 use bytes::Bytes;
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::etcd::kv;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::etcd::{EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeResult};

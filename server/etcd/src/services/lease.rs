@@ -1,7 +1,7 @@
 //! etcd's Lease service. All TTLs are whole seconds.
 
 use bytes::Bytes;
-use coracle_api::Code::PermissionDenied;
+use coracle_api::CodeV2::PermissionDenied;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
 use coracle_app::etcd::{has_lost_leader, lease};

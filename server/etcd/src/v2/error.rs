@@ -1,6 +1,6 @@
 //! The errors of the v2 API, with etcd's error codes, messages and HTTP statuses.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     InvalidArgument, LimitReached, PermissionDenied, RateLimited, TooLarge, Unauthenticated,
 };
 use coracle_app::ApiError;

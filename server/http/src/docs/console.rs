@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
-use coracle_api::{Code, OCTET_STREAM, Problem};
+use coracle_api::{CodeV2 as Code, OCTET_STREAM, Problem};
 use http::{HeaderValue, StatusCode, header};
 
 use crate::message::{Body, Response};
@@ -75,7 +75,7 @@ async fn read(folder: &Path, name: &str) -> HandlerResult<Bytes> {
         | ErrorKind::IsADirectory
         | ErrorKind::NotADirectory
         | ErrorKind::InvalidFilename => not_found(name),
-        _ => Problem::new(
+        _ => Problem::new_v2(
             Code::Internal,
             format!("cannot read a file in --console-dir: {error} file={name:?}"),
         )
@@ -84,8 +84,11 @@ async fn read(folder: &Path, name: &str) -> HandlerResult<Bytes> {
 }
 
 fn not_found(name: &str) -> HttpError {
-    Problem::new(Code::RouteNotFound, format!("the console has no such file; its page is at / file={name:?}"))
-        .into()
+    Problem::new_v2(
+        Code::RouteNotFound,
+        format!("the console has no such file; its page is at / file={name:?}"),
+    )
+    .into()
 }
 
 /// Whether `name` is a relative path that stays within its folder, names no hidden file, and needs no escaping.

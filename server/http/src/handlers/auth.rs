@@ -8,7 +8,7 @@ pub mod resources;
 pub mod self_service;
 
 use coracle_api::auth::{self as api, Secret};
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use coracle_app::auth::{admin, denial_error, rules};
 use coracle_app::{ApiError, AppReply, Caller};
 use coracle_store::auth::{AccessToken, AuthChange, AuthKeyKind, Denial, Role, RoleLimits, User};
@@ -65,7 +65,7 @@ pub async fn init(mut call: HttpCall) -> HandlerResult {
     let is_repeated =
         admin::find::<AccessToken>(&call.state, admin::ADMIN).is_ok_and(|(it, _)| it.digest == digest);
     if call.state.is_auth_enabled() && !is_repeated {
-        return Err(Problem::new(Code::AlreadyExists, "authentication is already enabled").into());
+        return Err(Problem::new_v2(Code::AlreadyExists, "authentication is already enabled").into());
     }
     let done = admin::change(&call.state, caller, admin::enable_auth_changes(digest)).await?;
     new_token_response(&call, admin::ADMIN, secret, &done)
@@ -130,7 +130,7 @@ pub async fn set_user(mut call: HttpCall) -> HandlerResult {
     if let Some(given) = config.password.filter(|it| done.replayed && !it.0.is_empty())
         && !call.state.has_password(&name, &given).await?
     {
-        return Err(Problem::new(
+        return Err(Problem::new_v2(
             Code::IdempotencyKeyReused,
             "this Idempotency-Key was already used with a different password",
         )

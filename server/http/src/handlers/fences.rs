@@ -2,7 +2,7 @@
 
 mod body;
 
-use coracle_api::{self as api, Code};
+use coracle_api::{self as api, CodeV2 as Code};
 use coracle_app::ApiError;
 use coracle_app::resources::fence::{self as app, FENCES};
 use coracle_recipes::fence::Fence;

@@ -6,7 +6,7 @@ mod list;
 
 use std::sync::Arc;
 
-use coracle_api::{Code, Problem, Span};
+use coracle_api::{CodeV2 as Code, Problem, Span};
 use coracle_app::error::rejection::key_not_found;
 use coracle_app::resources::kv as app;
 use coracle_store::auth::{NameSet, Verb};
@@ -54,7 +54,7 @@ pub async fn serve(mut call: HttpCall) -> HandlerResult {
 }
 
 fn method_not_allowed(allowed: &'static str) -> HttpError {
-    Problem::new(Code::MethodNotAllowed, format!("method not allowed; this path accepts {allowed}"))
+    Problem::new_v2(Code::MethodNotAllowed, format!("method not allowed; this path accepts {allowed}"))
         .with("allowed", allowed)
         .into()
 }
@@ -200,7 +200,7 @@ async fn delete(mut call: HttpCall, key: Key) -> HandlerResult {
 /// `POST /v1/kv/{dir}/`: creates a sequential key whose name the server assigns.
 async fn append(mut call: HttpCall, key: Key) -> HandlerResult {
     let Some((b'/', directory)) = key.name().split_last() else {
-        let problem = Problem::new(Code::MethodNotAllowed, "POST requires a path that ends with a slash");
+        let problem = Problem::new_v2(Code::MethodNotAllowed, "POST requires a path that ends with a slash");
         return Err(problem.with("allowed", "GET, HEAD, PUT, DELETE").into());
     };
     // The server appends a slash and twenty digits.

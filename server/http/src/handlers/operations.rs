@@ -87,6 +87,8 @@ pub async fn limits(call: HttpCall) -> HandlerResult {
     body.comment_bytes_max = Some(limits::COMMENT_BYTES as u64);
     body.rollback_keys_max = Some(limits::ROLLBACK_KEYS as u64);
     body.rollback_bytes_max = Some(limits::ROLLBACK_BYTES as u64);
+    body.rate_tokens_max = Some(coracle_recipes::rate::MAX_TOKENS);
+    body.schedule_value_bytes_max = Some(coracle_recipes::schedule::MAX_VALUE_BYTES as u64);
     body.idempotency_key_bytes_max = limits::IDEMPOTENCY_KEY_BYTES as u64;
     body.idempotency_retention = Span::from_millis_saturating(limits::IDEMPOTENCY_MS);
     body.idempotency_bytes_max = limits::idempotency_bytes(quota);

@@ -3,6 +3,7 @@
 
 mod body;
 mod config;
+mod flow;
 mod messages;
 mod receipt;
 mod receive;
@@ -13,7 +14,7 @@ use coracle_api::{Receipts, Span, queue as wire};
 use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot};
 use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
 use coracle_recipes::queue::{self, MAX_DURATION, MIN_VISIBILITY, Nack};
-use coracle_store::{Millis, Revision};
+use coracle_store::{Millis, Revision, View};
 use http::StatusCode;
 
 use crate::handlers::shared::claims;
@@ -96,12 +97,15 @@ pub async fn receipts(mut call: HttpCall) -> HandlerResult {
 /// `PUT /v1/queues/{q}`
 pub async fn configure(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
-    let (wanted, bytes) = call
-        .settings_json::<wire::QueueConfig>(|view| queue::config(view, &name) != queue::default_config(&name))
-        .await?;
+    // Flow control is left out, because a request without a body keeps it.
+    let has_settings = |view: View<'_>| {
+        queue::Config { flow: None, ..queue::config(view, &name) } != queue::default_config(&name)
+    };
+    let (wanted, bytes) = call.settings_json::<wire::QueueConfigV2>(has_settings).await?;
+    let flow = flow::from_json(&wanted)?;
     let config = config::from_json(&call.state, &name, wanted)?;
     let caller = call.write_caller(&bytes)?;
-    let done = app::configure(&call.state, caller, &name, config).await?;
+    let done = app::configure(&call.state, caller, &name, config, flow).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|configured| body::queue(&name, configured.queue));
     Ok(respond::write_result(&done, status, &done.outcome))

@@ -5,7 +5,7 @@ mod parts;
 
 use std::collections::HashSet;
 
-use coracle_api::{self as api, Code, Problem};
+use coracle_api::{self as api, CodeV2 as Code, Problem};
 use coracle_app::error::rejection;
 use coracle_app::request::objects::aside;
 use coracle_app::resources::txn as app;
@@ -26,7 +26,7 @@ use crate::response::values;
 pub async fn run(mut call: HttpCall) -> HandlerResult {
     let bytes = call.json_bytes().await?;
     let txn: api::Txn = match json::parse_required(&bytes, r#"{"then":[{"op":"get","key":"a"}]}"#) {
-        Err(error) if error.0.code == Code::TooLarge => {
+        Err(error) if error.0.code_v2() == Code::TooLarge => {
             let lists: Lists = serde_json::from_slice(&bytes).unwrap_or_default();
             check_lengths(lists.compares.len(), lists.then.len() + lists.otherwise.len())?;
             return Err(error);
@@ -92,7 +92,7 @@ fn check_lengths(compares: usize, operations: usize) -> HandlerResult<()> {
 
 fn too_many(what: &str, actual: usize) -> HttpError {
     let detail = format!("too many {what} max={} actual={actual}", limits::OPERATIONS);
-    Problem::new(Code::TooManyOps, detail).with("max", limits::OPERATIONS).with("actual", actual).into()
+    Problem::new_v2(Code::TooManyOps, detail).with("max", limits::OPERATIONS).with("actual", actual).into()
 }
 
 /// Rejects a branch that changes a key twice, because it would be unclear which change wins.
@@ -115,7 +115,7 @@ fn check_unique_keys(operations: &[api::Operation]) -> HandlerResult<()> {
         if !seen.insert(key.as_bytes()) {
             let key_text = rejection::name_text(key.as_bytes());
             let problem =
-                Problem::new(Code::DuplicateKey, format!("a branch changes a key twice key={key_text:?}"));
+                Problem::new_v2(Code::DuplicateKey, format!("a branch changes a key twice key={key_text:?}"));
             return Err(problem.with("key", key_text).into());
         }
     }

@@ -4,7 +4,7 @@ mod body;
 
 use std::cmp::Reverse;
 
-use coracle_api::{self as api, Code, Problem, Span};
+use coracle_api::{self as api, CodeV2 as Code, Problem, Span};
 use coracle_app::resources::kv::cursor_name;
 use coracle_app::resources::versions as app;
 use coracle_store::auth::Verb;
@@ -80,7 +80,7 @@ impl Page {
         if let Some(cursor) = cursor {
             let detail = "the cursor's key no longer has versions; restart the list without a cursor";
             let key = app::resolve_cursor_name(&call.state, &cursor.last).await;
-            start = Some((cursor.revision, key.ok_or_else(|| Problem::new(Code::CursorExpired, detail))?));
+            start = Some((cursor.revision, key.ok_or_else(|| Problem::new_v2(Code::CursorExpired, detail))?));
         }
         Ok(Self { limit: usize::try_from(limit).unwrap_or(usize::MAX), start, list })
     }

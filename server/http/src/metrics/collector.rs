@@ -6,7 +6,7 @@ use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::{
-    FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, SubscriptionTotals,
+    FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, ScheduleTotals, SubscriptionTotals,
 };
 use coracle_raft::runtime::files::DiskSpace;
 use prometheus_client::collector::Collector;
@@ -24,6 +24,8 @@ pub struct NodeCollector {
     queues: Option<FinishedCount<QueueTotals>>,
     subscriptions: Option<FinishedCount<SubscriptionTotals>>,
     instances: Option<FinishedCount<InstanceTotals>>,
+    schedules: Option<FinishedCount<ScheduleTotals>>,
+    rates: Option<FinishedCount<u64>>,
     disk: Option<DiskSpace>,
 }
 
@@ -33,6 +35,8 @@ impl NodeCollector {
         let queues = counts.queues(app, health::figures(app).now).await;
         let subscriptions = counts.subscriptions(app, health::figures(app).now).await;
         let instances = counts.instances(app).await;
+        let schedules = counts.schedules(app, health::figures(app).now).await;
+        let rates = counts.rates(app).await;
         let disk = health::disk(app).await;
         Self {
             app: app.clone(),
@@ -41,6 +45,8 @@ impl NodeCollector {
             queues,
             subscriptions,
             instances,
+            schedules,
+            rates,
             disk,
         }
     }
@@ -48,13 +54,14 @@ impl NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self { app, read_filter, locks, queues, subscriptions, instances, disk } = self;
+        let Self { app, read_filter, locks, queues, subscriptions, instances, schedules, rates, disk } = self;
         let (status, figures) = (cluster::status(app), health::figures(app));
         let page = &mut Samples(encoder);
         node::consensus(page, &status, &figures)?;
         node::members(page, &figures)?;
         node::storage(page, &status, &figures)?;
         contents::state(page, &status, &figures, &health::state_size(app))?;
+        contents::schedules_and_rates(page, schedules.as_ref(), rates.as_ref())?;
         contents::object_counts(
             page,
             locks.as_ref(),

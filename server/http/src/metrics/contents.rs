@@ -8,7 +8,7 @@ use std::fmt;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::health::StateSize;
 use coracle_app::metrics::object_counts::{
-    Backlog, FinishedCount, InstanceTotals, LockTotals, QueueTotals, SubscriptionTotals,
+    Backlog, FinishedCount, InstanceTotals, LockTotals, QueueTotals, ScheduleTotals, SubscriptionTotals,
 };
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_recipes::{auth, topic};
@@ -93,6 +93,25 @@ pub fn object_counts(
     Ok(())
 }
 
+pub fn schedules_and_rates(
+    page: &mut Samples<'_>,
+    schedules: Option<&FinishedCount<ScheduleTotals>>,
+    rates: Option<&FinishedCount<u64>>,
+) -> fmt::Result {
+    if let Some(FinishedCount { sum, .. }) = schedules {
+        page.gauges(
+            "schedules",
+            "Schedules",
+            sum.by_state().map(|(state, count)| ([("state", state)], count)),
+        )?;
+        let runs = sum.runs().map(|(result, count)| ([("result", result)], count));
+        page.gauges("schedule_runs", "Runs of the existing schedules", runs)?;
+        let help = "Longest time by which a schedule is late in firing";
+        page.gauge("schedule_late_seconds", help, sum.late.as_secs_f64())?;
+    }
+    rates.map_or(Ok(()), |rates| page.gauge("rates", "Rate limits that have not refilled", rates.sum))
+}
+
 fn all_subscriptions(page: &mut Samples<'_>, sum: &SubscriptionTotals) -> fmt::Result {
     page.gauge("subscriptions", "Subscriptions of all topics", sum.all)?;
     page.gauge("subscription_lag_messages", "Messages that wait for delivery in all subscriptions", sum.lag)?;
@@ -137,6 +156,9 @@ fn all_queues(page: &mut Samples<'_>, queues: &QueueTotals) -> fmt::Result {
     page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64())?;
     let help = "Age of the oldest message of the queues that have ready messages, except dead letters";
     page.gauge("queue_backlog_oldest_seconds", help, queues.oldest_of_backlog.as_secs_f64())?;
+    let limits =
+        [([("limit", "max_in_flight")], queues.at_max_in_flight), ([("limit", "rate")], queues.at_rate)];
+    page.gauges("queues_throttled", "Queues whose ready messages wait because of a limit", limits)?;
     let help = "Messages that the existing queues removed with neither an acknowledgement nor a dead letter";
     page.gauge("queue_dropped_messages", help, queues.dropped)
 }

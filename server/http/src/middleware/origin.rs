@@ -1,6 +1,6 @@
 //! Checks where a request is addressed and which page sent it, against DNS rebinding and cross-site request forgery.
 
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header};
 
 use crate::message::{AmbiguousFraming, Request, is_overwritten};
@@ -79,7 +79,7 @@ fn same_origin(
 ) -> HandlerResult<()> {
     let denied = |name: &str, value: &HeaderValue| {
         let header_text = String::from_utf8_lossy(value.as_bytes());
-        let problem = Problem::new(
+        let problem = Problem::new_v2(
             Code::CrossOriginDenied,
             format!("cross-origin {action} are not allowed {name}={header_text:?}"),
         );

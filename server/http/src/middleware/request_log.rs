@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use coracle_api::{Code, TraceParent};
+use coracle_api::{CodeV2 as Code, TraceParent};
 use coracle_raft::telemetry::request_trace::{self, TracedRequest};
 use coracle_store::Trace;
 use http::{HeaderMap, HeaderName, Method, StatusCode};

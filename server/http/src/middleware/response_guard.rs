@@ -57,7 +57,7 @@ pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) ->
     }
     let is_stream = matches!(response.body(), Body::Streamed(_));
     let GuardedRequest { app, auth, .. } = &guard.request;
-    let checked = guard.recheck(response.extensions().get().map(|PendingProblem(problem)| problem.code));
+    let checked = guard.recheck(response.extensions().get().map(|PendingProblem(problem)| problem.code_v2()));
     let counted = || if is_stream { auth.count_usage(app, UsageKind::Stream) } else { Ok(()) };
     if let Err(error) = checked.and_then(|()| counted()) {
         return audited(&mut guard, interrupted(route, error).into_response());
@@ -88,7 +88,8 @@ pub fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) 
             guard.request.auth = AuthContext::anonymous(principal);
         }
     }
-    let error = response.extensions().get().map(|PendingProblem(problem)| (problem.code, &*problem.detail));
+    let error =
+        response.extensions().get().map(|PendingProblem(problem)| (problem.code_v2(), &*problem.detail));
     guard.audit(error, || response.headers().get(REVISION)?.to_str().ok()?.parse().ok().map(Revision));
     response
 }

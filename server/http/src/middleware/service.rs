@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
+use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::AdmissionSlot;
 use futures::FutureExt;
 use http::{HeaderName, HeaderValue, Method, StatusCode, Version, header};
@@ -162,7 +162,7 @@ async fn delegated(
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer = match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client) } {
         Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
-        Err(error) if error.0.code == Code::HostNotAllowed => {
+        Err(error) if error.0.code_v2() == Code::HostNotAllowed => {
             Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
         }
         Err(error) => Err(error),
@@ -280,7 +280,7 @@ fn catch_panic(
         let (panic, traceparent) = (message.unwrap_or("unknown"), request_log::trace_field(record));
         tracing::error!(request = %id, traceparent, panic, "a request handler panicked");
         let detail = "internal server error; see this node's log for details";
-        Err(Problem::new(Code::Internal, detail).into())
+        Err(Problem::new_v2(Code::Internal, detail).into())
     };
     let answered = AssertUnwindSafe(request_log::in_trace(record, answer)).catch_unwind();
     answered.map(move |answered| answered.unwrap_or_else(panicked).unwrap_or_else(HttpError::into_response))
@@ -308,17 +308,17 @@ fn problem_response(
         problem = problem.with("traceparent", trace.to_string());
     }
     if let Some(record) = record {
-        record.problem = Some(problem.code);
+        record.problem = Some(problem.code_v2());
     }
-    if problem.code == Code::Unauthenticated {
+    if problem.code_v2() == Code::Unauthenticated {
         // The revision reveals how busy the cluster is, so hide it from unauthenticated clients.
         problem.revision = Some(0);
     } else if problem.revision.is_none() {
         problem.revision = Some(state.revision().0);
     }
     // Overload errors are counted but not logged, because logging would add to the load.
-    if problem.status >= 500 && problem.code != Code::Overloaded {
-        tracing::warn!(request = %id, traceparent, code = problem.code.as_str(), detail = ?problem.detail, "request failed");
+    if problem.status >= 500 && problem.code_v2() != Code::Overloaded {
+        tracing::warn!(request = %id, traceparent, code = problem.code_v2().as_str(), detail = ?problem.detail, "request failed");
     }
     let mut body = Vec::with_capacity(512);
     json::to_json(&mut body, &problem);
@@ -328,7 +328,7 @@ fn problem_response(
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
-    let sends_away = match problem.code {
+    let sends_away = match problem.code_v2() {
         // A healthy node also returns these codes, for a revision that does not exist or when its disk is slow.
         Code::NotReady | Code::CommitTimeout => state.is_cut_off(),
         _ => problem.retry == Retry::OtherNode,
@@ -337,11 +337,11 @@ fn problem_response(
     if sends_away {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    if let Some(after) = retry_after(problem.code) {
+    if let Some(after) = retry_after(problem.code_v2()) {
         let retry_hint = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
         headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_hint.unwrap_or(after.as_secs())));
     }
-    if problem.code == Code::Unauthenticated {
+    if problem.code_v2() == Code::Unauthenticated {
         for challenge in [BEARER_CHALLENGE, r#"Basic realm="coracle", charset="UTF-8""#] {
             headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use coracle_api::{Code, OCTET_STREAM, Problem, TEXT};
+use coracle_api::{CodeV2 as Code, OCTET_STREAM, Problem, TEXT};
 use coracle_app::request::body_budget::{BodyBudget, BudgetReservation, SMALL};
 use coracle_store::ContentType;
 use http::{HeaderMap, header};
@@ -115,7 +115,7 @@ async fn collect(
             && !taken_in.get_or_insert_with(|| BudgetReservation::empty(unsent.clone())).reserve(data.len())
         {
             drain(body).await;
-            return Err(Problem::new(
+            return Err(Problem::new_v2(
                 Code::Overloaded,
                 "too many large requests are in progress; retry later",
             )
@@ -162,7 +162,7 @@ pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
             }
             _ => continue,
         };
-        return Err(Problem::new(Code::UnsupportedMediaType, format!("{detail} {name}={value:?}")).into());
+        return Err(Problem::new_v2(Code::UnsupportedMediaType, format!("{detail} {name}={value:?}")).into());
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Parses `If-Held` guards: the claims that must still be held for a write to be applied.
 
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use coracle_app::App;
 use coracle_recipes::Condition::{IsLeader, LockHeld, PermitsHeld};
 use coracle_store::command::Condition;
@@ -23,7 +23,7 @@ impl HttpCall {
         }
         if guards.len() > limits::OPERATIONS {
             let detail = format!("too many guards max={}", limits::OPERATIONS);
-            return Err(Problem::new(Code::TooManyOps, detail).into());
+            return Err(Problem::new_v2(Code::TooManyOps, detail).into());
         }
         Ok(guards)
     }

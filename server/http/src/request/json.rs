@@ -4,7 +4,7 @@ mod error;
 pub mod shape;
 
 use bytes::Bytes;
-use coracle_api::{Code, Problem, text};
+use coracle_api::{CodeV2 as Code, Problem, text};
 use coracle_app::request::read::Freshness;
 use coracle_store::{Selection, View};
 use schemars::{JsonSchema, SchemaGenerator};
@@ -86,7 +86,7 @@ impl HttpCall {
             Some(other) if other.ends_with("+json") => Ok(bytes),
             Some(other) => {
                 let detail = format!("the content type must be application/json actual={other}");
-                Err(Problem::new(Code::UnsupportedMediaType, detail).into())
+                Err(Problem::new_v2(Code::UnsupportedMediaType, detail).into())
             }
         }
     }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use coracle_api::{Code, Problem, Span};
+use coracle_api::{CodeV2 as Code, Problem, Span};
 use http::Uri;
 use http::uri::PathAndQuery;
 use percent_encoding::percent_decode;
@@ -53,7 +53,7 @@ impl Query {
             if !part.is_empty() {
                 if params.len() == MAX_PARAMETERS {
                     let detail = format!("too many parameters max={MAX_PARAMETERS}");
-                    return Err(Problem::new(Code::InvalidArgument, detail)
+                    return Err(Problem::new_v2(Code::InvalidArgument, detail)
                         .with("max", MAX_PARAMETERS)
                         .into());
                 }
@@ -228,7 +228,7 @@ impl Query {
             Some(param) if self.params.iter().any(|p| p.consumed && p.name == param.name) => {
                 Err(bad_query(&param.name, "must not be repeated"))
             }
-            Some(param) => Err(Problem::new(
+            Some(param) => Err(Problem::new_v2(
                 Code::UnknownParameter,
                 format!("unknown query parameter for this request name={}", param.name),
             )
@@ -300,8 +300,11 @@ fn decode_name(raw: &str) -> HandlerResult<Cow<'static, str>> {
     }
     match String::from_utf8(decode(raw).into_owned()) {
         Ok(name) if name.len() <= 256 => Ok(Cow::Owned(name)),
-        _ => Err(Problem::new(Code::InvalidArgument, "a parameter name must be UTF-8 and at most 256 bytes")
-            .into()),
+        _ => Err(Problem::new_v2(
+            Code::InvalidArgument,
+            "a parameter name must be UTF-8 and at most 256 bytes",
+        )
+        .into()),
     }
 }
 
@@ -370,7 +373,7 @@ mod tests {
         assert!(detail(query.text("u")).contains("must be valid UTF-8"));
         assert!(detail(query.one_of("w", &[("a", ()), ("b", ())])).contains("one of a, b"));
         let problem = query.finish().unwrap_err().0;
-        assert_eq!((problem.code, &problem.extra["name"]), (Code::UnknownParameter, &"whatch".into()));
+        assert_eq!((problem.code_v2(), &problem.extra["name"]), (Code::UnknownParameter, &"whatch".into()));
         assert_eq!(problem.extra["known"], serde_json::json!(["big", "f", "m", "n", "t", "u", "w"]));
     }
 

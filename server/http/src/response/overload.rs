@@ -1,7 +1,7 @@
 //! Builds the `overloaded` response. Its body is serialized in advance, because it is needed when the node has no time
 //! to spare.
 
-use coracle_api::{Code, PROBLEM_JSON, Problem, TraceParent};
+use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Problem, TraceParent};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::message::request_id::RequestId;
@@ -18,7 +18,7 @@ impl OverloadResponse {
     pub fn new(max: usize) -> Self {
         let (id, revision) = ("{id}", u64::MAX);
         let detail = format!("too many concurrent requests; retry later max={max}");
-        let mut problem = Problem::new(Code::Overloaded, detail).with("max", max).at_revision(revision);
+        let mut problem = Problem::new_v2(Code::Overloaded, detail).with("max", max).at_revision(revision);
         problem.instance = Some(format!("/requests/{id}"));
         let text = serde_json::to_string(&problem).unwrap_or_default();
         let (head, rest) = text.split_once(id).unwrap_or_default();
@@ -65,8 +65,8 @@ mod tests {
         assert_eq!(response.headers()[header::CONTENT_TYPE], PROBLEM_JSON);
         assert_eq!(response.headers()[REVISION], "41");
         let Body::Whole(body) = response.into_body() else { panic!("the body is not a single buffer") };
-        let expected =
-            Problem::new(Code::Overloaded, "too many concurrent requests; retry later max=7").with("max", 7);
+        let expected = Problem::new_v2(Code::Overloaded, "too many concurrent requests; retry later max=7")
+            .with("max", 7);
         let mut expected = expected.at_revision(41).with("traceparent", trace);
         expected.instance = Some(format!("/requests/{id}"));
         assert_eq!(std::str::from_utf8(&body).unwrap(), serde_json::to_string(&expected).unwrap());

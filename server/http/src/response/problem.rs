@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use coracle_app::error::rejection;
 use coracle_app::{ApiError, ErrorDetails, ErrorField};
 use coracle_raft::node::{MemberError, RenewError, Unavailable};
@@ -80,8 +80,9 @@ impl From<ApiError> for HttpError {
             Some("name") => Problem::invalid("path", "name", detail),
             // The list in the body of a request for several objects.
             Some("items") => Problem::invalid("body", "body", format!("items: {detail}")),
+            Some("body") => Problem::invalid("body", "body", detail),
             Some(name) => Problem::invalid("query", name, detail),
-            None => Problem::new(code, detail),
+            None => Problem::new_v2(code, detail),
         };
         (problem.effect, problem.revision) = (effect, revision.map(|revision| revision.0));
         for (name, fact) in facts {

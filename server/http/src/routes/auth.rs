@@ -1,6 +1,6 @@
 //! The routes for authentication, roles, users and tokens.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
 };
 use coracle_api::auth::{

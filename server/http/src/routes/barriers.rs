@@ -1,6 +1,6 @@
 //! The routes for barriers.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     AlreadyExists, BarrierBroken, BarrierNotFound, BarrierWaiting, CursorExpired, MemberNotFound, NotHolder,
     SessionExpired, TooManyWaiters,
 };

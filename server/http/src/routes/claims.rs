@@ -1,6 +1,6 @@
 //! The routes for semaphores and elections.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     ElectionVacant, LimitMismatch, NotElected, NotHolder, NotLeader, PermitsExhausted, SemaphoreNotFound,
     SessionExpired, TooManyWaiters, WouldDeadlock,
 };

@@ -1,6 +1,6 @@
 //! The routes for cluster membership, maintenance, monitoring and documentation.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     AlreadyExists, Compacted, DiskFull, MemberNotFound, NotCaughtUp, RouteNotFound, SetByFlags,
     TooManyStreams, WouldLoseQuorum,
 };

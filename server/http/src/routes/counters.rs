@@ -1,6 +1,6 @@
 //! The routes for counters and latches.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     AlreadyExists, LatchClosed, LatchNotFound, MemberNotFound, OutOfRange, RevisionMismatch,
 };
 use coracle_api::{Counted, CountedDown, Counter, Deleted, Latch, LatchConfig, PageV2};
@@ -77,6 +77,6 @@ fn latch_rows() -> Vec<Endpoint> {
             .params(&[ID]).mutating().responses::<CountedDown>(200).problems(&[LatchNotFound, MemberNotFound]),
         post("/v1/latches/{name}/await", latches::wait).summary("Wait until a latch is open.")
             .params(&[WAIT, KEEP.requires("")]).responses::<Latch>(200).responses::<Latch>(202)
-            .problems(&[LatchNotFound, LatchClosed, coracle_api::Code::TooManyWaiters]),
+            .problems(&[LatchNotFound, LatchClosed, coracle_api::CodeV2::TooManyWaiters]),
     ]
 }

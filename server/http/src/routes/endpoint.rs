@@ -4,7 +4,7 @@
 //! the reverse. Builder methods such as `with_consistency`, `with_watch`, `paginated` and `mutating` add groups of
 //! related parameters.
 
-use coracle_api::{Code, Frame};
+use coracle_api::{CodeV2 as Code, Frame};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 

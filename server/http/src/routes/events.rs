@@ -1,6 +1,6 @@
 //! The routes that report the activity of all resource types.
 
-use coracle_api::{ChangesFrame, Code, Event, History};
+use coracle_api::{ChangesFrame, CodeV2 as Code, Event, History};
 
 use crate::handlers::events::{self, changes, history};
 use crate::routes::endpoint::{Endpoint, get};

@@ -1,6 +1,6 @@
 //! The routes for fences.
 
-use coracle_api::Code::{CursorExpired, FenceStale};
+use coracle_api::CodeV2::{CursorExpired, FenceStale};
 use coracle_api::{Deleted, Fence, FencePassed, PageV2};
 
 use crate::handlers::fences::{self, TOKEN_MAX};

@@ -1,6 +1,6 @@
 //! The routes for groups.
 
-use coracle_api::Code::MemberNotFound;
+use coracle_api::CodeV2::MemberNotFound;
 use coracle_api::{Group, GroupMember, HoldFrame, Joined, Left, PageV2};
 use coracle_recipes::group::{MAX_MEMBERS, MAX_SLOTS};
 

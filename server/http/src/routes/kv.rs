@@ -1,6 +1,6 @@
 //! The routes for keys and transactions.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     Compacted, DuplicateKey, KeyNotFound, MethodNotAllowed, NotHolder, NotLeader, OutOfRange, QueueFull,
     QueueKindMismatch, ReceiptStale, RevisionMismatch, SessionExpired, SubscriptionNotFound, TopicFull,
 };

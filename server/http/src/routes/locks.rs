@@ -1,6 +1,6 @@
 //! The routes for locks.
 
-use coracle_api::Code::{LockHeld, LockNotFound, NotHolder, SessionExpired, TooManyWaiters, WouldDeadlock};
+use coracle_api::CodeV2::{LockHeld, LockNotFound, NotHolder, SessionExpired, TooManyWaiters, WouldDeadlock};
 use coracle_api::{
     AcquireMany, Acquired, AcquiredMany, Broken, HoldFrame, Lock, LockConfig, PageV2, Released, Renewed,
     Waiting,

@@ -21,6 +21,8 @@ mod groups;
 mod kv;
 mod locks;
 mod queues;
+mod rates;
+mod schedules;
 mod services;
 mod sessions;
 mod topics;
@@ -37,6 +39,8 @@ pub fn route_groups() -> Vec<RouteGroup> {
         services::group(),
         locks::group(),
         queues::group(),
+        schedules::group(),
+        rates::group(),
         barriers::group(),
         topics::group(),
         claims::semaphore_group(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use coracle_api::{Code, PROBLEM_JSON, Span, schema};
+use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Span, schema};
 use coracle_app::stream::watch;
 use http::{HeaderValue, Method, header};
 use serde_json::{Map, Value, json};

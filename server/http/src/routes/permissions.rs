@@ -79,7 +79,10 @@ impl RoutePermission {
             (_, _, [_, "subscriptions", ..]) => return Self::Subscription(Some(Verb::Write)),
             ("DELETE", "locks" | "semaphores", [_]) | (_, _, [_, "break"]) => Verb::Break,
             ("PUT", "counters", _) => Verb::Write,
-            ("PUT", _, [_]) | ("DELETE", "services", [_]) | (_, "queues", [_, "close"]) => Verb::Configure,
+            ("PUT", _, [_])
+            | ("DELETE", "services", [_])
+            | (_, "queues", [_, "close"])
+            | (_, "schedules", [_, "pause" | "resume"]) => Verb::Configure,
             ("DELETE", _, [] | [_] | [_, "messages", _]) | (_, _, [_, "purge"]) => Verb::Purge,
             _ => Verb::Write,
         };

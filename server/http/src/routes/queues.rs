@@ -1,11 +1,11 @@
 //! The routes for queues.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     CursorExpired, FenceStale, MessageNotFound, NotConsumer, QueueFull, QueueKindMismatch, QueueNotEmpty,
     QueueNotFound, ReceiptStale, SessionExpired, SessionRequired, TooManyWaiters, UnsupportedMediaType,
 };
 use coracle_api::queue::{
-    Consuming, Controlled, CountV2, Message, QueueConfig, QueueV2, ReceivedV2, Sent, SentOneOrMany,
+    Consuming, Controlled, CountV2, Message, QueueConfigV2, QueueV2, ReceivedV2, Sent, SentOneOrMany,
 };
 use coracle_api::{Deleted, HoldFrame, PageV2, Receipts, SettledManyV2, Span};
 use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
@@ -22,12 +22,12 @@ const SHORTEST: Span = Span::from_millis_saturating(MIN_VISIBILITY.0);
 
 const SEND: &[ParamSpec] = &[
     ParamSpec::new("priority", ParamKind::Number(0, 9)).description("In a queue of kind `priority`, messages with a higher priority are delivered first."),
-    ParamSpec::name("group").description("The message group. At most one message of a group is in flight at a time."),
+    ParamSpec::name("group").description("The message group. By default, one message of a group is in flight at a time."),
     ParamSpec::duration("delay", Span::ZERO, LONGEST).description("Do not deliver the message before this much time has passed."),
     ParamSpec::duration("ttl", Span::ZERO, LONGEST)
         .description("The message expires after this time. In a barrier queue, the item is instead attached to a private session with this TTL.")
         .example("1h"),
-    ParamSpec::name("dedup_id").description("A message with the same ID within the queue's `dedup_window` is treated as a duplicate."),
+    ParamSpec::name("dedup_id").description("A message with the same ID is a duplicate within the queue's `dedup_window` or, with `dedup=while_waiting`, until the first is delivered."),
     ParamSpec::name("id").description("The producer's ID for an item in a barrier queue, which counts once per generation."),
     ParamSpec::session("session").description("In a barrier queue, withdraw the item if this session ends before the release."),
     HOLD,
@@ -98,7 +98,7 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),
         put("/v1/queues/{name}", queues::configure).with_values().summary("Configure a queue.")
-            .json::<QueueConfig>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
+            .json::<QueueConfigV2>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
             .responses::<QueueV2>(200).responses::<QueueV2>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
         delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
             .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use coracle_api::{Code, Problem};
+use coracle_api::{CodeV2 as Code, Problem};
 use coracle_app::App;
 use coracle_store::auth::{SessionAccess, Verb};
 use http::Method;
@@ -94,7 +94,7 @@ pub fn resolve(method: &Method, path: &str) -> (&'static str, HandlerResult<&'st
     }
     let Ok(found) = table().at(path) else {
         let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
-        return ("other", Err(Problem::new(Code::RouteNotFound, detail).into()));
+        return ("other", Err(Problem::new_v2(Code::RouteNotFound, detail).into()));
     };
     let PathRoutes { path, methods } = found.value;
     let of = |method: &Method| methods.iter().find(|route| route.method == method);
@@ -127,7 +127,7 @@ fn method_not_allowed(method: &Method, path: &str, methods: &[MethodRoute]) -> H
         allowed.insert(get + 1, "HEAD");
     }
     let detail = format!("this path does not support the method method={method} path={path}");
-    Problem::new(Code::MethodNotAllowed, detail).with("allowed", allowed.join(", ")).into()
+    Problem::new_v2(Code::MethodNotAllowed, detail).with("allowed", allowed.join(", ")).into()
 }
 
 fn is_key(path: &str) -> bool {
@@ -162,7 +162,7 @@ mod tests {
 
     fn route(method: &Method, path: &str) -> (&'static str, Option<Code>) {
         let (route, handler) = resolve(method, path);
-        (route, handler.err().map(|error| error.0.code))
+        (route, handler.err().map(|error| error.0.code_v2()))
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
     fn method_not_allowed_lists_the_allowed_methods() {
         let (route, handler) = resolve(&Method::DELETE, "/v1/locks/a/acquire");
         let problem = handler.err().expect("refused").0;
-        assert_eq!((route, problem.code), ("/v1/locks/{name}/acquire", Code::MethodNotAllowed));
+        assert_eq!((route, problem.code_v2()), ("/v1/locks/{name}/acquire", Code::MethodNotAllowed));
         assert_eq!(problem.extra["allowed"], "POST");
         let (_, handler) = resolve(&Method::POST, "/v1/locks/a");
         assert_eq!(handler.err().expect("refused").0.extra["allowed"], "GET, HEAD, PUT, DELETE");

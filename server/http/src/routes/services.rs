@@ -1,6 +1,6 @@
 //! The routes for service discovery.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     InstanceNotFound, InstanceReplaced, NoHealthyInstance, ServiceNotFound, SessionExpired, TooManyWaiters,
 };
 use coracle_api::{

@@ -1,6 +1,6 @@
 //! The routes for sessions.
 
-use coracle_api::Code::{SessionExpired, SessionNotFound};
+use coracle_api::CodeV2::{SessionExpired, SessionNotFound};
 use coracle_api::{
     HoldFrame, PageV2, Session, SessionBrief, SessionClosed, SessionCreate, SessionCreated, SessionRenew,
     SessionRenewed,

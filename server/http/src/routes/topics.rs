@@ -1,6 +1,6 @@
 //! The routes for topics and their subscriptions.
 
-use coracle_api::Code::{
+use coracle_api::CodeV2::{
     CursorExpired, MessageNotFound, ReceiptStale, SeqMismatch, SessionExpired, SessionRequired,
     SubscriptionBusy, SubscriptionNotFound, TooLarge, TooManyInFlight, TooManyWaiters, TopicFull,
     TopicNotFound, UnsupportedMediaType,

@@ -1,6 +1,6 @@
 //! The routes for key versions.
 
-use coracle_api::Code::{AlreadyExists, Compacted, CursorExpired, EpochChanged, RevisionMismatch};
+use coracle_api::CodeV2::{AlreadyExists, Compacted, CursorExpired, EpochChanged, RevisionMismatch};
 use coracle_api::{Deleted, KeyDiff, KeyVersions, RolledBack, VersionPolicies, VersionPolicy};
 use coracle_store::limits;
 

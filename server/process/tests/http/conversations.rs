@@ -248,6 +248,10 @@ impl ConversationRunner {
             ("deadline", "<time>"),
             ("released", "<time>"),
             ("next_cursor", "<cursor>"),
+            ("full_at", "<time>"),
+            ("next_delivery", "<time>"),
+            ("ended", "<time>"),
+            ("retry_after", "<span>"),
         ] {
             let before = format!("\"{member}\":\"");
             let mut from = 0;
@@ -355,4 +359,7 @@ conversations! {
     fences
     queues
     barrier_queues
+    queue_flow
+    rates
+    schedules
 }

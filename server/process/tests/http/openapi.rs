@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use jsonschema::Validator;
 use serde_json::{Value, json};
 

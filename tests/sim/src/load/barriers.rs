@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::claim::claiming_session;
 use coracle_app::resources::barrier;
 use coracle_app::{ApiError, Caller, ErrorField};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::resources::counter::{self, CounterUpdate};
 use coracle_app::{AppReply, Caller};
 use coracle_recipes::counter::Add;

@@ -6,7 +6,7 @@ mod model;
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::resources::{kv, session};
 use coracle_app::stream::hold::HoldStreamFrame;
 use coracle_app::wait::renewals::NOT_RENEWED;

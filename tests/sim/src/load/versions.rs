@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::resources::{kv, versions};
 use coracle_app::{ApiError, App};
 use coracle_store::command::{Delete, Precondition, Put};

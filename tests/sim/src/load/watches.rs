@@ -5,7 +5,7 @@ mod position;
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::App;
 use coracle_app::request::read::{Freshness, LongPoll};
 use coracle_app::stream::watch::{OnGap, WatchScope, WatchSnapshotKind, WatchStart};

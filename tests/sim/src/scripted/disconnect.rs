@@ -12,7 +12,7 @@ use coracle_app::resources::{service, session};
 use coracle_app::{ApiError, App, Caller};
 use coracle_raft::Node;
 use coracle_recipes::queue::barrier::{BarrierQueueConfig, DeliveryMode};
-use coracle_recipes::queue::{Config, Kind, QueueReceiveOptions, Send};
+use coracle_recipes::queue::{Config, FlowChange, Kind, QueueReceiveOptions, Send};
 use coracle_recipes::service::{InstanceDescription, InstanceRef, Register, Status, claimed_resource};
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Millis, Principal, SessionId};
@@ -123,7 +123,7 @@ fn batch_is_requeued_if_client_disconnects_before_response() {
                     ..BarrierQueueConfig::default()
                 };
                 let config = Config { kind: Kind::Barrier, barrier: Some(barrier), ..Config::default() };
-                queue::configure(&app, ann(&app), &name, config).await?;
+                queue::configure(&app, ann(&app), &name, config, FlowChange::default()).await?;
                 let messages = vec![message(b"part"[..].into())];
                 queue::send(
                     &app,

@@ -187,6 +187,12 @@ class QueueConfigRequest(TypedDict, total=False):
     retry: QueueBackoffRequest
     single_active: bool
     visibility: Duration
+    burst: int
+    dedup: str
+    group_concurrency: int
+    max_in_flight: int
+    order: str
+    rate: str
 
 
 class QueueFinalizerRequest(TypedDict, total=False):
@@ -246,6 +252,27 @@ class RoleLimitsRequest(TypedDict, total=False):
     sessions: int
     streams: int
     waits: int
+
+
+class ScheduleConfigRequest(TypedDict, total=False):
+    """Body of `PUT /v1/schedules/{name}`."""
+    at: str
+    catch_up: str
+    catch_up_limit: int
+    cron: str
+    every: Duration
+    grace: Duration
+    jitter: Duration
+    message: ScheduleMessageRequest
+    on_overlap: str
+    queue: str
+    topic: str
+    zone: str
+
+
+class ScheduleMessageRequest(TypedDict, total=False):
+    """The message that a schedule sends."""
+    value: ValueLike
 
 
 class SemaphoreConfig(TypedDict, total=False):

@@ -1162,6 +1162,127 @@ class AsyncApi(PlainCalls):
             "to": to, "if_held": if_held}, needs_key=True,
         )
 
+    async def rates_delete(
+        self, name: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Refill a rate limit's bucket."""
+        return await self._call(
+            "DELETE", f"/v1/rates/{segment(name, 'name')}", models.Deleted, {"if_held": if_held}, needs_key=True,
+        )
+
+    async def rates_get(
+        self, name: str, *, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+    ) -> models.RateLimit | None:
+        """Get a rate limit without taking a token."""
+        return await self._call_optional(
+            "GET", f"/v1/rates/{segment(name, 'name')}", models.RateLimit, {"consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
+        )
+
+    async def rates_list(
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
+    ) -> models.RateLimitPage | None:
+        """List the rate limits that are in use."""
+        return await self._call_optional(
+            "GET", "/v1/rates", models.RateLimitPage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
+        )
+
+    async def rates_take(
+        self, name: str, *, rate: str, burst: int | None = None, tokens: int | None = None,
+        wait: Duration | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.RateTaken:
+        """Take tokens, or wait for them."""
+        return await self._call(
+            "POST", f"/v1/rates/{segment(name, 'name')}/take", models.RateTaken, {"rate": rate, "burst": burst,
+            "tokens": tokens, "wait": wait, "if_held": if_held}, needs_key=True,
+        )
+
+    async def schedules_delete(
+        self, name: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Delete a schedule, but not the messages that it has sent."""
+        return await self._call(
+            "DELETE", f"/v1/schedules/{segment(name, 'name')}", models.Deleted, {"if_held": if_held}, needs_key=True,
+        )
+
+    async def schedules_delete_many(
+        self, *, prefix: str | None = None, all: bool | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Delete all schedules whose names start with a prefix."""
+        return await self._call(
+            "DELETE", "/v1/schedules", models.Deleted, {"prefix": prefix, "all": all, "if_held": if_held},
+            needs_key=True,
+        )
+
+    async def schedules_get(
+        self, name: str, *, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+    ) -> models.Schedule | None:
+        """Get a schedule with its next times and recent runs."""
+        return await self._call_optional(
+            "GET", f"/v1/schedules/{segment(name, 'name')}", models.Schedule, {"consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
+        )
+
+    async def schedules_list(
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
+    ) -> models.SchedulePage | None:
+        """List schedules."""
+        return await self._call_optional(
+            "GET", "/v1/schedules", models.SchedulePage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
+        )
+
+    async def schedules_pause(
+        self, name: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Schedule:
+        """Pause a schedule."""
+        return await self._call(
+            "POST", f"/v1/schedules/{segment(name, 'name')}/pause", models.Schedule, {"if_held": if_held},
+            needs_key=True,
+        )
+
+    async def schedules_put(
+        self, name: str, body: bodies.ScheduleConfigRequest, *, if_held: Sequence[str] | None = None,
+    ) -> models.Schedule:
+        """Create or replace a schedule."""
+        return await self._call(
+            "PUT", f"/v1/schedules/{segment(name, 'name')}", models.Schedule, {"if_held": if_held}, json=body,
+            needs_key=True,
+        )
+
+    async def schedules_resume(
+        self, name: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.Schedule:
+        """Resume a schedule, without firing the times of the pause."""
+        return await self._call(
+            "POST", f"/v1/schedules/{segment(name, 'name')}/resume", models.Schedule, {"if_held": if_held},
+            needs_key=True,
+        )
+
+    async def schedules_trigger(
+        self, name: str, *, if_held: Sequence[str] | None = None,
+    ) -> models.ScheduleTriggered:
+        """Run a schedule now, in addition to its due times."""
+        return await self._call(
+            "POST", f"/v1/schedules/{segment(name, 'name')}/trigger", models.ScheduleTriggered, {"if_held": if_held},
+            needs_key=True,
+        )
+
     async def semaphores_acquire(
         self, name: str, *, permits: int | None = None, limit: int | None = None, wait: Duration | None = None,
         keep: bool | None = None, owner: str | None = None, note: str | None = None, session: str | None = None,
@@ -1880,6 +2001,18 @@ class Api(PlainCalls):
     queues_redrive = blocking(AsyncApi.queues_redrive)
     queues_renew = blocking(AsyncApi.queues_renew)
     queues_transfer = blocking(AsyncApi.queues_transfer)
+    rates_delete = blocking(AsyncApi.rates_delete)
+    rates_get = blocking(AsyncApi.rates_get)
+    rates_list = blocking(AsyncApi.rates_list)
+    rates_take = blocking(AsyncApi.rates_take)
+    schedules_delete = blocking(AsyncApi.schedules_delete)
+    schedules_delete_many = blocking(AsyncApi.schedules_delete_many)
+    schedules_get = blocking(AsyncApi.schedules_get)
+    schedules_list = blocking(AsyncApi.schedules_list)
+    schedules_pause = blocking(AsyncApi.schedules_pause)
+    schedules_put = blocking(AsyncApi.schedules_put)
+    schedules_resume = blocking(AsyncApi.schedules_resume)
+    schedules_trigger = blocking(AsyncApi.schedules_trigger)
     semaphores_acquire = blocking(AsyncApi.semaphores_acquire)
     semaphores_delete = blocking(AsyncApi.semaphores_delete)
     semaphores_get = blocking(AsyncApi.semaphores_get)

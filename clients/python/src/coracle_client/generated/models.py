@@ -682,8 +682,10 @@ class Limits(Model):
     comment_bytes_max: int | None
     instance_note_bytes_max: int | None
     keep_deleted_max: timedelta | None
+    rate_tokens_max: int | None
     rollback_bytes_max: int | None
     rollback_keys_max: int | None
+    schedule_value_bytes_max: int | None
     versioned_prefixes_max: int | None
     versions_per_key_max: int | None
 
@@ -926,7 +928,15 @@ class Queue(Model):
     oldest: datetime | None
     oldest_age: timedelta | None
     totals: QueueTotals | None
+    burst: int | None
+    dedup: str | None
+    group_concurrency: int | None
+    max_in_flight: int | None
+    next_delivery: datetime | None
+    order: str | None
     overdue_since: datetime | None
+    rate: str | None
+    waiting_for: str | None
 
 
 class QueueBackoff(Model):
@@ -966,6 +976,12 @@ class QueueConfig(Model):
     retention: timedelta | None
     retry: QueueBackoff | None
     visibility: timedelta | None
+    burst: int | None
+    dedup: str | None
+    group_concurrency: int | None
+    max_in_flight: int | None
+    order: str | None
+    rate: str | None
 
 
 class QueueConsumer(Model):
@@ -1070,6 +1086,7 @@ class QueueMessage(Model):
     valid_for: timedelta | None
     value: Value
     value_size: int | None
+    waiting_for: str | None
 
 
 class QueueMessagePage(Model):
@@ -1142,6 +1159,32 @@ class QueueTotals(Model):
     since: datetime
 
 
+class RateLimit(Model):
+    """Response of `GET /v1/rates/{name}`: a token bucket that is in use."""
+    burst: int
+    full_at: datetime
+    name: str
+    rate: str
+    remaining: int
+
+
+class RateLimitPage(Model):
+    """One page of a list, at one revision."""
+    items: list[RateLimit]
+    revision: int
+    count: int | None
+    next_cursor: str | None
+    scanned: int | None
+
+
+class RateTaken(Model):
+    """Response of `POST /v1/rates/{name}/take`."""
+    allowed: bool
+    remaining: int
+    retry_after: timedelta
+    revision: int
+
+
 class Receipts(Model):
     """A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`."""
     receipts: list[str]
@@ -1195,6 +1238,73 @@ class RolledBack(Model):
     revision: int
     skipped: int
     written: int
+
+
+class Schedule(Model):
+    """Response of `GET /v1/schedules/{name}`."""
+    config: ScheduleConfig
+    name: str
+    next: list[datetime]
+    paused: bool
+    runs: list[ScheduleRun]
+    totals: ScheduleTotals
+    blocked: str | None
+
+
+class ScheduleConfig(Model):
+    """Body of `PUT /v1/schedules/{name}`."""
+    at: datetime | None
+    catch_up: str | None
+    catch_up_limit: int | None
+    cron: str | None
+    every: timedelta | None
+    grace: timedelta | None
+    jitter: timedelta | None
+    message: ScheduleMessage | None
+    on_overlap: str | None
+    queue: str | None
+    topic: str | None
+    zone: str | None
+
+
+class ScheduleMessage(Model):
+    """The message that a schedule sends."""
+    value: Value
+
+
+class SchedulePage(Model):
+    """One page of a list, at one revision."""
+    items: list[Schedule]
+    revision: int
+    count: int | None
+    next_cursor: str | None
+    scanned: int | None
+
+
+class ScheduleRun(Model):
+    """What became of one due time or trigger, or of several consecutive times that were skipped or missed."""
+    count: int
+    id: str
+    state: str
+    time: datetime
+    ended: datetime | None
+    message_id: str | None
+
+
+class ScheduleTotals(Model):
+    """The counts of a schedule's runs."""
+    cancelled: int
+    failed: int
+    fired: int
+    missed: int
+    skipped: int
+    succeeded: int
+
+
+class ScheduleTriggered(Model):
+    """Response of `POST /v1/schedules/{name}/trigger`."""
+    revision: int
+    run: ScheduleRun
 
 
 class Semaphore(Model):

@@ -1,7 +1,7 @@
 //! Turns the objects that a list returns with `attention=true` into attention items.
 
 use coracle_api::{AttentionItem, Severity};
-use coracle_recipes::{self as recipes, lock, queue, semaphore, service, survey};
+use coracle_recipes::{self as recipes, lock, queue, schedule, semaphore, service, survey};
 use coracle_store::{Store, View};
 
 use super::{named, quantity};
@@ -91,6 +91,7 @@ fn condition(family: &str) -> &'static str {
         "elections" => "has no leader",
         "queues" => "has dead letters or an overdue delivery, or is paused or broken",
         "services" => "has an unhealthy or ejected instance, or no instance",
+        "schedules" => "cannot fire, or has failed or missed its latest run",
         "topics" => "has a subscription that lags or has dead letters",
         "sessions" => "is suspect or stalled",
         _ => "is in an unusual state",
@@ -110,6 +111,7 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
         "locks" => waiters(lock::waiting(view, name)),
         "semaphores" => semaphore::read(view, name, 0).and_then(|it| waiters(it.waiting as u64)),
         "queues" => explain_queue(view, name),
+        "schedules" => explain_schedule(view, name),
         "services" => explain_service(view, name),
         _ => None,
     };
@@ -132,6 +134,14 @@ fn explain_queue(view: View<'_>, name: &str) -> Option<AttentionItem> {
     Some(warning(
         "objects",
         format!("A message of the queue `{name}` has been in flight since {since}. {advice}"),
+    ))
+}
+
+fn explain_schedule(view: View<'_>, name: &str) -> Option<AttentionItem> {
+    let reason = schedule::read_state(view, name)?.blocked?;
+    Some(warning(
+        "objects",
+        format!("The schedule `{name}` cannot fire, and keeps trying. The cause is: {reason}."),
     ))
 }
 

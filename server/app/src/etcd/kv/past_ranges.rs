@@ -8,7 +8,7 @@
 //! A range at a revision that this node has not applied stays with the state machine. If that revision is archived by
 //! the time the entry is applied, the entry is rejected without effect, and this node reads the range and tries again.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::Revision;
 use coracle_store::etcd::{
     EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, TXN_RESPONSE_BYTES,

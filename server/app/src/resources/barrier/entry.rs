@@ -1,6 +1,6 @@
 //! Entering and leaving a barrier. An entry is a claim that is granted when all parties have arrived.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Outcome, Rejection};
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Attach, Event, Selection, SessionId, Store, Timestamp};

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::{HistoryError, Key, Record, Revision, Selection, Timestamp};
 
 use crate::{ApiError, App};

@@ -2,8 +2,8 @@
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
-use coracle_recipes::queue::{self, Config, Operation, Outcome, Rejection, Statistics};
-use coracle_store::{SessionId, Store};
+use coracle_recipes::queue::{self, Config, FlowChange, Operation, Outcome, Rejection, Statistics};
+use coracle_store::{FeatureLevel, SessionId, Store};
 
 use super::{QUEUES, QueueSnapshot, moved};
 use crate::error::queue::rejection_error;
@@ -37,8 +37,15 @@ pub async fn configure(
     caller: Caller,
     name: &str,
     config: Config,
+    flow: FlowChange,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
-    let done = app.run_recipe(caller, Operation::Configure(name.into(), Some(config.clone()))).await?;
+    let operation = if flow == FlowChange::default() {
+        Operation::Configure(name.into(), Some(config.clone()))
+    } else {
+        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+        Operation::ConfigureFlow(name.into(), config.clone(), flow)
+    };
+    let done = app.run_recipe(caller, operation).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
         let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };

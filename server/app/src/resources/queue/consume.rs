@@ -4,7 +4,7 @@
 //! `max` messages are in flight at a time, and each settled message makes room for the next. The deliveries are
 //! attached to the stream's session, so they return to the queue when it ends.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::RecipeOperation;
 use coracle_recipes::queue::{
     self, ActiveConsumer, Delivered, Operation, Outcome, QueueReceiveOptions, Receive, ReceiverState, Ticket,

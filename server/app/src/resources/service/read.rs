@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_raft::runtime::run_blocking;
 use coracle_recipes::service::{
     self, Filter, PickRequest, PickResult, Settings, StoredInstance, is_protection_active,

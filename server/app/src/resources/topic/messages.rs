@@ -1,6 +1,6 @@
 //! Reads pages of a topic's messages from a start position, immediately or after waiting for the first one.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes::topic::{self, LocatedMessage, MessagePosition, ScanLimits};
 use coracle_store::{Revision, Store, Timestamp, View};
 use tokio::time::Instant;

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::topic::{
     self, MessagePosition, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, Subscription,

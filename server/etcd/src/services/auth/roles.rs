@@ -1,6 +1,6 @@
 //! The role methods of etcd's Auth service. They change only a role's rules for keys, and preserve everything else.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::rules;
 use coracle_app::{ApiError, etcd};

@@ -1,6 +1,6 @@
 //! The user methods of etcd's Auth service, which manage users, their passwords and their roles.
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_api::auth::Secret;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::{ApiError, etcd};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::auth::{AuthContext, UsageKind};
 use coracle_app::{ApiError, App, etcd};
 use coracle_store::auth::Verb;

@@ -1,6 +1,6 @@
 //! Handlers that query the access configuration: permission checks, the dry run, and a user's logins.
 
-use coracle_api::{Code, Page, Problem, auth as api};
+use coracle_api::{CodeV2 as Code, Page, Problem, auth as api};
 use coracle_app::auth::{admin, rules};
 use coracle_store::auth::{AccessToken, AuthKeyKind, User};
 use http::StatusCode;
@@ -12,7 +12,7 @@ use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::respond;
 
 fn invalid(detail: impl Into<String>) -> HttpError {
-    Problem::new(Code::InvalidArgument, detail).into()
+    Problem::new_v2(Code::InvalidArgument, detail).into()
 }
 
 /// `GET /v1/auth/check`

@@ -74,7 +74,7 @@ fn attribute_to_user(call: &HttpCall, user: &str, answer: HandlerResult) -> Resp
     let mut response = answer.unwrap_or_else(HttpError::into_response);
     // An error that is not an auth failure says nothing about the user, so it is not attributed to one.
     let is_of_user =
-        response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.code).is_some());
+        response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.code_v2()).is_some());
     let who = is_of_user.then(|| {
         call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, ""))
     });

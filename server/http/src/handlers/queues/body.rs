@@ -14,7 +14,7 @@ use coracle_recipes::queue::{
 };
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 
-use super::{config, receipt};
+use super::{config, flow, receipt};
 use crate::response::json;
 use crate::response::wire as ids;
 
@@ -141,6 +141,7 @@ pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Messag
 pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageV2 {
     let mut message = wire::MessageV2::from(item(details));
     message.owner = text(details.owner.as_deref());
+    message.waiting_for = details.waiting_for.map(flow::waiting_for);
     message.value_size = is_preview.then_some(details.value_size as u64);
     message.truncated = details.value.len() < details.value_size;
     message
@@ -264,6 +265,7 @@ pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {
     body.draining = progress.as_ref().and_then(draining);
     body.generations_waiting = progress.as_ref().map(|progress| progress.waiting);
     body.totals = seen.totals.map(totals);
+    flow::add_to(&mut body, seen.config.flow(), seen.throttle);
     body.overdue_since = seen.overdue_since.map(instant);
     body
 }

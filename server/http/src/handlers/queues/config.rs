@@ -80,7 +80,7 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
 }
 
 /// Validates the requested configuration of the queue `name` and converts it to its stored form.
-pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfig) -> HandlerResult<Config> {
+pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfigV2) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
     let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
     if let Some(dead_letter) = &mut wanted.dead_letter {
@@ -138,6 +138,7 @@ pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Handle
         single_active: wanted.single_active,
         paused: wanted.paused,
         implied: None,
+        flow: None,
         barrier: match (wanted.kind, wanted.barrier) {
             (wire::QueueKind::Barrier, requested) => {
                 Some(barrier_from_json(app, requested.unwrap_or_default())?)
@@ -148,7 +149,7 @@ pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Handle
     })
 }
 
-fn check_range(what: &str, number: Option<u64>, min: u64, max: u64) -> HandlerResult<()> {
+pub fn check_range(what: &str, number: Option<u64>, min: u64, max: u64) -> HandlerResult<()> {
     match number {
         Some(number) if !(min..=max).contains(&number) => {
             Err(bad_body(format!("{what}: must be an integer min={min} max={max} actual={number}")))

@@ -1,6 +1,6 @@
 //! Handler for receiving from a queue: as one response, as a stream, or by reading a broadcast generation.
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_app::AppReply;
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived, ReceiveRequest};

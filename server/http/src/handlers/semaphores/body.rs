@@ -1,6 +1,6 @@
 //! Serializes semaphores and the results of semaphore operations.
 
-use coracle_api::{self as api, Code, Granted, HoldFrame, Span};
+use coracle_api::{self as api, CodeV2 as Code, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
 use coracle_app::resources::semaphore::{SemaphoreBroken, SemaphoreClaim};
 use coracle_recipes::semaphore::{Hold, SemaphoreDetails, SemaphorePosition};

@@ -1,6 +1,6 @@
 //! Handlers for durable subscriptions: create, inspect, seek and delete them, and settle their deliveries by receipt.
 
-use coracle_api::{self as api, Code, Problem, Span};
+use coracle_api::{self as api, CodeV2 as Code, Problem, Span};
 use coracle_app::resources::topic as app;
 use coracle_app::resources::topic::TOPICS;
 use coracle_recipes as recipes;
@@ -37,7 +37,7 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     let subject = subject(&call)?;
     let pagination = Pagination::parse(&mut call, &[b"subscriptions", subject.as_bytes()])?;
     let selection = recipes::selection(topic::NAME, &subject)
-        .ok_or_else(|| Problem::new(Code::Internal, "the topic recipe is not registered"))?;
+        .ok_or_else(|| Problem::new_v2(Code::Internal, "the topic recipe is not registered"))?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
         return Ok(unchanged);
     }
@@ -208,5 +208,5 @@ async fn settle(
     }
     let detail =
         format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
-    Err(Problem::new(Code::ReceiptStale, detail).with("items", items).at_revision(revision).into())
+    Err(Problem::new_v2(Code::ReceiptStale, detail).with("items", items).at_revision(revision).into())
 }

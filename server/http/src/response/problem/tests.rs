@@ -11,8 +11,14 @@ fn summary(error: &HttpError) -> String {
     let (retry, effect) =
         (serde_json::to_string(&problem.retry).unwrap(), serde_json::to_string(&problem.effect).unwrap());
     let extra: Vec<_> = problem.extra.keys().map(String::as_str).collect();
-    format!("{} {} {retry} {effect} [{}] {}", problem.status, problem.code, extra.join(","), problem.detail)
-        .replace('"', "")
+    format!(
+        "{} {} {retry} {effect} [{}] {}",
+        problem.status,
+        problem.code_v2(),
+        extra.join(","),
+        problem.detail
+    )
+    .replace('"', "")
 }
 
 fn hold(owner: &str) -> lock::Hold {
@@ -181,7 +187,7 @@ fn unavailable_errors_report_their_effect() {
         (stopped, 503, Code::NotReady, coracle_api::Effect::None),
     ] {
         let problem = HttpError::from(circumstance).0;
-        assert_eq!((problem.status, problem.code, problem.effect), (status, code, effect));
+        assert_eq!((problem.status, problem.code_v2(), problem.effect), (status, code, effect));
     }
 }
 

@@ -40,6 +40,12 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("counters", "set deleted", "the counter's new value, as a number"),
     ("groups", "joined updated left expired", "the member's value"),
     ("fences", "raised deleted", ""),
+    ("rates", "taken refilled", ""),
+    (
+        "schedules",
+        "configured deleted paused resumed blocked fired succeeded failed cancelled skipped missed",
+        "",
+    ),
     ("v2", "set create update delete compareAndSwap compareAndDelete expire", ""),
 ];
 

@@ -1,6 +1,6 @@
 //! Documents error responses, and the fields that particular codes add to a problem.
 
-use coracle_api::{Blocker, Code, Instant, InvalidField, PROBLEM_JSON, WaitsFor};
+use coracle_api::{Blocker, CodeV2 as Code, Instant, InvalidField, PROBLEM_JSON, WaitsFor};
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::etcd::kv;
 use coracle_app::{ApiError, App, Caller};
 use coracle_server::Config;

@@ -3,7 +3,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::claim::{ClaimResult, WaitOptions};
 use coracle_app::resources::{lock, session};
 use coracle_app::wait::deferred::Deferred;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::{Action, session};
 
 use super::request::{ClaimReport, Request};

@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Display};
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_app::resources::kv::{self, KeyListQuery, KeyListRow};
 use coracle_app::{ApiError, App, ErrorField};
 use coracle_store::{Key, Order, Revision, Selection};

@@ -9,8 +9,8 @@ use coracle_app::resources::session;
 use coracle_app::stream::hold::HoldOptions;
 use coracle_app::{ApiError, App, Caller, generate_session_id};
 use coracle_recipes::queue::{
-    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
-    Statistics,
+    self, Config, FlowChange, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions,
+    Receipt, Receipts, Statistics,
 };
 use coracle_recipes::topic::{self, Settle};
 use coracle_recipes::{self as recipes, RecipeOperation};
@@ -37,8 +37,9 @@ impl Queue {
     pub async fn configure(load_context: &LoadContext, name: &'static str, config: Config) -> Self {
         let (queue, what) =
             (Self { name, kind: config.kind, single_active: config.single_active }, format!("{config:?}"));
-        let request =
-            async move |app, caller| app::configure(&app, caller, name, config.clone()).await.map(drop);
+        let request = async move |app, caller| {
+            app::configure(&app, caller, name, config.clone(), FlowChange::default()).await.map(drop)
+        };
         call_until_success(&load_context.client("owner"), name, what, request).await;
         queue
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::CodeV2 as Code;
 use coracle_store::{Action, Cause, Millis, SessionId, session};
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, Span};
+use coracle_api::{CodeV2 as Code, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::queue::{self, Delivered, Operation, Outcome, Ticket};
 use coracle_store::command::OpenSession;

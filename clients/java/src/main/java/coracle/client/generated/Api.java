@@ -870,6 +870,96 @@ public final class Api {
         return Blocking.await(() -> async.queuesTransfer(name, session, to, query));
     }
 
+    /** Refill a rate limit's bucket. <code>DELETE /v1/rates/{name}</code>. */
+    public Model.Deleted ratesDelete(String name) { return ratesDelete(name, new Query()); }
+    /** Accepts if_held. */
+    public Model.Deleted ratesDelete(String name, Query query) {
+        return Blocking.await(() -> async.ratesDelete(name, query));
+    }
+
+    /** Get a rate limit without taking a token. <code>GET /v1/rates/{name}</code>. */
+    public Optional<Model.RateLimit> ratesGet(String name) { return ratesGet(name, new Query()); }
+    /** Accepts consistency, max_stale, min_revision, wait, after. */
+    public Optional<Model.RateLimit> ratesGet(String name, Query query) {
+        return Blocking.await(() -> async.ratesGet(name, query));
+    }
+
+    /** List the rate limits that are in use. <code>GET /v1/rates</code>. */
+    public Optional<Model.RateLimitPage> ratesList() { return ratesList(new Query()); }
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
+    public Optional<Model.RateLimitPage> ratesList(Query query) {
+        return Blocking.await(() -> async.ratesList(query));
+    }
+
+    /** Take tokens, or wait for them. <code>POST /v1/rates/{name}/take</code>. */
+    public Model.RateTaken ratesTake(String name, String rate) { return ratesTake(name, rate, new Query()); }
+    /** Accepts burst, tokens, wait, if_held. */
+    public Model.RateTaken ratesTake(String name, String rate, Query query) {
+        return Blocking.await(() -> async.ratesTake(name, rate, query));
+    }
+
+    /** Delete a schedule, but not the messages that it has sent. <code>DELETE /v1/schedules/{name}</code>. */
+    public Model.Deleted schedulesDelete(String name) { return schedulesDelete(name, new Query()); }
+    /** Accepts if_held. */
+    public Model.Deleted schedulesDelete(String name, Query query) {
+        return Blocking.await(() -> async.schedulesDelete(name, query));
+    }
+
+    /** Delete all schedules whose names start with a prefix. <code>DELETE /v1/schedules</code>. */
+    public Model.Deleted schedulesDeleteMany() { return schedulesDeleteMany(new Query()); }
+    /** Accepts prefix, all, if_held. */
+    public Model.Deleted schedulesDeleteMany(Query query) {
+        return Blocking.await(() -> async.schedulesDeleteMany(query));
+    }
+
+    /** Get a schedule with its next times and recent runs. <code>GET /v1/schedules/{name}</code>. */
+    public Optional<Model.Schedule> schedulesGet(String name) { return schedulesGet(name, new Query()); }
+    /** Accepts consistency, max_stale, min_revision, wait, after. */
+    public Optional<Model.Schedule> schedulesGet(String name, Query query) {
+        return Blocking.await(() -> async.schedulesGet(name, query));
+    }
+
+    /** List schedules. <code>GET /v1/schedules</code>. */
+    public Optional<Model.SchedulePage> schedulesList() { return schedulesList(new Query()); }
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
+    public Optional<Model.SchedulePage> schedulesList(Query query) {
+        return Blocking.await(() -> async.schedulesList(query));
+    }
+
+    /** Pause a schedule. <code>POST /v1/schedules/{name}/pause</code>. */
+    public Model.Schedule schedulesPause(String name) { return schedulesPause(name, new Query()); }
+    /** Accepts if_held. */
+    public Model.Schedule schedulesPause(String name, Query query) {
+        return Blocking.await(() -> async.schedulesPause(name, query));
+    }
+
+    /** Create or replace a schedule. <code>PUT /v1/schedules/{name}</code>. */
+    public Model.Schedule schedulesPut(String name, Requests.ScheduleConfig body) { return schedulesPut(name, body, new Query()); }
+    /** Accepts if_held. */
+    public Model.Schedule schedulesPut(String name, Requests.ScheduleConfig body, Query query) {
+        return Blocking.await(() -> async.schedulesPut(name, body, query));
+    }
+
+    /** Resume a schedule, without firing the times of the pause. <code>POST /v1/schedules/{name}/resume</code>. */
+    public Model.Schedule schedulesResume(String name) { return schedulesResume(name, new Query()); }
+    /** Accepts if_held. */
+    public Model.Schedule schedulesResume(String name, Query query) {
+        return Blocking.await(() -> async.schedulesResume(name, query));
+    }
+
+    /** Run a schedule now, in addition to its due times. <code>POST /v1/schedules/{name}/trigger</code>. */
+    public Model.ScheduleTriggered schedulesTrigger(String name) { return schedulesTrigger(name, new Query()); }
+    /** Accepts if_held. */
+    public Model.ScheduleTriggered schedulesTrigger(String name, Query query) {
+        return Blocking.await(() -> async.schedulesTrigger(name, query));
+    }
+
     /** Acquire permits, or wait for them. <code>POST /v1/semaphores/{name}/acquire</code>. */
     public Model.PermitsAcquiredOrWaiting semaphoresAcquire(String name) { return semaphoresAcquire(name, new Query()); }
     /** Accepts permits, limit, wait, keep, owner, note, session, ttl, claim, if_held. */
@@ -2011,6 +2101,78 @@ public final class Api {
             return context.call(Call.post("/v1/queues/" + Text.segment(name) + "/transfer")
                     .required("session", session).required("to", to).queries(query.parameters)
                     , Model.QueueConsuming::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> ratesDelete(String name) { return ratesDelete(name, new Query()); }
+        public CompletableFuture<Model.Deleted> ratesDelete(String name, Query query) {
+            return context.call(Call.delete("/v1/rates/" + Text.segment(name)).queries(query.parameters)
+                    , Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.RateLimit>> ratesGet(String name) { return ratesGet(name, new Query()); }
+        public CompletableFuture<Optional<Model.RateLimit>> ratesGet(String name, Query query) {
+            return context.callOptional(Call.get("/v1/rates/" + Text.segment(name)).query("format", "json")
+                    .queries(query.parameters), Model.RateLimit::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.RateLimitPage>> ratesList() { return ratesList(new Query()); }
+        public CompletableFuture<Optional<Model.RateLimitPage>> ratesList(Query query) {
+            return context.callOptional(Call.get("/v1/rates").query("format", "json").queries(query.parameters)
+                    , Model.RateLimitPage::fromJson);
+        }
+
+        public CompletableFuture<Model.RateTaken> ratesTake(String name, String rate) { return ratesTake(name, rate, new Query()); }
+        public CompletableFuture<Model.RateTaken> ratesTake(String name, String rate, Query query) {
+            return context.call(Call.post("/v1/rates/" + Text.segment(name) + "/take").required("rate", rate)
+                    .queries(query.parameters), Model.RateTaken::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> schedulesDelete(String name) { return schedulesDelete(name, new Query()); }
+        public CompletableFuture<Model.Deleted> schedulesDelete(String name, Query query) {
+            return context.call(Call.delete("/v1/schedules/" + Text.segment(name)).queries(query.parameters)
+                    , Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> schedulesDeleteMany() { return schedulesDeleteMany(new Query()); }
+        public CompletableFuture<Model.Deleted> schedulesDeleteMany(Query query) {
+            return context.call(Call.delete("/v1/schedules").queries(query.parameters), Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.Schedule>> schedulesGet(String name) { return schedulesGet(name, new Query()); }
+        public CompletableFuture<Optional<Model.Schedule>> schedulesGet(String name, Query query) {
+            return context.callOptional(Call.get("/v1/schedules/" + Text.segment(name)).query("format", "json")
+                    .queries(query.parameters), Model.Schedule::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.SchedulePage>> schedulesList() { return schedulesList(new Query()); }
+        public CompletableFuture<Optional<Model.SchedulePage>> schedulesList(Query query) {
+            return context.callOptional(Call.get("/v1/schedules").query("format", "json")
+                    .queries(query.parameters), Model.SchedulePage::fromJson);
+        }
+
+        public CompletableFuture<Model.Schedule> schedulesPause(String name) { return schedulesPause(name, new Query()); }
+        public CompletableFuture<Model.Schedule> schedulesPause(String name, Query query) {
+            return context.call(Call.post("/v1/schedules/" + Text.segment(name) + "/pause")
+                    .queries(query.parameters), Model.Schedule::fromJson);
+        }
+
+        public CompletableFuture<Model.Schedule> schedulesPut(String name, Requests.ScheduleConfig body) { return schedulesPut(name, body, new Query()); }
+        public CompletableFuture<Model.Schedule> schedulesPut(String name, Requests.ScheduleConfig body,
+                Query query) {
+            return context.call(Call.put("/v1/schedules/" + Text.segment(name)).queries(query.parameters)
+                    .json(body), Model.Schedule::fromJson);
+        }
+
+        public CompletableFuture<Model.Schedule> schedulesResume(String name) { return schedulesResume(name, new Query()); }
+        public CompletableFuture<Model.Schedule> schedulesResume(String name, Query query) {
+            return context.call(Call.post("/v1/schedules/" + Text.segment(name) + "/resume")
+                    .queries(query.parameters), Model.Schedule::fromJson);
+        }
+
+        public CompletableFuture<Model.ScheduleTriggered> schedulesTrigger(String name) { return schedulesTrigger(name, new Query()); }
+        public CompletableFuture<Model.ScheduleTriggered> schedulesTrigger(String name, Query query) {
+            return context.call(Call.post("/v1/schedules/" + Text.segment(name) + "/trigger")
+                    .queries(query.parameters), Model.ScheduleTriggered::fromJson);
         }
 
         public CompletableFuture<Model.PermitsAcquiredOrWaiting> semaphoresAcquire(String name) { return semaphoresAcquire(name, new Query()); }

@@ -59,11 +59,13 @@ public final class ErrorCode {
     public static final String QUEUE_NOT_FOUND = "queue_not_found";
     public static final String QUOTA_EXCEEDED = "quota_exceeded";
     public static final String RATE_LIMITED = "rate_limited";
+    public static final String RATE_NOT_FOUND = "rate_not_found";
     public static final String RECEIPT_STALE = "receipt_stale";
     public static final String REPLY_FORGOTTEN = "reply_forgotten";
     public static final String REVISION_MISMATCH = "revision_mismatch";
     public static final String ROLE_NOT_FOUND = "role_not_found";
     public static final String ROUTE_NOT_FOUND = "route_not_found";
+    public static final String SCHEDULE_NOT_FOUND = "schedule_not_found";
     public static final String SEMAPHORE_NOT_FOUND = "semaphore_not_found";
     public static final String SEQ_MISMATCH = "seq_mismatch";
     public static final String SERVICE_NOT_FOUND = "service_not_found";

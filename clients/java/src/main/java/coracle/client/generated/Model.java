@@ -1526,8 +1526,10 @@ public final class Model {
             COMMENT_BYTES_MAX.set(decoded, in.optional("comment_bytes_max", Fields.LONG));
             INSTANCE_NOTE_BYTES_MAX.set(decoded, in.optional("instance_note_bytes_max", Fields.LONG));
             KEEP_DELETED_MAX.set(decoded, in.optional("keep_deleted_max", Fields.DURATION));
+            RATE_TOKENS_MAX.set(decoded, in.optional("rate_tokens_max", Fields.LONG));
             ROLLBACK_BYTES_MAX.set(decoded, in.optional("rollback_bytes_max", Fields.LONG));
             ROLLBACK_KEYS_MAX.set(decoded, in.optional("rollback_keys_max", Fields.LONG));
+            SCHEDULE_VALUE_BYTES_MAX.set(decoded, in.optional("schedule_value_bytes_max", Fields.LONG));
             VERSIONED_PREFIXES_MAX.set(decoded, in.optional("versioned_prefixes_max", Fields.LONG));
             VERSIONS_PER_KEY_MAX.set(decoded, in.optional("versions_per_key_max", Fields.LONG));
             return decoded;
@@ -1557,6 +1559,14 @@ public final class Model {
          */
         public @Nullable Duration keepDeletedMax() { return KEEP_DELETED_MAX.get(this); }
 
+        private static final AddedField<@Nullable Long> RATE_TOKENS_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum count and burst of a rate.
+         * It is not a component of this record.
+         */
+        public @Nullable Long rateTokensMax() { return RATE_TOKENS_MAX.get(this); }
+
         private static final AddedField<@Nullable Long> ROLLBACK_BYTES_MAX = new AddedField<>(null);
 
         /**
@@ -1572,6 +1582,14 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long rollbackKeysMax() { return ROLLBACK_KEYS_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> SCHEDULE_VALUE_BYTES_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum size of the message that a schedule sends.
+         * It is not a component of this record.
+         */
+        public @Nullable Long scheduleValueBytesMax() { return SCHEDULE_VALUE_BYTES_MAX.get(this); }
 
         private static final AddedField<@Nullable Long> VERSIONED_PREFIXES_MAX = new AddedField<>(null);
 
@@ -2102,9 +2120,67 @@ public final class Model {
                     in.optional("generations_waiting", Fields.LONG), in.optional("oldest", Fields.INSTANT),
                     in.optional("oldest_age", Fields.DURATION),
                     in.optional("totals", Fields.struct(QueueTotals::fromJson)));
+            BURST.set(decoded, in.optional("burst", Fields.LONG));
+            DEDUP.set(decoded, in.optional("dedup", Fields.STRING));
+            GROUP_CONCURRENCY.set(decoded, in.optional("group_concurrency", Fields.LONG));
+            MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
+            NEXT_DELIVERY.set(decoded, in.optional("next_delivery", Fields.INSTANT));
+            ORDER.set(decoded, in.optional("order", Fields.STRING));
             OVERDUE_SINCE.set(decoded, in.optional("overdue_since", Fields.INSTANT));
+            RATE.set(decoded, in.optional("rate", Fields.STRING));
+            WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
             return decoded;
         }
+
+        private static final AddedField<@Nullable Long> BURST = new AddedField<>(null);
+
+        /**
+         * How many deliveries an idle queue can make at once. Only present with <code>rate</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable Long burst() { return BURST.get(this); }
+
+        private static final AddedField<@Nullable String> DEDUP = new AddedField<>(null);
+
+        /**
+         * <code>while_waiting</code> if a <code>dedup_id</code> lasts only until its message is delivered. Known
+         * values: <code>window</code>, <code>while_waiting</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String dedup() { return DEDUP.get(this); }
+
+        private static final AddedField<@Nullable Long> GROUP_CONCURRENCY = new AddedField<>(null);
+
+        /**
+         * How many messages of one group can be in flight, where 0 means any number. Absent if 1.
+         * It is not a component of this record.
+         */
+        public @Nullable Long groupConcurrency() { return GROUP_CONCURRENCY.get(this); }
+
+        private static final AddedField<@Nullable Long> MAX_IN_FLIGHT = new AddedField<>(null);
+
+        /**
+         * How many messages can be in flight. Absent if there is no limit.
+         * It is not a component of this record.
+         */
+        public @Nullable Long maxInFlight() { return MAX_IN_FLIGHT.get(this); }
+
+        private static final AddedField<@Nullable Instant> NEXT_DELIVERY = new AddedField<>(null);
+
+        /**
+         * When the rate allows the next delivery. Only present if <code>waiting_for</code> is <code>rate</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant nextDelivery() { return NEXT_DELIVERY.get(this); }
+
+        private static final AddedField<@Nullable String> ORDER = new AddedField<>(null);
+
+        /**
+         * <code>fair</code> if groups take turns. Absent for the default, as are the other settings of flow
+         * control. Known values: <code>arrival</code>, <code>fair</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String order() { return ORDER.get(this); }
 
         private static final AddedField<@Nullable Instant> OVERDUE_SINCE = new AddedField<>(null);
 
@@ -2114,6 +2190,25 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Instant overdueSince() { return OVERDUE_SINCE.get(this); }
+
+        private static final AddedField<@Nullable String> RATE = new AddedField<>(null);
+
+        /**
+         * The rate of deliveries, such as <code>100/1m</code>. Absent if there is no limit.
+         * It is not a component of this record.
+         */
+        public @Nullable String rate() { return RATE.get(this); }
+
+        private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
+
+        /**
+         * Why the ready messages cannot be delivered: <code>paused</code>, <code>max_in_flight</code> or
+         * <code>rate</code>. Absent if they can. Known values: <code>receiver</code>, <code>group</code>,
+         * <code>group_concurrency</code>, <code>max_in_flight</code>, <code>rate</code>, <code>paused</code>,
+         * <code>delay</code>, <code>retry</code>, <code>release</code>, <code>other</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
     }
 
     /**
@@ -2172,7 +2267,9 @@ public final class Model {
 
     /**
      * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
-     * defaults.
+     * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
+     * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
+     * keep their values, require feature level 8, and are beside <code>config</code> in responses.
      * @param kind The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
      * <code>priority</code>, <code>barrier</code>.
      * @param overflow What happens to a new message when <code>max_length</code> is reached. The default is
@@ -2199,15 +2296,75 @@ public final class Model {
             @Nullable QueueBackoff retry, @Nullable Duration visibility) {
         public static QueueConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueConfig(in.required("kind", Fields.STRING), in.required("overflow", Fields.STRING),
-                    in.required("paused", Fields.BOOLEAN), in.required("single_active", Fields.BOOLEAN),
+            var decoded = new QueueConfig(in.required("kind", Fields.STRING),
+                    in.required("overflow", Fields.STRING), in.required("paused", Fields.BOOLEAN),
+                    in.required("single_active", Fields.BOOLEAN),
                     in.optional("barrier", Fields.struct(QueueBarrier::fromJson)),
                     in.optional("dead_letter", Fields.STRING), in.optional("dedup_window", Fields.DURATION),
                     in.optional("max_deliveries", Fields.LONG), in.optional("max_length", Fields.LONG),
                     in.optional("retention", Fields.DURATION),
                     in.optional("retry", Fields.struct(QueueBackoff::fromJson)),
                     in.optional("visibility", Fields.DURATION));
+            BURST.set(decoded, in.optional("burst", Fields.LONG));
+            DEDUP.set(decoded, in.optional("dedup", Fields.STRING));
+            GROUP_CONCURRENCY.set(decoded, in.optional("group_concurrency", Fields.LONG));
+            MAX_IN_FLIGHT.set(decoded, in.optional("max_in_flight", Fields.LONG));
+            ORDER.set(decoded, in.optional("order", Fields.STRING));
+            RATE.set(decoded, in.optional("rate", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> BURST = new AddedField<>(null);
+
+        /**
+         * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
+         * count.
+         * It is not a component of this record.
+         */
+        public @Nullable Long burst() { return BURST.get(this); }
+
+        private static final AddedField<@Nullable String> DEDUP = new AddedField<>(null);
+
+        /**
+         * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
+         * <code>window</code>, <code>while_waiting</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String dedup() { return DEDUP.get(this); }
+
+        private static final AddedField<@Nullable Long> GROUP_CONCURRENCY = new AddedField<>(null);
+
+        /**
+         * How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+         * It is not a component of this record.
+         */
+        public @Nullable Long groupConcurrency() { return GROUP_CONCURRENCY.get(this); }
+
+        private static final AddedField<@Nullable Long> MAX_IN_FLIGHT = new AddedField<>(null);
+
+        /**
+         * How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+         * It is not a component of this record.
+         */
+        public @Nullable Long maxInFlight() { return MAX_IN_FLIGHT.get(this); }
+
+        private static final AddedField<@Nullable String> ORDER = new AddedField<>(null);
+
+        /**
+         * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
+         * <code>fair</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String order() { return ORDER.get(this); }
+
+        private static final AddedField<@Nullable String> RATE = new AddedField<>(null);
+
+        /**
+         * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
+         * default).
+         * It is not a component of this record.
+         */
+        public @Nullable String rate() { return RATE.get(this); }
     }
 
     /**
@@ -2369,7 +2526,7 @@ public final class Model {
      * @param dead The message's origin. Only present for a dead letter.
      * @param expires When the message expires and is no longer delivered.
      * @param generation The generation of a released barrier queue item, or of a batch or finalizer message.
-     * @param group The message group, if any. At most one message of a group is in flight at a time.
+     * @param group The message group, if any. By default, one message of a group is in flight at a time.
      * @param headers Application-defined message headers.
      * @param items For the role <code>batch</code>: the first items of the generation, in order.
      * @param name The ID that the producer gave to a barrier queue item.
@@ -2409,8 +2566,8 @@ public final class Model {
             @Nullable Duration validFor, @Nullable Value value, @Nullable Long valueSize) {
         public static QueueMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueMessage(in.required("deliveries", Fields.LONG), in.required("id", Fields.STRING),
-                    in.required("sent", Fields.INSTANT),
+            var decoded = new QueueMessage(in.required("deliveries", Fields.LONG),
+                    in.required("id", Fields.STRING), in.required("sent", Fields.INSTANT),
                     in.optional("dead", Fields.struct(QueueDeadLetter::fromJson)),
                     in.optional("expires", Fields.INSTANT), in.optional("generation", Fields.LONG),
                     in.optional("group", Fields.STRING), in.map("headers", Fields.STRING),
@@ -2422,7 +2579,20 @@ public final class Model {
                     in.optional("size", Fields.LONG), in.optional("state", Fields.STRING), in.flag("truncated"),
                     in.optional("until", Fields.INSTANT), in.optional("valid_for", Fields.DURATION), in.value(),
                     in.optional("value_size", Fields.LONG));
+            WAITING_FOR.set(decoded, in.optional("waiting_for", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> WAITING_FOR = new AddedField<>(null);
+
+        /**
+         * Why the message has not been delivered. Only present when a waiting message is read. Known values:
+         * <code>receiver</code>, <code>group</code>, <code>group_concurrency</code>, <code>max_in_flight</code>,
+         * <code>rate</code>, <code>paused</code>, <code>delay</code>, <code>retry</code>, <code>release</code>,
+         * <code>other</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
     }
 
     /**
@@ -2588,6 +2758,61 @@ public final class Model {
     }
 
     /**
+     * Response of <code>GET /v1/rates/{name}</code>: a token bucket that is in use.
+     * @param burst The number of tokens in a full bucket.
+     * @param fullAt When the bucket is full again, unless more tokens are taken.
+     * @param name The rate limit's name.
+     * @param rate The rate of the last allowed take, such as <code>100/1m</code>.
+     * @param remaining The number of tokens that can be taken now.
+     */
+    public record RateLimit(long burst, Instant fullAt, String name, String rate, long remaining) {
+        public static RateLimit fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RateLimit(in.required("burst", Fields.LONG), in.required("full_at", Fields.INSTANT),
+                    in.required("name", Fields.STRING), in.required("rate", Fields.STRING),
+                    in.required("remaining", Fields.LONG));
+        }
+    }
+
+    /**
+     * One page of a list, at one revision.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
+     * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
+     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
+     * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
+     */
+    public record RateLimitPage(List<RateLimit> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
+        public static RateLimitPage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RateLimitPage(in.list("items", Fields.struct(RateLimit::fromJson)),
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+    }
+
+    /**
+     * Response of <code>POST /v1/rates/{name}/take</code>.
+     * @param allowed Whether the caller got the tokens and may proceed now. If not, nothing was taken.
+     * @param remaining The number of tokens that were left after the take.
+     * @param retryAfter The time until the same take would be allowed, if nobody else takes tokens. It is
+     * <code>0s</code> if <code>allowed</code> is true.
+     * @param revision The revision at which the request was applied or read.
+     */
+    public record RateTaken(boolean allowed, long remaining, Duration retryAfter, long revision) {
+        public static RateTaken fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RateTaken(in.required("allowed", Fields.BOOLEAN), in.required("remaining", Fields.LONG),
+                    in.required("retry_after", Fields.DURATION), in.required("revision", Fields.LONG));
+        }
+    }
+
+    /**
      * A list of receipts: the body of <code>ack</code>, <code>nack</code> and <code>renew</code>, and the
      * response of <code>receipts</code>.
      * @param receipts The receipts of the deliveries.
@@ -2701,6 +2926,158 @@ public final class Model {
             var in = new Fields(json);
             return new RolledBack(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.required("skipped", Fields.LONG), in.required("written", Fields.LONG));
+        }
+    }
+
+    /**
+     * Response of <code>GET /v1/schedules/{name}</code>.
+     * @param config The effective configuration, including defaults.
+     * @param name The schedule's name.
+     * @param next The next five due times, without jitter. Empty while the schedule is paused, and after its
+     * last time.
+     * @param paused Whether the schedule is paused.
+     * @param runs The last ten runs, newest first.
+     * @param totals The counts since the schedule was created.
+     * @param blocked Why the first of <code>next</code> could not fire, such as a full queue. The schedule
+     * keeps trying.
+     */
+    public record Schedule(ScheduleConfig config, String name, List<Instant> next, boolean paused,
+            List<ScheduleRun> runs, ScheduleTotals totals, @Nullable String blocked) {
+        public static Schedule fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Schedule(in.required("config", Fields.struct(ScheduleConfig::fromJson)),
+                    in.required("name", Fields.STRING), in.list("next", Fields.INSTANT),
+                    in.required("paused", Fields.BOOLEAN), in.list("runs", Fields.struct(ScheduleRun::fromJson)),
+                    in.required("totals", Fields.struct(ScheduleTotals::fromJson)),
+                    in.optional("blocked", Fields.STRING));
+        }
+    }
+
+    /**
+     * Body of <code>PUT /v1/schedules/{name}</code>. It needs exactly one of <code>cron</code>,
+     * <code>every</code> and <code>at</code>. Absent fields take their defaults.
+     * @param at A single time.
+     * @param catchUp Which of the times that could not fire within <code>grace</code> still fire. The default
+     * is <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
+     * @param catchUpLimit The most times that <code>catch_up=all</code> fires: 1 to 1000, default 10.
+     * @param cron A cron expression with five fields, or with six that start with the second, or a name such
+     * as <code>&#64;daily</code>.
+     * @param every An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix
+     * epoch.
+     * @param grace How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24
+     * hours, default 1 minute.
+     * @param jitter Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+     * @param message The message to send, of at most 64 KiB. It is empty by default.
+     * @param onOverlap What happens while the previous run is still active. The default is <code>skip</code>.
+     * A topic supports only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>,
+     * <code>allow</code>.
+     * @param queue The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is
+     * the schedule's name followed by <code>.runs</code>.
+     * @param topic The topic that gets the messages, instead of a queue.
+     * @param zone The IANA time zone of <code>cron</code>, such as <code>Europe/Berlin</code>. The default is
+     * <code>UTC</code>.
+     */
+    public record ScheduleConfig(@Nullable Instant at, @Nullable String catchUp,
+            @Nullable Long catchUpLimit, @Nullable String cron, @Nullable Duration every,
+            @Nullable Duration grace, @Nullable Duration jitter, @Nullable ScheduleMessage message,
+            @Nullable String onOverlap, @Nullable String queue, @Nullable String topic,
+            @Nullable String zone) {
+        public static ScheduleConfig fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleConfig(in.optional("at", Fields.INSTANT), in.optional("catch_up", Fields.STRING),
+                    in.optional("catch_up_limit", Fields.LONG), in.optional("cron", Fields.STRING),
+                    in.optional("every", Fields.DURATION), in.optional("grace", Fields.DURATION),
+                    in.optional("jitter", Fields.DURATION),
+                    in.optional("message", Fields.struct(ScheduleMessage::fromJson)),
+                    in.optional("on_overlap", Fields.STRING), in.optional("queue", Fields.STRING),
+                    in.optional("topic", Fields.STRING), in.optional("zone", Fields.STRING));
+        }
+    }
+
+    /**
+     * The message that a schedule sends.
+     * @param value The stored value and its content type.
+     */
+    public record ScheduleMessage(@Nullable Value value) {
+        public static ScheduleMessage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleMessage(in.value());
+        }
+    }
+
+    /**
+     * One page of a list, at one revision.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
+     * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
+     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
+     * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
+     */
+    public record SchedulePage(List<Schedule> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
+        public static SchedulePage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new SchedulePage(in.list("items", Fields.struct(Schedule::fromJson)),
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+    }
+
+    /**
+     * What became of one due time or trigger, or of several consecutive times that were skipped or missed.
+     * @param count The number of times that were skipped or missed. Otherwise 1.
+     * @param id The run's stable ID, such as <code>nightly&#64;2026-11-22T02:12:00Z</code>. Its message has it
+     * as the header <code>schedule-run</code>.
+     * @param state What became of the run. Known values: <code>active</code>, <code>succeeded</code>,
+     * <code>failed</code>, <code>cancelled</code>, <code>published</code>, <code>skipped</code>,
+     * <code>missed</code>, <code>other</code>.
+     * @param time The due time, or the time of the trigger. Of several times, the last.
+     * @param ended When the message left the queue.
+     * @param messageId The ID of the message in the queue.
+     */
+    public record ScheduleRun(long count, String id, String state, Instant time, @Nullable Instant ended,
+            @Nullable String messageId) {
+        public static ScheduleRun fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleRun(in.required("count", Fields.LONG), in.required("id", Fields.STRING),
+                    in.required("state", Fields.STRING), in.required("time", Fields.INSTANT),
+                    in.optional("ended", Fields.INSTANT), in.optional("message_id", Fields.STRING));
+        }
+    }
+
+    /**
+     * The counts of a schedule's runs.
+     * @param cancelled The number of messages that were deleted.
+     * @param failed The number of messages that became dead letters or expired.
+     * @param fired The number of messages that were sent or published, including triggered ones.
+     * @param missed The number of times that could not fire within <code>grace</code>, and were not caught up.
+     * @param skipped The number of times at which the previous run was still active.
+     * @param succeeded The number of messages that were acknowledged.
+     */
+    public record ScheduleTotals(long cancelled, long failed, long fired, long missed, long skipped,
+            long succeeded) {
+        public static ScheduleTotals fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleTotals(in.required("cancelled", Fields.LONG), in.required("failed", Fields.LONG),
+                    in.required("fired", Fields.LONG), in.required("missed", Fields.LONG),
+                    in.required("skipped", Fields.LONG), in.required("succeeded", Fields.LONG));
+        }
+    }
+
+    /**
+     * Response of <code>POST /v1/schedules/{name}/trigger</code>.
+     * @param revision The revision at which the request was applied or read.
+     * @param run The new run.
+     */
+    public record ScheduleTriggered(long revision, ScheduleRun run) {
+        public static ScheduleTriggered fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ScheduleTriggered(in.required("revision", Fields.LONG),
+                    in.required("run", Fields.struct(ScheduleRun::fromJson)));
         }
     }
 

@@ -21,6 +21,7 @@ public final class Query {
     public Query after(long after) { set("after", after); return this; }
     public Query all(boolean all) { set("all", all); return this; }
     public Query attention(boolean attention) { set("attention", attention); return this; }
+    public Query burst(long burst) { set("burst", burst); return this; }
     public Query claim(@Nullable String claim) { set("claim", claim); return this; }
     public Query comment(@Nullable String comment) { set("comment", comment); return this; }
     public Query consistency(@Nullable String consistency) { set("consistency", consistency); return this; }
@@ -100,6 +101,7 @@ public final class Query {
     public Query to(@Nullable String to) { set("to", to); return this; }
     public Query to(long to) { set("to", to); return this; }
     public Query token(long token) { set("token", token); return this; }
+    public Query tokens(long tokens) { set("tokens", tokens); return this; }
     public Query ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
     public Query until(@Nullable String until) { set("until", until); return this; }
     public Query version(@Nullable String version) { set("version", version); return this; }

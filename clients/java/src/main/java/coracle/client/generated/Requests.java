@@ -5,6 +5,7 @@ package coracle.client.generated;
 import coracle.client.Value;
 import coracle.client.internal.json.RequestBody;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
@@ -348,7 +349,9 @@ public final class Requests {
 
     /**
      * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
-     * defaults.
+     * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
+     * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
+     * keep their values, require feature level 8, and are beside <code>config</code> in responses.
      */
     public static final class QueueConfig extends RequestBody {
         public QueueConfig() {}
@@ -391,6 +394,30 @@ public final class Requests {
          * 366 days, default 30 seconds.
          */
         public QueueConfig visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
+        /**
+         * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
+         * count.
+         */
+        public QueueConfig burst(long burst) { set("burst", burst); return this; }
+        /**
+         * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
+         * <code>window</code>, <code>while_waiting</code>.
+         */
+        public QueueConfig dedup(@Nullable String dedup) { set("dedup", dedup); return this; }
+        /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+        public QueueConfig groupConcurrency(long groupConcurrency) { set("group_concurrency", groupConcurrency); return this; }
+        /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+        public QueueConfig maxInFlight(long maxInFlight) { set("max_in_flight", maxInFlight); return this; }
+        /**
+         * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
+         * <code>fair</code>.
+         */
+        public QueueConfig order(@Nullable String order) { set("order", order); return this; }
+        /**
+         * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
+         * default).
+         */
+        public QueueConfig rate(@Nullable String rate) { set("rate", rate); return this; }
     }
 
     /** A message that is delivered after the last item of a generation. */
@@ -413,7 +440,7 @@ public final class Requests {
         public QueueSend dedupId(@Nullable String dedupId) { set("dedup_id", dedupId); return this; }
         /** How long to wait before the first delivery. */
         public QueueSend delay(@Nullable Duration delay) { set("delay", delay); return this; }
-        /** The message group, if any. At most one message of a group is in flight at a time. */
+        /** The message group, if any. By default, one message of a group is in flight at a time. */
         public QueueSend group(@Nullable String group) { set("group", group); return this; }
         /** Application-defined message headers. */
         public QueueSend headers(@Nullable Map<String, String> headers) { set("headers", headers); return this; }
@@ -514,6 +541,63 @@ public final class Requests {
         public RoleLimits streams(long streams) { set("streams", streams); return this; }
         /** Maximum concurrently waiting requests, per node. */
         public RoleLimits waits(long waits) { set("waits", waits); return this; }
+    }
+
+    /**
+     * Body of <code>PUT /v1/schedules/{name}</code>. It needs exactly one of <code>cron</code>,
+     * <code>every</code> and <code>at</code>. Absent fields take their defaults.
+     */
+    public static final class ScheduleConfig extends RequestBody {
+        public ScheduleConfig() {}
+        /** A single time. */
+        public ScheduleConfig at(Instant at) { set("at", at); return this; }
+        /**
+         * Which of the times that could not fire within <code>grace</code> still fire. The default is
+         * <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
+         */
+        public ScheduleConfig catchUp(@Nullable String catchUp) { set("catch_up", catchUp); return this; }
+        /** The most times that <code>catch_up=all</code> fires: 1 to 1000, default 10. */
+        public ScheduleConfig catchUpLimit(long catchUpLimit) { set("catch_up_limit", catchUpLimit); return this; }
+        /**
+         * A cron expression with five fields, or with six that start with the second, or a name such as
+         * <code>&#64;daily</code>.
+         */
+        public ScheduleConfig cron(@Nullable String cron) { set("cron", cron); return this; }
+        /** An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix epoch. */
+        public ScheduleConfig every(@Nullable Duration every) { set("every", every); return this; }
+        /**
+         * How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24 hours, default
+         * 1 minute.
+         */
+        public ScheduleConfig grace(@Nullable Duration grace) { set("grace", grace); return this; }
+        /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+        public ScheduleConfig jitter(@Nullable Duration jitter) { set("jitter", jitter); return this; }
+        /** The message to send, of at most 64 KiB. It is empty by default. */
+        public ScheduleConfig message(Requests.ScheduleMessage message) { set("message", message); return this; }
+        /**
+         * What happens while the previous run is still active. The default is <code>skip</code>. A topic supports
+         * only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>, <code>allow</code>.
+         */
+        public ScheduleConfig onOverlap(@Nullable String onOverlap) { set("on_overlap", onOverlap); return this; }
+        /**
+         * The queue that gets the messages. Without <code>queue</code> and <code>topic</code>, it is the
+         * schedule's name followed by <code>.runs</code>.
+         */
+        public ScheduleConfig queue(@Nullable String queue) { set("queue", queue); return this; }
+        /** The topic that gets the messages, instead of a queue. */
+        public ScheduleConfig topic(@Nullable String topic) { set("topic", topic); return this; }
+        /**
+         * The IANA time zone of <code>cron</code>, such as <code>Europe/Berlin</code>. The default is
+         * <code>UTC</code>.
+         */
+        public ScheduleConfig zone(@Nullable String zone) { set("zone", zone); return this; }
+    }
+
+    /** The message that a schedule sends. */
+    public static final class ScheduleMessage extends RequestBody {
+        public ScheduleMessage() {}
+        /** The stored value and its content type. */
+        public ScheduleMessage value(Value value) { set("value", value); return this; }
     }
 
     /** Body of <code>PUT /v1/semaphores/{name}</code>. */

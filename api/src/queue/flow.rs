@@ -1,0 +1,156 @@
+//! Flow control: the queue configuration that includes it, and the reasons for which a message waits.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Barrier, QueueBackoff, QueueConfig, QueueKind};
+use crate::{Limit, Overflow, Rate, Span};
+
+/// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except
+/// those of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
+/// their values, require feature level 8, and are beside `config` in responses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueConfig"))]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct QueueConfigV2 {
+    /// The delivery order. The default is `fifo`.
+    pub kind: QueueKind,
+    /// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366 days,
+    /// default 30 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visibility: Option<Span>,
+    /// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_deliveries: Option<u32>,
+    /// The name of the dead-letter queue. The default is this queue's name followed by `.dead`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<String>,
+    /// The backoff after a failed delivery. If absent, the message is ready again immediately.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry: Option<QueueBackoff>,
+    /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
+    /// be shorter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Span>,
+    /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_length: Option<u64>,
+    /// What happens to a new message when `max_length` is reached. The default is `reject`.
+    pub overflow: Overflow,
+    /// How long a `dedup_id` is remembered. The default is 5 minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_window: Option<Span>,
+    /// Whether only one consumer session may receive at a time.
+    pub single_active: bool,
+    /// Whether delivery is paused.
+    pub paused: bool,
+    /// The release condition and delivery mode. Only for a queue of kind `barrier`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub barrier: Option<Barrier>,
+    /// The order among message groups. The default is `arrival`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<QueueOrder>,
+    /// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_concurrency: Option<u32>,
+    /// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_in_flight: Option<u32>,
+    /// The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub rate: Option<Limit<Rate>>,
+    /// How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+    /// How long a `dedup_id` lasts. The default is `window`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup: Option<QueueDedup>,
+}
+
+impl From<QueueConfig> for QueueConfigV2 {
+    fn from(config: QueueConfig) -> Self {
+        let QueueConfig {
+            kind,
+            visibility,
+            max_deliveries,
+            dead_letter,
+            retry,
+            retention,
+            max_length,
+            overflow,
+            dedup_window,
+            single_active,
+            paused,
+            barrier,
+        } = config;
+        Self {
+            kind,
+            visibility,
+            max_deliveries,
+            dead_letter,
+            retry,
+            retention,
+            max_length,
+            overflow,
+            dedup_window,
+            single_active,
+            paused,
+            barrier,
+            ..Self::default()
+        }
+    }
+}
+
+/// The order in which a queue delivers the messages of different groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum QueueOrder {
+    /// The oldest message first.
+    Arrival,
+    /// Groups take turns, and the messages without a group share one turn. A higher priority still comes first.
+    Fair,
+}
+
+/// How long a queue treats sends with the same `dedup_id` as one message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum QueueDedup {
+    /// For `dedup_window` after the first send, even if that message has been processed.
+    Window,
+    /// Until the message is first delivered. A send after that adds a new message.
+    WhileWaiting,
+}
+
+/// Why a message has not been delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueWaitingFor"))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WaitingFor {
+    /// It needs only a receiver, after the messages ahead of it.
+    Receiver,
+    /// An earlier message of its group has not been delivered yet.
+    Group,
+    /// Its group has as many messages in flight, or awaiting a retry, as `group_concurrency` allows.
+    GroupConcurrency,
+    /// The queue has `max_in_flight` messages in flight.
+    MaxInFlight,
+    /// The queue has used up its `rate`.
+    Rate,
+    /// The queue is paused.
+    Paused,
+    /// The `delay` of its send has not passed.
+    Delay,
+    /// The backoff after a failed delivery has not passed.
+    Retry,
+    /// Its generation of a barrier queue is not being delivered.
+    Release,
+    /// A reason that this version does not know.
+    #[serde(other)]
+    Other,
+}

@@ -1,0 +1,100 @@
+//! Creates, changes, pauses, resumes and deletes schedules.
+
+use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
+use coracle_store::{Cause, ContentType, Rejection as StoreRejection, Timestamp, Txn};
+
+use super::state::{self, DEFINITION, STATE, Schedule, State};
+use super::{Definition, MAX_VALUE_BYTES, Outcome, Rejection, Target, Timing, UPCOMING};
+use crate::{check_bounds, encode_value, queue, topic};
+
+/// An upper bound on the size of a [`State`] that is not blocked. Steps do not check the quota for it.
+const STATE_BYTES: usize = 700;
+
+pub(super) fn put(
+    txn: &mut Txn<'_>,
+    name: &str,
+    definition: &Definition,
+    times: Vec<Timestamp>,
+) -> Result<Outcome, StoreRejection> {
+    check_bounds("name", name.len(), 1, NAME_BYTES)?;
+    check_bounds("schedule_value_bytes", definition.value.len(), 0, MAX_VALUE_BYTES)?;
+    check_times(&times)?;
+    match &definition.target {
+        Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue)?,
+        Target::Topic(topic) => topic::check_topic(topic)?,
+    }
+    let before = state::read(txn.view(), name);
+    if before.as_ref().is_some_and(|before| before.definition == *definition) {
+        return Ok(Outcome::Put(false));
+    }
+    let (key, value) = (state::key(name, DEFINITION), encode_value(definition));
+    txn.check_quota(match txn.get(&key) {
+        Some(stored) => value.len().saturating_sub(stored.value.len()),
+        None => 3 * (KEY_OVERHEAD + name.len() + 16) + value.len() + STATE_BYTES,
+    })?;
+    let times = match &before {
+        Some(before) if before.definition.timing == definition.timing => before.state.upcoming.clone(),
+        _ if times.is_empty() => return Err(Rejection::NeverDue.into()),
+        Some(before) if before.state.paused => Vec::new(),
+        Some(before) => after_overdue(&before.state, times, txn.now()),
+        None => times,
+    };
+    txn.put(key, value, ContentType::Binary, None);
+    let is_new = before.is_none();
+    let state = before.map(|before| before.state).unwrap_or_default();
+    state::plan(
+        txn,
+        name,
+        Schedule { definition: definition.clone(), defined: txn.revision(), state },
+        times,
+    );
+    Ok(Outcome::Put(is_new))
+}
+
+/// Keeps a time of the old timing that is due but has not fired yet, ahead of the times of the new one.
+fn after_overdue(state: &State, times: Vec<Timestamp>, now: Timestamp) -> Vec<Timestamp> {
+    let overdue = state.upcoming.first().copied().filter(|due| *due <= now);
+    let later = times.into_iter().filter(|time| Some(*time) > overdue);
+    overdue.into_iter().chain(later).take(UPCOMING).collect()
+}
+
+pub(super) fn pause(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
+    let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
+    if !std::mem::replace(&mut schedule.state.paused, true) {
+        state::plan(txn, name, schedule, Vec::new());
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn resume(
+    txn: &mut Txn<'_>,
+    name: &str,
+    timing: &Timing,
+    times: Vec<Timestamp>,
+) -> Result<Outcome, StoreRejection> {
+    check_times(&times)?;
+    let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
+    if std::mem::take(&mut schedule.state.paused) {
+        if schedule.definition.timing != *timing {
+            return Err(Rejection::TimingChanged.into());
+        }
+        state::plan(txn, name, schedule, times);
+    }
+    Ok(Outcome::Done)
+}
+
+/// Deletes a schedule, but not the messages that it has sent. Returns whether it existed.
+pub(super) fn delete(txn: &mut Txn<'_>, name: &str) -> bool {
+    let Some(mut state) = state::read_state(txn.view(), name) else { return false };
+    state::reindex(txn, name, &mut state, None);
+    txn.delete(&state::key(name, STATE), Cause::Command);
+    txn.delete(&state::key(name, DEFINITION), Cause::Command)
+}
+
+pub(super) fn check_times(times: &[Timestamp]) -> Result<(), StoreRejection> {
+    if times.len() <= UPCOMING && times.is_sorted_by(|earlier, later| earlier < later) {
+        Ok(())
+    } else {
+        Err(StoreRejection::Malformed)
+    }
+}

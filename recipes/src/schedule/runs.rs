@@ -1,0 +1,145 @@
+//! The recent runs and the totals of a schedule. A run is active until its message leaves the queue.
+
+use coracle_store::{Revision, Timestamp, Txn};
+use minicbor::{Decode, Encode};
+
+use super::state::{self, State};
+use crate::EventCause;
+use crate::queue::MessageId;
+
+/// The number of runs that a schedule keeps.
+const RECENT_RUNS: usize = 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Run {
+    /// The due time, or the time of the trigger. Of several skipped or missed times, the last.
+    #[n(0)]
+    pub time: Timestamp,
+    #[n(1)]
+    pub state: RunState,
+    /// The number of consecutive times that were skipped or missed. Otherwise 1.
+    #[n(2)]
+    pub count: u64,
+    /// The message in the queue.
+    #[n(3)]
+    pub message: Option<MessageId>,
+    /// When the message left the queue.
+    #[n(4)]
+    pub ended: Option<Timestamp>,
+    /// The revision of the trigger, if the run was not due.
+    #[n(5)]
+    pub trigger: Option<Revision>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum RunState {
+    /// The message is waiting or in flight.
+    #[n(0)]
+    Active,
+    #[n(1)]
+    Succeeded,
+    /// The message was dead-lettered, or expired.
+    #[n(2)]
+    Failed,
+    /// The message was deleted.
+    #[n(3)]
+    Cancelled,
+    /// The message was published to a topic.
+    #[n(4)]
+    Published,
+    /// An earlier run was still active.
+    #[n(5)]
+    Skipped,
+    #[n(6)]
+    Missed,
+}
+
+/// The counts since a schedule was created.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Totals {
+    /// Messages that were sent or published, including triggered ones.
+    #[n(0)]
+    pub fired: u64,
+    #[n(1)]
+    pub succeeded: u64,
+    #[n(2)]
+    pub failed: u64,
+    #[n(3)]
+    pub cancelled: u64,
+    #[n(4)]
+    pub skipped: u64,
+    #[n(5)]
+    pub missed: u64,
+}
+
+impl Totals {
+    /// Returns each count with its name in the API.
+    #[must_use]
+    pub fn by_name(&self) -> [(&'static str, u64); 6] {
+        [
+            ("fired", self.fired),
+            ("succeeded", self.succeeded),
+            ("failed", self.failed),
+            ("cancelled", self.cancelled),
+            ("skipped", self.skipped),
+            ("missed", self.missed),
+        ]
+    }
+
+    fn of(&mut self, state: RunState) -> &mut u64 {
+        match state {
+            RunState::Active | RunState::Published => &mut self.fired,
+            RunState::Succeeded => &mut self.succeeded,
+            RunState::Failed => &mut self.failed,
+            RunState::Cancelled => &mut self.cancelled,
+            RunState::Skipped => &mut self.skipped,
+            RunState::Missed => &mut self.missed,
+        }
+    }
+}
+
+impl Run {
+    pub(super) fn new(time: Timestamp, state: RunState) -> Self {
+        Self { time, state, count: 1, message: None, ended: None, trigger: None }
+    }
+}
+
+impl State {
+    /// Adds a run. Consecutive skipped or missed times share one, so that they do not displace the run that caused them.
+    pub(super) fn record(&mut self, mut run: Run) {
+        *self.totals.of(run.state) += run.count;
+        let can_merge = matches!(run.state, RunState::Skipped | RunState::Missed);
+        if let Some(last) = self.runs.pop_if(|last| can_merge && last.state == run.state) {
+            run.count += last.count;
+        }
+        if self.runs.len() == RECENT_RUNS {
+            self.runs.remove(0);
+        }
+        self.runs.push(run);
+    }
+}
+
+/// Returns the ID of a run, given its time as text and its [`Run::trigger`].
+#[must_use]
+pub fn run_id(name: &str, time: &str, trigger: Option<Revision>) -> String {
+    trigger.map_or_else(|| format!("{name}@{time}"), |revision| format!("{name}@trigger-{revision}"))
+}
+
+/// Ends the run whose message has left its queue.
+pub(crate) fn on_message_removed(txn: &mut Txn<'_>, name: &str, id: MessageId, cause: EventCause) {
+    let record = txn.get(&state::key(name, state::STATE));
+    // The message may be from a deleted schedule of the same name.
+    let Some(record) = record.filter(|record| record.create_revision <= id.revision) else { return };
+    let mut state: State = state::decoded(record);
+    let result = match cause {
+        EventCause::Acked => RunState::Succeeded,
+        EventCause::DeadLettered | EventCause::Expired => RunState::Failed,
+        _ => RunState::Cancelled,
+    };
+    *state.totals.of(result) += 1;
+    if let Some(run) = state.runs.iter_mut().find(|run| run.message == Some(id)) {
+        (run.state, run.ended) = (result, Some(txn.now()));
+    }
+    state::write(txn, name, &state);
+}

@@ -1,0 +1,137 @@
+//! Reads and writes the keys of a schedule, and keeps the index of due times in step with them.
+
+use coracle_store::{Cause, ContentType, Key, Millis, Record, Revision, Selection, Timestamp, Txn, View};
+use minicbor::{Decode, Encode};
+
+use super::{Definition, RESOURCE_TYPE, Run, RunState, Totals};
+use crate::encode_value;
+use crate::shared::names;
+
+pub(super) const DEFINITION: u8 = b'c';
+pub(super) const STATE: u8 = b's';
+const DUE: u8 = b'd';
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Schedule {
+    pub definition: Definition,
+    /// The revision of the definition's last change.
+    pub defined: Revision,
+    pub state: State,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct State {
+    /// The next due times, in order. Empty while the schedule is paused, and after its last time.
+    #[n(0)]
+    pub upcoming: Vec<Timestamp>,
+    /// When the leader next acts: the first due time plus its jitter, or the time of another attempt.
+    #[n(1)]
+    pub acts_at: Option<Timestamp>,
+    #[n(2)]
+    pub paused: bool,
+    /// Why the first due time could not fire.
+    #[n(3)]
+    pub blocked: Option<Box<str>>,
+    /// The most recent runs, oldest first.
+    #[n(4)]
+    pub runs: Vec<Run>,
+    #[n(5)]
+    pub totals: Totals,
+    /// The latest due time that was fired, skipped or missed. No time up to it is ever due again.
+    #[n(6)]
+    pub(super) passed: Timestamp,
+    /// When the latest message was sent.
+    #[n(7)]
+    pub(super) last_sent: Timestamp,
+}
+
+impl State {
+    /// Returns whether the schedule cannot fire, or the latest run with a result failed or was missed.
+    #[must_use]
+    pub fn needs_attention(&self) -> bool {
+        let has_gone_wrong = |run: &Run| match run.state {
+            RunState::Failed | RunState::Missed => Some(true),
+            RunState::Succeeded | RunState::Published => Some(false),
+            RunState::Active | RunState::Cancelled | RunState::Skipped => None,
+        };
+        !self.paused
+            && (self.blocked.is_some() || self.runs.iter().rev().find_map(has_gone_wrong) == Some(true))
+    }
+}
+
+impl Definition {
+    /// Returns a due time plus its jitter. The result is part of the log format, so the hash is written out here.
+    #[must_use]
+    pub fn fires_at(&self, name: &str, due: Timestamp) -> Timestamp {
+        const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+        const FNV_PRIME: u64 = 0x0100_0000_01b3;
+        let bytes = name.bytes().chain(due.0.to_le_bytes());
+        let hash = bytes.fold(FNV_OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME));
+        due.after(Millis((hash ^ hash >> 32).checked_rem(self.jitter.0).unwrap_or(0)))
+    }
+}
+
+#[must_use]
+pub fn read(view: View<'_>, name: &str) -> Option<Schedule> {
+    let record = view.get(&key(name, DEFINITION))?;
+    Some(Schedule {
+        definition: decoded(record),
+        defined: record.mod_revision,
+        state: read_state(view, name)?,
+    })
+}
+
+/// Like [`read`], without copying the definition.
+#[must_use]
+pub fn read_state(view: View<'_>, name: &str) -> Option<State> {
+    view.get(&key(name, STATE)).map(|record| decoded(record))
+}
+
+/// Returns the schedules that have a next time, each with its [`State::acts_at`], the earliest first.
+pub fn due(view: View<'_>) -> impl Iterator<Item = (Timestamp, &str)> {
+    let prefix = key("", DUE);
+    let start = prefix.as_bytes().len();
+    view.forward_from_prefix(prefix).filter_map(move |(key, _)| {
+        let (at, name) = key.as_bytes()[start..].split_first_chunk()?;
+        Some((Timestamp(u64::from_be_bytes(*at)), std::str::from_utf8(name).ok()?))
+    })
+}
+
+/// Returns the keys that change whenever the result of [`due`] does.
+#[must_use]
+pub fn due_selection() -> Selection {
+    Selection::Prefix(key("", DUE).as_bytes().to_vec())
+}
+
+/// Replaces a schedule's next times, and writes its state.
+pub(super) fn plan(txn: &mut Txn<'_>, name: &str, schedule: Schedule, mut times: Vec<Timestamp>) {
+    let Schedule { definition, mut state, .. } = schedule;
+    times.retain(|time| *time > state.passed);
+    let acts_at = times.first().map(|due| definition.fires_at(name, *due));
+    (state.upcoming, state.blocked) = (times, None);
+    reindex(txn, name, &mut state, acts_at);
+    write(txn, name, &state);
+}
+
+/// Sets [`State::acts_at`], and moves the schedule's key in the index.
+pub(super) fn reindex(txn: &mut Txn<'_>, name: &str, state: &mut State, acts_at: Option<Timestamp>) {
+    let index_key = |at: Timestamp| key("", DUE).extended(&[&at.0.to_be_bytes(), name.as_bytes()]);
+    if let Some(at) = std::mem::replace(&mut state.acts_at, acts_at) {
+        txn.delete(&index_key(at), Cause::Command);
+    }
+    if let Some(at) = acts_at {
+        txn.put(index_key(at), [].as_slice().into(), ContentType::Binary, None);
+    }
+}
+
+pub(super) fn write(txn: &mut Txn<'_>, name: &str, state: &State) {
+    txn.put(key(name, STATE), encode_value(state), ContentType::Binary, None);
+}
+
+pub(super) fn key(name: &str, part: u8) -> Key {
+    names::object_prefix(RESOURCE_TYPE, name).extended(&[&[part]])
+}
+
+pub(super) fn decoded<T: for<'b> Decode<'b, ()>>(record: &Record) -> T {
+    minicbor::decode(&record.value).expect("a stored schedule must decode")
+}

@@ -1,0 +1,132 @@
+//! Applies the leader's steps, and sends a schedule's message.
+
+use coracle_store::{InjectedBug, Millis, Principal, Rejection as StoreRejection, Timestamp, Txn};
+
+use super::state::{self, Schedule};
+use super::{Action, Outcome, Overlap, Rejection, Run, RunState, Step, Target, admin, run_id};
+use crate::{queue, topic};
+
+/// A blocked schedule tries again after a quarter of the time by which it is late, within these bounds.
+const RETRY_MIN: u64 = 1_000;
+const RETRY_MAX: u64 = 30_000;
+
+pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Result<Outcome, StoreRejection> {
+    let (Step { name, defined, due, action }, now) = (step, txn.now());
+    let is_next = |it: &Schedule| {
+        it.defined == defined && it.state.upcoming.first() == Some(&due) && it.state.acts_at <= Some(now)
+    };
+    let Some(mut schedule) = state::read(txn.view(), &name).filter(is_next) else {
+        return Ok(Outcome::Stale);
+    };
+    let fires_at = schedule.definition.fires_at(&name, due);
+    let (run, following) = match action {
+        Action::Fire(_, following) if is_overlapping(txn, &name, &schedule, fires_at) => {
+            (Run::new(due, RunState::Skipped), following)
+        }
+        Action::Fire(time, following) => {
+            let id = run_id(&name, &time, None);
+            (send(txn, principal, &name, &mut schedule, Labels { id: &id, time: &time }, due)?, following)
+        }
+        Action::Miss(count, last, following) if (due..=now).contains(&last) => {
+            (Run { count, ..Run::new(last, RunState::Missed) }, following)
+        }
+        Action::Miss(..) => return Ok(Outcome::Stale),
+        Action::Postpone(_) if InjectedBug::BlockedTimeDropped.is_on() => {
+            let following = schedule.state.upcoming[1..].to_vec();
+            state::plan(txn, &name, schedule, following);
+            return Ok(Outcome::Done);
+        }
+        Action::Postpone(reason) => {
+            let retry_at = now.after(Millis((now.since(fires_at).0 / 4).clamp(RETRY_MIN, RETRY_MAX)));
+            schedule.state.blocked = Some(reason);
+            state::reindex(txn, &name, &mut schedule.state, Some(retry_at));
+            state::write(txn, &name, &schedule.state);
+            return Ok(Outcome::Done);
+        }
+    };
+    admin::check_times(&following)?;
+    schedule.state.passed = run.time;
+    schedule.state.record(run);
+    state::plan(txn, &name, schedule, following);
+    Ok(Outcome::Done)
+}
+
+/// Sends the message outside of the due times. It is never skipped, but it waits for an active run unless they may overlap.
+pub(super) fn trigger(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    name: &str,
+    time: &str,
+) -> Result<Outcome, StoreRejection> {
+    let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
+    let (id, now) = (run_id(name, time, Some(txn.revision())), txn.now());
+    let run = send(txn, principal, name, &mut schedule, Labels { id: &id, time }, now)?;
+    let run = Run { trigger: Some(txn.revision()), ..run };
+    schedule.state.record(run);
+    state::write(txn, name, &schedule.state);
+    Ok(Outcome::Triggered(run))
+}
+
+/// Returns whether a time is skipped. If the previous message was itself sent after `fires_at`, the schedule is catching
+/// up and the job is not to blame, so the time queues behind it.
+fn is_overlapping(txn: &mut Txn<'_>, name: &str, schedule: &Schedule, fires_at: Timestamp) -> bool {
+    let Target::Queue(queue) = &schedule.definition.target else { return false };
+    schedule.definition.overlap == Overlap::Skip
+        && schedule.state.last_sent < fires_at
+        && queue::has_scheduled_message(txn, queue, name)
+}
+
+/// The text that identifies a run in its message's headers.
+#[derive(Clone, Copy)]
+struct Labels<'l> {
+    id: &'l str,
+    time: &'l str,
+}
+
+/// Sends or publishes the message, and returns the run. The caller records it and writes the state.
+fn send(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    name: &str,
+    Schedule { definition, state, .. }: &mut Schedule,
+    labels: Labels<'_>,
+    time: Timestamp,
+) -> Result<Run, StoreRejection> {
+    let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
+    let (value, content_type) = (definition.value.clone(), definition.content_type.clone());
+    let run = match &definition.target {
+        Target::Queue(target) => {
+            let headers =
+                headers.map(|(name, value)| queue::Header { name: name.into(), value: value.into() });
+            let is_serial = definition.overlap != Overlap::Allow;
+            let message = queue::ScheduledMessage {
+                schedule: name,
+                is_serial,
+                value,
+                content_type,
+                headers: headers.into(),
+            };
+            let id = queue::send_scheduled(txn, target, message)?;
+            // The send can end earlier runs, by evicting their messages.
+            *state = state::read_state(txn.view(), name).unwrap_or_default();
+            Run { message: Some(id), ..Run::new(time, RunState::Active) }
+        }
+        Target::Topic(target) => {
+            let headers = headers.map(|(name, value)| (name.into(), value.into())).into();
+            let message = topic::NewTopicMessage {
+                key: None,
+                ttl: None,
+                headers,
+                content_type,
+                body: value,
+                dead: None,
+            };
+            let publish =
+                topic::Publish { topic: target.clone(), messages: vec![message], expect_last_seq: None };
+            topic::apply(txn, principal, topic::Operation::Publish(publish))?;
+            Run::new(time, RunState::Published)
+        }
+    };
+    state.last_sent = txn.now();
+    Ok(run)
+}

@@ -1,0 +1,4 @@
+//! Tests of rate limits.
+
+pub(crate) mod golden_commands;
+mod properties;

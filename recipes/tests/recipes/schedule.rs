@@ -1,0 +1,4 @@
+//! Tests of schedules.
+
+pub(crate) mod golden_commands;
+mod properties;

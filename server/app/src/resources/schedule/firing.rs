@@ -1,0 +1,87 @@
+//! The task that fires due schedules. It runs on every node, and acts only on the leader.
+//!
+//! It keeps no state. The state machine ignores a step that is out of date, so a deposed leader can do no harm, and a
+//! step whose outcome is unknown is simply planned again.
+
+use std::time::Duration;
+
+use coracle_recipes::schedule::{self, Action, Operation, Outcome, Schedule, Step};
+use coracle_store::{Principal, Timestamp};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::plan;
+use crate::{ApiError, App, Caller};
+
+/// The number of schedules whose steps are proposed together.
+const BATCH: usize = 256;
+/// The pause on a follower, and after steps that achieved nothing.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The longest sleep while there are schedules, because log time can run faster than this node's clock.
+const MAX_SLEEP: Duration = Duration::from_millis(500);
+
+/// Runs until it is dropped.
+pub async fn fire_due_schedules(app: App) {
+    let mut index = app.node.watch(schedule::due_selection());
+    loop {
+        let first = app.node.read(|store| schedule::due(store.view()).next().map(|(at, _)| at));
+        let now = app.node.log_time();
+        match first {
+            None => drop(index.changed().await),
+            Some(_) if app.leader() != Some(app.id()) => sleep(PAUSE).await,
+            Some(at) if at > now => {
+                let _ = timeout(Duration::from_millis(at.since(now).0).min(MAX_SLEEP), index.changed()).await;
+            }
+            Some(_) if fire_batch(&app, now).await => {}
+            Some(_) => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Takes one step for each of the first schedules that are due. Returns whether any of them was applied.
+async fn fire_batch(app: &App, now: Timestamp) -> bool {
+    let due: Vec<(Box<str>, Schedule)> = app.node.read(|store| {
+        let names = schedule::due(store.view()).take_while(|(at, _)| *at <= now).take(BATCH);
+        names.filter_map(|(_, name)| Some((name.into(), schedule::read(store.view(), name)?))).collect()
+    });
+    let mut steps = Vec::with_capacity(due.len());
+    for (name, Schedule { definition, defined, state }) in due {
+        let Some(&due) = state.upcoming.first() else { continue };
+        let action = plan::next_action(&name, &definition, due, now);
+        if matches!(action, Action::Miss(..)) {
+            // Counting the times of a long downtime takes a while.
+            tokio::task::yield_now().await;
+        }
+        steps.push(take_step(app, Step { name, defined, due, action }, state.blocked));
+    }
+    join_all(steps).await.contains(&true)
+}
+
+/// Proposes a step, and postpones its time if the target rejects the message. `blocked` is the reason of the last time.
+async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
+    let postponement = match propose(app, step.clone()).await {
+        Ok(is_applied) => {
+            if let (true, Action::Miss(count, ..)) = (is_applied, &step.action) {
+                tracing::warn!(schedule = &*step.name, count, "a schedule has missed due times");
+            }
+            return is_applied;
+        }
+        // Only the state machine's rejections have a revision.
+        Err(error) if error.revision.is_none() => return false,
+        // The error's detail can have counts that readers of the schedule may not see.
+        Err(error) => format!("its target rejects the message with {}", error.code),
+    };
+    if blocked.as_deref() != Some(&*postponement) {
+        tracing::warn!(
+            schedule = &*step.name,
+            reason = postponement,
+            "a schedule cannot fire, and will try again"
+        );
+    }
+    propose(app, Step { action: Action::Postpone(postponement.into()), ..step }).await.unwrap_or(false)
+}
+
+async fn propose(app: &App, step: Step) -> Result<bool, ApiError> {
+    let caller = Caller::new(Principal::cluster(), Instant::now(), app.deadline());
+    Ok(app.run_recipe(caller, Operation::Step(step)).await?.outcome != Outcome::Stale)
+}

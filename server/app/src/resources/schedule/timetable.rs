@@ -1,0 +1,61 @@
+//! Computes the due times of a timing.
+
+use coracle_recipes::schedule::{Timing, UPCOMING};
+use coracle_store::{Millis, Timestamp};
+use croner::Cron;
+use jiff::tz::TimeZone;
+
+use super::cron;
+
+pub(super) enum Timetable {
+    Cron(Box<Cron>, TimeZone),
+    Every(Millis),
+    At(Timestamp),
+}
+
+impl Timetable {
+    /// # Errors
+    /// A message for the user if the cron expression or its zone is invalid.
+    pub fn new(timing: &Timing) -> Result<Self, String> {
+        Ok(match timing {
+            Timing::Cron(expression, zone) => Self::Cron(cron::parse(expression)?.into(), cron::zone(zone)?),
+            Timing::Every(interval) => Self::Every(*interval),
+            Timing::At(time) => Self::At(*time),
+        })
+    }
+
+    /// Returns the next times of a schedule that starts at `now`. A single time may be up to `grace` in the past.
+    pub fn first_times(&self, now: Timestamp, grace: Millis) -> Vec<Timestamp> {
+        self.upcoming(if let Self::At(_) = self { Timestamp(now.0.saturating_sub(grace.0)) } else { now })
+    }
+
+    /// Returns as many of the times after `time` as a schedule stores.
+    pub fn upcoming(&self, time: Timestamp) -> Vec<Timestamp> {
+        self.after(time).take(UPCOMING).collect()
+    }
+
+    /// Returns all times after `time`, in order.
+    pub fn after(&self, mut time: Timestamp) -> impl Iterator<Item = Timestamp> {
+        std::iter::from_fn(move || {
+            time = self.next(time).filter(|next| *next > time)?;
+            Some(time)
+        })
+    }
+
+    fn next(&self, after: Timestamp) -> Option<Timestamp> {
+        match self {
+            Self::Cron(cron, zone) => {
+                let start = jiff::Timestamp::from_second(i64::try_from(after.0 / 1000).ok()?).ok()?;
+                let next = cron.find_next_occurrence(&start.to_zoned_datetime(zone.clone()), false).ok()?;
+                next.timestamp().as_millisecond().try_into().ok().map(Timestamp)
+            }
+            Self::Every(Millis(interval)) => {
+                (after.0.checked_div(*interval)? + 1).checked_mul(*interval).map(Timestamp)
+            }
+            Self::At(time) => Some(*time),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

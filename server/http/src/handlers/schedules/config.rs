@@ -1,0 +1,132 @@
+//! Converts a schedule's configuration between JSON and its stored form.
+
+use std::ops::RangeInclusive;
+
+use coracle_api::{self as api, Instant, ScheduleCatchUp, ScheduleOverlap, Span};
+use coracle_app::App;
+use coracle_app::resources::schedule::zone_name;
+use coracle_recipes::schedule::{CatchUp, Definition, MAX_VALUE_BYTES, Overlap, Target, Timing};
+use coracle_recipes::{queue, topic};
+use coracle_store::{Millis, Timestamp, Value};
+
+use crate::request::{body, names};
+use crate::response::json;
+use crate::response::problem::{HandlerResult, bad_body, too_large};
+
+/// A schedule without a target sends to the queue with its own name and this suffix.
+const DEFAULT_QUEUE_SUFFIX: &str = ".runs";
+const SECOND: u64 = 1_000;
+const DAY: u64 = 24 * 3_600 * SECOND;
+const DEFAULT_GRACE: Millis = Millis(60 * SECOND);
+const DEFAULT_CATCH_UP_LIMIT: u32 = 10;
+const MAX_CATCH_UP_LIMIT: u32 = 1_000;
+
+pub fn from_json(app: &App, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
+    let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);
+    let overlap = match (&target, wanted.on_overlap) {
+        (Target::Topic(_), None) | (_, Some(ScheduleOverlap::Allow)) => Overlap::Allow,
+        (Target::Topic(_), Some(_)) => {
+            return Err(bad_body(
+                "on_overlap: must be allow for a topic, because a published message has no end",
+            ));
+        }
+        (Target::Queue(_), Some(ScheduleOverlap::Queue)) => Overlap::Queue,
+        (Target::Queue(_), _) => Overlap::Skip,
+    };
+    let value = wanted.message.map_or_else(|| api::Value::from(""), |message| message.value);
+    let (size, max) = (value.bytes.len() as u64, app.config.max_value.0.min(MAX_VALUE_BYTES as u64));
+    if size > max {
+        return Err(too_large("schedule_value_bytes", max, Some(size)));
+    }
+    Ok(Definition {
+        timing,
+        target,
+        content_type: body::stored_content_type(&value.content_type, &value.bytes),
+        value: Value::from(&*value.bytes),
+        overlap,
+        catch_up,
+        grace: wanted.grace.map_or(Ok(DEFAULT_GRACE), |grace| duration("grace", grace, SECOND..=DAY))?,
+        jitter: duration("jitter", wanted.jitter.unwrap_or_default(), 0..=DAY)?,
+    })
+}
+
+fn timing(wanted: &api::ScheduleConfig) -> HandlerResult<Timing> {
+    match (&wanted.cron, wanted.every, wanted.at) {
+        (Some(cron), None, None) => {
+            let zone = zone_name(wanted.zone.as_deref().unwrap_or("UTC")).map_err(bad_body)?;
+            Ok(Timing::Cron(cron.split_whitespace().collect::<Vec<_>>().join(" ").into(), zone.into()))
+        }
+        (None, Some(_), None) | (None, None, Some(_)) if wanted.zone.is_some() => {
+            Err(bad_body("zone: requires cron; `every` counts elapsed time, and `at` has its own offset"))
+        }
+        (None, Some(every), None) => duration("every", every, SECOND..=366 * DAY).map(Timing::Every),
+        (None, None, Some(at)) => Ok(Timing::At(Timestamp(at.unix_ms()))),
+        _ => Err(bad_body("exactly one of cron, every and at is required")),
+    }
+}
+
+fn target(app: &App, name: &str, wanted: &api::ScheduleConfig) -> HandlerResult<Target> {
+    let object = |field: &str, family, given: &str| {
+        names::object(app, family, given)
+            .map(Into::into)
+            .map_err(|detail| bad_body(format!("{field}: {detail}")))
+    };
+    match (&wanted.queue, &wanted.topic) {
+        (Some(_), Some(_)) => Err(bad_body("topic: cannot be combined with queue")),
+        (None, Some(topic)) => object("topic", topic::NAME, topic).map(Target::Topic),
+        (Some(queue), None) => object("queue", queue::NAME, queue).map(Target::Queue),
+        (None, None) => {
+            object("queue", queue::NAME, &format!("{name}{DEFAULT_QUEUE_SUFFIX}")).map(Target::Queue)
+        }
+    }
+}
+
+fn catch_up(wanted: &api::ScheduleConfig) -> HandlerResult<CatchUp> {
+    match (wanted.catch_up.unwrap_or_default(), wanted.catch_up_limit) {
+        (ScheduleCatchUp::All, None) => Ok(CatchUp::All(DEFAULT_CATCH_UP_LIMIT)),
+        (ScheduleCatchUp::All, Some(limit @ 1..=MAX_CATCH_UP_LIMIT)) => Ok(CatchUp::All(limit)),
+        (ScheduleCatchUp::All, Some(limit)) => Err(bad_body(format!(
+            "catch_up_limit: must be an integer min=1 max={MAX_CATCH_UP_LIMIT} actual={limit}"
+        ))),
+        (_, Some(_)) => Err(bad_body("catch_up_limit: requires catch_up=all")),
+        (ScheduleCatchUp::None, None) => Ok(CatchUp::None),
+        (_, None) => Ok(CatchUp::Last),
+    }
+}
+
+fn duration(field: &str, given: Span, range: RangeInclusive<u64>) -> HandlerResult<Millis> {
+    if range.contains(&given.as_millis()) {
+        return Ok(Millis(given.as_millis()));
+    }
+    let [min, max] = [*range.start(), *range.end()].map(Span::from_millis_saturating);
+    Err(bad_body(format!("{field}: the duration is out of range min={min} max={max}")))
+}
+
+pub fn to_json(definition: Definition) -> api::ScheduleConfig {
+    let Definition { timing, target, value, content_type, overlap, catch_up, grace, jitter } = definition;
+    let span = |span: Millis| Some(Span::from_millis_saturating(span.0));
+    let mut body = api::ScheduleConfig::default();
+    match timing {
+        Timing::Cron(cron, zone) => (body.cron, body.zone) = (Some(cron.into()), Some(zone.into())),
+        Timing::Every(every) => body.every = span(every),
+        Timing::At(at) => body.at = Some(Instant::from_unix_ms(at.0)),
+    }
+    match target {
+        Target::Queue(name) => body.queue = Some(name.into()),
+        Target::Topic(name) => body.topic = Some(name.into()),
+    }
+    body.message = (!value.is_empty())
+        .then(|| api::Value::new(value.as_bytes().to_vec(), json::content_type(&content_type)).into());
+    body.on_overlap = Some(match overlap {
+        Overlap::Skip => ScheduleOverlap::Skip,
+        Overlap::Queue => ScheduleOverlap::Queue,
+        Overlap::Allow => ScheduleOverlap::Allow,
+    });
+    (body.catch_up, body.catch_up_limit) = match catch_up {
+        CatchUp::None => (Some(ScheduleCatchUp::None), None),
+        CatchUp::Last => (Some(ScheduleCatchUp::Last), None),
+        CatchUp::All(limit) => (Some(ScheduleCatchUp::All), Some(limit)),
+    };
+    (body.grace, body.jitter) = (span(grace), span(jitter));
+    body
+}
