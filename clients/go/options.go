@@ -151,6 +151,12 @@ func Min(bound int64) Option { return param("Min", "min", bound) }
 // Max makes an addition fail with [ErrOutOfRange] if the counter would exceed the bound.
 func Max(bound int64) Option { return param("Max", "max", bound) }
 
+// Burst sets the number of tokens in a rate limit's full bucket. The default is the count of its rate.
+func Burst(tokens int64) Option { return param("Burst", "burst", tokens) }
+
+// Tokens sets how many tokens to take from a rate limit, at most its burst. The default is 1.
+func Tokens(count int64) Option { return param("Tokens", "tokens", count) }
+
 // Header adds a header to a message. In a queue, it can be any text. A topic's header names are limited to lower-case
 // letters, digits and dashes.
 func Header(name, value string) Option {
@@ -165,11 +171,11 @@ func Header(name, value string) Option {
 // Delay postpones a message's first delivery.
 func Delay(delay time.Duration) Option { return param("Delay", "delay", api.Duration(delay)) }
 
-// MessageGroup puts a message in a group, whose messages are processed one at a time and in order. In
+// MessageGroup puts a message in a group, whose messages are delivered in order, by default one at a time. In
 // [Queue.Messages], it selects that group.
 func MessageGroup(group string) Option { return param("MessageGroup", "group", group) }
 
-// DedupID makes a queue treat later messages with the same ID as duplicates, within its dedup_window.
+// DedupID makes a queue treat later messages with the same ID as duplicates, by default within its dedup_window.
 func DedupID(id string) Option { return param("DedupID", "dedup_id", id) }
 
 // ItemID identifies an item in a barrier queue. Each ID counts once per generation.

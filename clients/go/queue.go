@@ -93,7 +93,8 @@ func (q *Queue) Ack(ctx context.Context, receipt string) error {
 	return q.client.do(ctx, q.write("POST", "/ack").Param("receipt", receipt))
 }
 
-// Configure replaces all settings. Those that are not set return to their defaults.
+// Configure replaces the settings. Those that are not set return to their defaults, except for flow control: Order,
+// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. [Queue.Get] returns those beside Config.
 func (q *Queue) Configure(ctx context.Context, config api.QueueConfigRequest) error {
 	return q.client.do(ctx, q.write("PUT", "").JSON(config))
 }

@@ -21,6 +21,9 @@ import { Latch } from './latch.js';
 import { Lock, Locks } from './lock.js';
 import type { LockName } from './lock.js';
 import { Queue } from './queue/queue.js';
+import { RateLimit } from './rate.js';
+import type { RateOptions } from './rate.js';
+import { Schedule } from './schedule.js';
 import { Semaphore } from './semaphore.js';
 import { Service } from './service/service.js';
 import { openSession } from './session/session.js';
@@ -103,6 +106,15 @@ export class Coracle implements AsyncDisposable {
 
   group(name: string): Group {
     return new Group(this.#core, name);
+  }
+
+  /** Returns a rate limit that refills at a `rate` such as `'100/1m'`. */
+  rate(name: string, rate: string, options: RateOptions = {}): RateLimit {
+    return new RateLimit(this.#core, name, rate, options);
+  }
+
+  schedule(name: string): Schedule {
+    return new Schedule(this.#core, name);
   }
 
   /** Returns the cluster's health, its object counts, and what needs attention. */

@@ -48,6 +48,8 @@ export type { Delivery, NackOptions } from './queue/delivery.js';
 export type { ReceiveOptions } from './queue/inbox.js';
 export type { GuardOptions, Job, MessageFilter, MessageOptions, Queue, SendOptions } from './queue/queue.js';
 export type { Handler, WorkOptions } from './queue/worker.js';
+export type { RateLimit, RateOptions, TakeOptions } from './rate.js';
+export type { Schedule } from './schedule.js';
 export type { Semaphore, SemaphoreOptions } from './semaphore.js';
 export type { HealthCheckOptions } from './service/health.js';
 export type { InstanceChanges, RegisterOptions, Registration, RegistrationState } from './service/registration.js';

@@ -32,6 +32,8 @@ from .mirror import AsyncMirror, Mirror
 from .queue.consumer import Jobs
 from .queue.handle import AsyncQueue, Queue
 from .queue.job import AsyncJob, Job
+from .rate import AsyncRateLimit, RateLimit
+from .schedule import AsyncSchedule, Schedule
 from .semaphore import AsyncSemaphore, Semaphore
 from .service.handle import AsyncService, Service
 from .service.health import HealthWarning
@@ -63,8 +65,10 @@ __all__ = [
     "AsyncMirror",
     "AsyncParty",
     "AsyncQueue",
+    "AsyncRateLimit",
     "AsyncRegistration",
     "AsyncResolver",
+    "AsyncSchedule",
     "AsyncSemaphore",
     "AsyncService",
     "AsyncSession",
@@ -106,8 +110,10 @@ __all__ = [
     "ProblemError",
     "ProtocolError",
     "Queue",
+    "RateLimit",
     "Registration",
     "Resolver",
+    "Schedule",
     "Semaphore",
     "Service",
     "Session",

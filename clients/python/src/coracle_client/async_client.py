@@ -20,8 +20,10 @@ from .kv import AsyncKv
 from .latch import AsyncLatch
 from .lock import AsyncLock, AsyncLocks, Mode, lock_target, locks_target
 from .queue.handle import AsyncQueue
+from .rate import AsyncRateLimit
 from .runtime.engine import Core
 from .runtime.opening import opening
+from .schedule import AsyncSchedule
 from .semaphore import AsyncSemaphore, semaphore_target
 from .service.handle import AsyncService
 from .session import AsyncSession, BaseSession
@@ -155,6 +157,13 @@ class AsyncCoracle(AsyncActivity):
 
     def group(self, name: str) -> AsyncGroup:
         return AsyncGroup(self._core, name)
+
+    def rate(self, name: str, rate: str, *, burst: int | None = None) -> AsyncRateLimit:
+        """Returns a rate limit such as `"100/1m"`. `burst` defaults to the count of `rate`."""
+        return AsyncRateLimit(self._core, name, rate, burst)
+
+    def schedule(self, name: str) -> AsyncSchedule:
+        return AsyncSchedule(self._core, name)
 
     async def close(self) -> None:
         """Aborts the running calls, and spends up to 5 s on releasing all that the client holds.

@@ -20,8 +20,10 @@ from .kv import Kv
 from .latch import Latch
 from .lock import Lock, Locks, Mode, lock_target, locks_target
 from .queue.handle import Queue
+from .rate import RateLimit
 from .runtime.blocking import blocking, blocking_as
 from .runtime.engine import Core
+from .schedule import Schedule
 from .semaphore import Semaphore, semaphore_target
 from .service.handle import Service
 from .session import BaseSession, Session
@@ -127,6 +129,13 @@ class Coracle(Activity):
 
     def group(self, name: str) -> Group:
         return Group(self._core, name)
+
+    def rate(self, name: str, rate: str, *, burst: int | None = None) -> RateLimit:
+        """Returns a rate limit such as `"100/1m"`. `burst` defaults to the count of `rate`."""
+        return RateLimit(self._core, name, rate, burst)
+
+    def schedule(self, name: str) -> Schedule:
+        return Schedule(self._core, name)
 
     close = blocking(AsyncCoracle.close)
 

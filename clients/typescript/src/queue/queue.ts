@@ -28,7 +28,7 @@ import type { Handler, WorkOptions } from './worker.js';
 
 export interface MessageOptions {
   headers?: Readonly<Record<string, string>> | undefined;
-  /** Messages of one group are delivered one at a time, in order. */
+  /** Messages of one group are delivered in order, by default one at a time. */
   group?: string | undefined;
   /** Higher priorities are delivered first, in a queue of kind `priority`. */
   priority?: number | undefined;
@@ -36,7 +36,7 @@ export interface MessageOptions {
   delay?: Duration | undefined;
   /** The message expires after this time. */
   ttl?: Duration | undefined;
-  /** A second message with this ID within the queue's `dedup_window` is dropped. */
+  /** A second message with this ID is dropped, for as long as the queue's `dedup` setting specifies. */
   dedupId?: string | undefined;
   /** The item's ID in a barrier queue. It counts once per generation. */
   id?: string | undefined;
@@ -218,7 +218,10 @@ export class Queue {
     return this.#core.write({ method: 'DELETE', target: `${this.#path}/messages/${segment(id, 'id')}` }, options);
   }
 
-  /** Replaces all settings. Those that are omitted return to their defaults. */
+  /**
+   * Replaces the settings. Those that are omitted return to their defaults, except for flow control: `order`,
+   * `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. The result has those beside `config`.
+   */
   async configure(settings: api.QueueConfigRequest, options: WriteOptions = {}): Promise<api.Queue> {
     const queue = await this.#core.write<api.Queue>(
       { method: 'PUT', target: this.#path, ...jsonBody(settings) },

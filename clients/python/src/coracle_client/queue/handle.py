@@ -107,7 +107,11 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         (await self._core.send(request)).decode(models.SettledMany)
 
     async def configure(self, **settings: Unpack[bodies.QueueConfigRequest]) -> models.Queue:
-        """Replaces the queue's settings. Omitted settings return to their defaults."""
+        """Replaces the queue's settings. Omitted settings return to their defaults.
+
+        Those of flow control keep their values: `order`, `group_concurrency`, `max_in_flight`,
+        `rate` with `burst`, and `dedup`. The result has them beside `config`.
+        """
         self._source.forget_settings()
         request = write("PUT", self._path).with_json(settings)
         return (await self._core.send(request)).decode(models.Queue)

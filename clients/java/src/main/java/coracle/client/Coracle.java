@@ -129,6 +129,20 @@ public final class Coracle implements AutoCloseable {
         return new Counter(context, name);
     }
 
+    /** Returns a handle for a rate limit that refills at a rate such as {@code 100/1m}. Its burst is the rate's count. */
+    public RateLimit rate(String name, String rate) {
+        return new RateLimit(context, name, rate, null);
+    }
+
+    /** Like {@link #rate(String, String)}, with the number of tokens in a full bucket. */
+    public RateLimit rate(String name, String rate, long burst) {
+        return new RateLimit(context, name, rate, burst);
+    }
+
+    public Schedule schedule(String name) {
+        return new Schedule(context, name);
+    }
+
     public Group group(String name) {
         return new Group(context, name);
     }
@@ -251,6 +265,18 @@ public final class Coracle implements AutoCloseable {
 
         public Counter.Async counter(String name) {
             return Coracle.this.counter(name).async();
+        }
+
+        public RateLimit.Async rate(String name, String rate) {
+            return Coracle.this.rate(name, rate).async();
+        }
+
+        public RateLimit.Async rate(String name, String rate, long burst) {
+            return Coracle.this.rate(name, rate, burst).async();
+        }
+
+        public Schedule.Async schedule(String name) {
+            return Coracle.this.schedule(name).async();
         }
 
         public Group.Async group(String name) {

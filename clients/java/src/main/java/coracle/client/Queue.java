@@ -75,7 +75,11 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().message(id));
     }
 
-    /** Replaces all settings. Those that are not set return to their defaults. */
+    /**
+     * Replaces the settings. Those that are not set return to their defaults, except for flow control: {@code order},
+     * {@code groupConcurrency}, {@code maxInFlight}, {@code rate} with {@code burst}, and {@code dedup}. The result has
+     * those beside {@code config}.
+     */
     public Model.Queue configure(Requests.QueueConfig config) {
         return await(() -> async().configure(config));
     }
