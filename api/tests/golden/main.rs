@@ -1,6 +1,8 @@
 //! Golden JSON for every body. It pins the wire format, which released clients depend on.
 
+mod flow_control;
 mod frames;
+mod schedules;
 mod versions;
 
 use std::fmt::Debug;
@@ -443,6 +445,8 @@ fn cluster_and_limits() {
     golden::<Limits>(limits);
     golden::<coracle_api::LimitsV2>(limits);
     let added = r#","body_items_max":131072,"instance_note_bytes_max":256,"transaction_response_bytes_max":33554432,"transaction_scan_keys_max":1000000,"page_bytes_max":8388608}"#;
+    golden::<coracle_api::LimitsV2>(&limits.replace('}', added));
+    let added = r#","rate_tokens_max":1000000,"schedule_value_bytes_max":65536}"#;
     golden::<coracle_api::LimitsV2>(&limits.replace('}', added));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, Effect, Problem, Retry};
+use coracle_api::{Code, CodeV2, Effect, Problem, Retry};
 
 /// Why a claim or session was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,10 +89,17 @@ impl Error {
         }
     }
 
-    /// Returns the server's error code, if there was an error response.
+    /// Returns the server's error code, if there was an error response. A code that was added after version 0.1.2 is
+    /// [`Code::Unrecognised`] here, and [`Self::code_v2`] names it.
     #[must_use]
     pub fn code(&self) -> Option<Code> {
         self.problem().map(|problem| problem.code)
+    }
+
+    /// Like [`Self::code`], including the codes that [`Code`] lacks.
+    #[must_use]
+    pub fn code_v2(&self) -> Option<CodeV2> {
+        self.problem().map(Problem::code_v2)
     }
 
     /// Returns how long to wait before retrying, if the call exceeded a limit (HTTP 429).

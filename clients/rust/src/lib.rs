@@ -81,10 +81,12 @@ pub use recipes::guard::ClaimGuard;
 pub use recipes::latch::Latch;
 pub use recipes::lock::{Acquire, Locks};
 pub use recipes::queue::{Job, MessageSearch, Queue, SendMessage};
+pub use recipes::rate::{RateLimiter, TakeTokens};
 pub use recipes::receive::{Nack, Receive};
 pub use recipes::registration::{
     Health, HealthCheck, Instance, Registration, RegistrationEnd, RegistrationState,
 };
+pub use recipes::schedule::Schedule;
 pub use recipes::semaphore::Semaphores;
 pub use recipes::service::{Pick, ResolvedInstance, Resolver, Seen, SeenV2, Service, Services};
 pub use recipes::topic::{

@@ -43,7 +43,7 @@ impl<T: DeserializeOwned> ListQuery<T> {
     }
 
     /// Selects the objects that an operator should look at, such as locks with waiters or queues with dead letters.
-    /// The server rejects this for barriers, latches, counters, groups and fences.
+    /// The server rejects this for rate limits, barriers, latches, counters, groups and fences.
     pub fn attention(mut self) -> Self {
         self.call = self.call.flag("attention", true);
         self

@@ -6,7 +6,7 @@ use url::{Host, Url};
 use crate::Error;
 
 /// The path segments that can follow `/v1/` on a node. Any other path may be a proxy's prefix.
-const RESOURCE_TYPES: &str = "kv txn sessions locks semaphores elections queues topics services barriers latches counters groups fences events cluster members limits auth";
+const RESOURCE_TYPES: &str = "kv txn sessions locks semaphores elections queues topics services barriers latches counters groups fences rates schedules events cluster members limits auth";
 const ROOT_PATHS: &str = "v1 docs livez readyz metrics version openapi.json";
 
 /// Normalizes `text` to a base URL such as `http://host:port`, without a trailing slash. The default scheme is `http`.

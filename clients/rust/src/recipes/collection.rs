@@ -10,11 +10,12 @@ use crate::call::ApiCall;
 use crate::session::all_pages;
 use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
-/// All objects of one resource type: queues, topics, barriers, latches, counters, groups or fences.
+/// All objects of one resource type: queues, topics, schedules, rate limits, barriers, latches, counters, groups or
+/// fences.
 #[derive(Debug, Clone)]
 #[doc(alias = "collection")]
 pub struct All<T> {
-    client: Coracle,
+    pub(super) client: Coracle,
     path: &'static str,
     of: PhantomData<fn() -> T>,
 }
@@ -59,4 +60,4 @@ macro_rules! deleted_together {
     )*};
 }
 
-deleted_together!(api::Barrier, api::Latch, api::Counter, api::Fence);
+deleted_together!(api::Barrier, api::Latch, api::Counter, api::Fence, api::Schedule);

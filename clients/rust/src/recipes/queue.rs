@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, CountV2, Message, MessageState, MessageV2, OnBreak, Queue as QueueView, QueueConfig,
-    QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
+    QueueConfigV2, QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
 };
 use coracle_api::{Deleted, SessionId, SettledMany, Value};
 use reqwest::Method;
@@ -122,13 +122,20 @@ impl Queue {
         self.client.request_json(ApiCall::get(self.path(""))).await
     }
 
-    /// Replaces the queue's configuration. [`Self::configure_v2`] also returns its totals.
+    /// Replaces the queue's configuration, and keeps its flow control. [`Self::set_config`] can also change that.
     pub async fn configure(&self, config: &QueueConfig) -> Result<QueueView, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
     }
 
     /// Like [`Self::configure`], but returns the queue as [`Self::show_v2`] does.
     pub async fn configure_v2(&self, config: &QueueConfig) -> Result<QueueV2, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    }
+
+    /// Like [`Self::configure_v2`], with the settings of flow control. Those that are `None` keep their values, and the
+    /// others require feature level 8.
+    #[doc(alias = "configure")]
+    pub async fn set_config(&self, config: &QueueConfigV2) -> Result<QueueV2, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
     }
 
@@ -340,7 +347,7 @@ pub struct SendMessage {
 }
 
 impl SendMessage {
-    /// Sets the message group. At most one message of a group is in flight at a time.
+    /// Sets the message group. By default, one message of a group is in flight at a time.
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.send.group = Some(group.into());
         self
@@ -364,7 +371,8 @@ impl SendMessage {
         self
     }
 
-    /// Sets a deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
+    /// Sets a deduplication ID. Sends with the same ID count as one message within the queue's `dedup_window` or, with
+    /// `dedup=while_waiting`, until the first is delivered.
     pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
         self.send.dedup_id = Some(id.into());
         self

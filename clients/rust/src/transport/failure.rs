@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, Effect, Problem, Retry};
+use coracle_api::{Code, CodeV2, Effect, Problem, Retry};
 use coracle_tls::Refusal;
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
 
@@ -65,10 +65,10 @@ impl AttemptError {
     /// An error from a node's middleware or a proxy says nothing about earlier attempts.
     pub(super) fn is_from_state_machine(&self) -> bool {
         let AttemptError::Problem { problem, .. } = self else { return false };
-        match problem.code {
+        match problem.code_v2() {
             // A restored cluster may contain an earlier attempt without remembering its idempotency key.
-            Code::RouteNotFound | Code::EpochChanged | Code::Unrecognised => false,
-            code => code == Code::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
+            CodeV2::RouteNotFound | CodeV2::EpochChanged | CodeV2::Unrecognised => false,
+            code => code == CodeV2::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
         }
     }
 
@@ -205,5 +205,22 @@ pub(super) fn timed_out(endpoint: &str, timeout: Duration) -> AttemptError {
     AttemptError::Interrupted {
         detail: format!("no response after={after} endpoint={endpoint}"),
         effect: Effect::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_not_found_code_settles_an_earlier_attempt() {
+        let settles = |code: &str| {
+            let problem = Problem::parse(404, format!(r#"{{"code":"{code}"}}"#).as_bytes());
+            AttemptError::Problem { problem: Box::new(problem), retry_after: None }.is_from_state_machine()
+        };
+        for code in ["queue_not_found", "schedule_not_found", "rate_not_found"] {
+            assert!(settles(code), "{code}");
+        }
+        assert!(!settles("route_not_found") && !settles("of_the_future"));
     }
 }

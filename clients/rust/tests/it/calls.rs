@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use coracle_client::api::queue::{MessageState, OnBreak, QueueConfig};
+use coracle_client::api::queue::{MessageState, OnBreak, QueueConfig, QueueConfigV2};
 use coracle_client::api::{
-    AcquireMany, BarrierConfig, BarrierKind, Code, Holding, LockConfig, MemberAdd, ServiceConfig,
-    SubscriptionConfig, TopicConfig,
+    AcquireMany, BarrierConfig, BarrierKind, Code, Holding, LockConfig, MemberAdd, ScheduleConfig,
+    ServiceConfig, SubscriptionConfig, TopicConfig,
 };
 use coracle_client::{Coracle, Fence, Nack};
 
@@ -171,6 +171,35 @@ async fn of_meetings_counters_groups_and_fences() {
         client.fences().list("a"),
     ];
     assert!(server.lines().len() >= 33);
+}
+
+#[tokio::test]
+async fn of_rates_schedules_and_flow_control() {
+    let (server, client) = refusing().await;
+    let (rate, schedule) = (client.rate("r", "100/1m".parse().unwrap()), client.schedule("s"));
+    each![
+        rate.clone().burst(20).take().tokens(2).wait(5 * 60 * SECOND),
+        rate.take(),
+        rate.show(),
+        rate.reset(),
+        client.rates().list("a"),
+        schedule.configure(&ScheduleConfig::default()),
+        schedule.show(),
+        schedule.queue(),
+        schedule.pause(),
+        schedule.resume(),
+        schedule.trigger(),
+        schedule.delete(),
+        client.schedules().query().attention().all(),
+        client.schedules().delete_prefix("a"),
+        client.queue("q").set_config(&QueueConfigV2::default()),
+    ];
+    let lines = server.lines();
+    assert_eq!(lines.len(), 15);
+    assert!(
+        lines[0].contains("/take?rate=100%2F1m&burst=20&tokens=2&wait=5m"),
+        "one request has the whole wait: {lines:?}"
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,55 @@
+//! Golden JSON for the flow control of queues, and for rate limits.
+
+use coracle_api::queue::{Message, MessageV2, Queue, QueueConfig, QueueConfigV2, QueueV2, WaitingFor};
+use coracle_api::{RateLimit, RateTaken};
+
+use super::{golden, rejected};
+
+const CONFIG: &str = r#""kind":"fifo","overflow":"reject","single_active":false,"paused":false"#;
+const FLOW: &str = r#""order":"fair","group_concurrency":2,"max_in_flight":3,"rate":"100/1h","burst":4,"dedup":"while_waiting""#;
+
+#[test]
+fn queue_configuration() {
+    golden::<QueueConfigV2>(&format!("{{{CONFIG},{FLOW}}}"));
+    golden::<QueueConfigV2>(&format!(
+        r#"{{{CONFIG},"order":"arrival","rate":"unlimited","dedup":"window"}}"#
+    ));
+    rejected::<QueueConfigV2>(r#"{"oder":"fair"}"#, "unknown field `oder`");
+    rejected::<QueueConfigV2>(r#"{"order":"random"}"#, "unknown variant `random`");
+    rejected::<QueueConfigV2>(r#"{"rate":"100"}"#, "no period");
+
+    // Without flow control, the successor sends what an older server accepts.
+    let released = r#"{"kind":"priority","visibility":"1m","max_deliveries":3,"dead_letter":"lost","retention":"1h","max_length":9,"overflow":"reject","dedup_window":"1m","single_active":true,"paused":true}"#;
+    assert_eq!(golden::<QueueConfigV2>(released), golden::<QueueConfig>(released).into());
+}
+
+#[test]
+fn reasons_for_waiting() {
+    let queue = format!(
+        r#"{{"name":"jobs","config":{{{CONFIG}}},"configured":true,"length":1,"ready":1,"blocked":0,"delayed":0,"in_flight":0,"held":0,"dead":0,"dead_letter":"jobs.dead","bytes":1,"waiting":0,{FLOW},"waiting_for":"rate","next_delivery":"2026-11-22T05:40:11Z"}}"#
+    );
+    golden::<QueueV2>(&queue);
+    assert_eq!(serde_json::from_str::<Queue>(&queue).unwrap().ready, 1);
+
+    let message = |reason: &str| {
+        format!(
+            r#"{{"id":"2-1","state":"ready","waiting_for":"{reason}","value":"a","content_type":"text/plain; charset=utf-8","deliveries":0,"sent":"2026-11-22T05:40:11Z"}}"#
+        )
+    };
+    for reason in "receiver group group_concurrency max_in_flight rate paused delay retry release".split(' ')
+    {
+        golden::<MessageV2>(&message(reason));
+    }
+    let newer = message("of_the_future");
+    assert_eq!(serde_json::from_str::<MessageV2>(&newer).unwrap().waiting_for, Some(WaitingFor::Other));
+    assert_eq!(serde_json::from_str::<Message>(&newer).unwrap().id, "2-1");
+}
+
+#[test]
+fn rates() {
+    golden::<RateTaken>(r#"{"allowed":true,"remaining":19,"retry_after":"0s","revision":7}"#);
+    golden::<RateTaken>(r#"{"allowed":false,"remaining":0,"retry_after":"1.5s","revision":7}"#);
+    golden::<RateLimit>(
+        r#"{"name":"mail","rate":"100/1m","burst":20,"remaining":19,"full_at":"2026-11-22T05:40:11Z"}"#,
+    );
+}
