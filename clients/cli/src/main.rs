@@ -70,6 +70,8 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::Elect(elect) => commands::recipes::election::elect(connection, elect).await,
         Command::Election(election) => commands::recipes::election::run(connection, election).await,
         Command::Queue(queue) => commands::recipes::queue::run(connection, queue).await,
+        Command::Schedule(schedule) => commands::recipes::schedule::run(connection, schedule).await,
+        Command::Rate(rate) => commands::recipes::rate::run(connection, rate).await,
         Command::Barrier(barrier) => commands::recipes::barrier::run(connection, barrier).await,
         Command::Latch(latch) => commands::recipes::latch::run(connection, latch).await,
         Command::Counter(counter) => commands::recipes::counter::run(connection, counter).await,

@@ -163,6 +163,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "import-etcd",
             "token generate",
             "token rescue",
+            "schedule run",
         ];
         let has_none = is_local.contains(&&*path.join(" ")) || path.first().is_some_and(|it| it == "cert");
         let has_script = [&is_many_calls[..], &is_by_name].concat().contains(&&*path.join(" "));
@@ -174,6 +175,9 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "txn" => Some(format!("coracle txn '{}'", txn.display())),
             "kv import" => Some(format!("coracle kv import '{}'", folder.path().display())),
             "fence check" => Some("coracle fence check printer 7".to_owned()),
+            "rate take" => {
+                Some("coracle rate take mail --rate 100/1m --burst 20 --tokens 2 --wait 5s".to_owned())
+            }
             "completion" => Some("coracle completion bash".to_owned()),
             "serve" => Some("coracle serve --print-config".to_owned()),
             "dev" => Some(format!("coracle dev --data '{}'", txn.display())),
@@ -204,7 +208,9 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
                 assert!(out.contains(UNREACHABLE_URL) && out.lines().count() == 1, "{example:?}: {output:?}");
                 assert!(Command::new("sh").arg("-nc").arg(&*out).status().unwrap().success(), "{out}");
             } else {
-                assert!(if has_none { refused } else { printed }, "{example:?}: {output:?}");
+                // Without JSON, the options of `queue config` read the queue before they write it.
+                let reads_first = arguments.contains(&"--order");
+                assert!(if has_none || reads_first { refused } else { printed }, "{example:?}: {output:?}");
             }
             if printed {
                 let (method, target) = method_and_target(&out);

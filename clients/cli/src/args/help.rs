@@ -16,6 +16,8 @@ pub(super) const HEADINGS: &[(&str, &[&str])] = &[
             "elect",
             "election",
             "queue",
+            "schedule",
+            "rate",
             "topic",
             "service",
             "group",

@@ -9,6 +9,8 @@ pub(crate) mod group;
 pub(crate) mod latch;
 pub(crate) mod lock;
 pub(crate) mod queue;
+pub(crate) mod rate;
+pub(crate) mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod service;
 pub(crate) mod topic;

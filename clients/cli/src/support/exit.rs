@@ -10,7 +10,7 @@ use coracle_client::api::Code;
 pub const ERROR: u8 = 1;
 pub const USAGE: u8 = 2;
 pub const NOT_FOUND: u8 = 3;
-/// A condition failed, or a claim was not granted.
+/// A condition failed, a claim was not granted, or a rate limit denied a take.
 pub const CONDITION_FAILED: u8 = 4;
 /// No node responded, or none can serve the request.
 pub const UNAVAILABLE: u8 = 5;
@@ -127,7 +127,7 @@ impl From<serde_json::Error> for Failure {
 #[cfg(test)]
 mod tests {
     use coracle_client::LossReason;
-    use coracle_client::api::{Effect, Problem};
+    use coracle_client::api::{CodeV2, Effect, Problem};
 
     use super::*;
 
@@ -159,6 +159,9 @@ mod tests {
             (Code::DiskFull, 1),
         ] {
             assert_eq!(exit_code(&Error::from(Problem::new(code, ""))), exit, "{code}");
+        }
+        for code in [CodeV2::RateNotFound, CodeV2::ScheduleNotFound] {
+            assert_eq!(exit_code(&Error::from(Problem::new_v2(code, ""))), 3, "{code}");
         }
         let unreachable = Error::Unreachable { detail: String::new(), effect: Effect::None };
         assert_eq!(exit_code(&unreachable), 5);

@@ -144,6 +144,11 @@ fn write_value(bytes: &[u8], as_line: bool) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
+/// Returns the name that an enum's value has in JSON, such as `max_in_flight`.
+pub fn json_name(value: impl Serialize) -> String {
+    serde_json::to_value(value).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+}
+
 /// Writes one JSON document on one line, and flushes.
 pub fn line(out: &mut impl Write, item: &impl Serialize) -> Result<(), Failure> {
     serde_json::to_writer(&mut *out, item)?;

@@ -7,6 +7,7 @@
 mod claims;
 mod keys;
 mod queues;
+mod schedules;
 mod services;
 mod topics;
 
@@ -31,6 +32,7 @@ pub async fn run(client: &Coracle) -> Infallible {
         claims::run(client),
         keys::run(client),
         queues::run(client),
+        schedules::run(client),
         services::run(client),
         topics::run(client),
     );

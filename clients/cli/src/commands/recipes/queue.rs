@@ -1,11 +1,12 @@
 //! The `queue` command, which sends, receives and acknowledges messages, and manages queues. The commands that only
-//! read are in the `inspect` submodule, and `queue work` is in `worker`.
+//! read are in the `inspect` submodule, `queue config` is in `config`, and `queue work` is in `worker`.
 
+mod config;
 mod inspect;
-mod worker;
+pub(super) mod worker;
 
 use clap::Subcommand;
-use coracle_client::api::queue::{Message, OnBreak, QueueConfig, SkipReason};
+use coracle_client::api::queue::{Message, OnBreak, SkipReason};
 use coracle_client::api::{SettledMany, Span};
 use coracle_client::{Fence, Nack, Queue, Receive, SendMessage};
 
@@ -13,7 +14,6 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND, WAIT_TIMED_OUT};
-use crate::support::input;
 use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
 use crate::support::value_arg::{ValueArg, parse_header};
@@ -69,16 +69,9 @@ pub enum QueueCommand {
         /// Name of the queue
         queue: String,
     },
-    /// Show a queue's configuration, or replace it with JSON
-    #[command(after_help = "Examples:\n  coracle queue config mail\n  \
-                            coracle queue config mail '{\"visibility\":\"1m\",\"max_deliveries\":3}'\n  \
-                            coracle queue config gather '{\"kind\":\"barrier\",\"barrier\":{\"size\":10,\"strict\":true,\"finalizer\":{}}}'")]
-    Config {
-        /// Name of the queue
-        queue: String,
-        /// Complete new configuration; omitted settings are reset to their defaults. `-` reads standard input
-        json: Option<String>,
-    },
+    /// Show a queue's configuration, replace it with JSON, or change its flow control
+    #[command(after_help = config::EXAMPLES)]
+    Config(config::QueueConfigArgs),
     /// Delete a queue, including its configuration and messages
     #[command(after_help = "Example:\n  coracle queue delete mail")]
     Delete {
@@ -188,7 +181,7 @@ pub struct QueueSendArgs {
     queue: String,
     #[command(flatten)]
     pub value: ValueArg,
-    /// Message group; at most one message of a group is in flight at a time
+    /// Message group; by default, one message of a group is in flight at a time
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
     /// Priority from 0 to 9, in queues of kind priority; higher priorities are delivered first
@@ -200,7 +193,7 @@ pub struct QueueSendArgs {
     /// Time after which the message is no longer delivered
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Span>,
-    /// Deduplication ID; sends with the same ID within the queue's deduplication window count as one message
+    /// Deduplication ID; sends with the same ID count as one message for as long as the queue's `dedup` says
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
     /// Item ID in a barrier queue; each ID counts once per generation
@@ -290,15 +283,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         }
         QueueCommand::Ls(args) => inspect::list(connection, args).await,
         QueueCommand::Show { queue } => inspect::show(connection, &queue).await,
-        QueueCommand::Config { queue, json: None } => {
-            let queue_info = named(&queue)?.show().await?;
-            output.item(&queue_info.config, &[("config", serde_json::to_string(&queue_info.config)?)])
-        }
-        QueueCommand::Config { queue, json: Some(json) } => {
-            let config: QueueConfig = input::json(&input::value(&json)?.bytes, "a configuration")?;
-            let queue_info = named(&queue)?.configure_v2(&config).await?;
-            output.item(&queue_info, &[("config", serde_json::to_string(&queue_info.config)?)])
-        }
+        QueueCommand::Config(args) => config::run(connection, args).await,
         QueueCommand::Delete { queue } => {
             let done = named(&queue)?.delete().await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])

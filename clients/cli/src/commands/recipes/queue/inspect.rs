@@ -1,13 +1,14 @@
 //! The `queue ls`, `queue show` and `queue peek` commands, which read queues and messages without changing them.
 
 use coracle_client::MessageSearch;
-use coracle_client::api::queue::{MessageState, MessageV2, Totals};
+use coracle_client::api::queue::{MessageState, MessageV2, QueueV2, Totals};
 
 use super::apply_if_some;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
 use crate::support::list_args::AttentionListArgs;
+use crate::support::output::json_name;
 
 /// The number of bytes of a value that a table shows, unless `--preview` is given.
 const TABLE_VALUE_BYTES: usize = 60;
@@ -71,7 +72,7 @@ pub async fn peek(connection: &Connection, args: QueuePeekArgs) -> Result<(), Fa
     search = apply_if_some(search, args.contains, MessageSearch::contains);
     search = apply_if_some(search, args.preview, MessageSearch::preview);
     let value_bytes = if args.preview.is_some() { usize::MAX } else { TABLE_VALUE_BYTES };
-    let header = ["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON", "VALUE"];
+    let header = ["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON", "WAITING FOR", "VALUE"];
     connection.output().list(&search.await?, &header, |found| message_row(found, value_bytes))
 }
 
@@ -87,6 +88,7 @@ fn message_row(found: &MessageV2, value_bytes: usize) -> Vec<String> {
         text(message.group.as_ref().or(dead.and_then(|dead| dead.group.as_ref()))),
         text(found.owner.as_ref()),
         text(message.reason.as_ref().or(dead.map(|dead| &dead.reason))),
+        found.waiting_for.map(json_name).unwrap_or_default(),
         readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]),
     ]
 }
@@ -136,6 +138,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
     if queue.config.paused {
         fields.push(("paused", "yes".to_owned()));
     }
+    fields.extend(flow_fields(&queue));
     if let Some(filling) = &queue.filling {
         let progress = filling.progress.clone().unwrap_or_else(|| filling.items.to_string());
         fields.push(("filling", format!("generation {} has {progress}", filling.generation)));
@@ -147,4 +150,20 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
     }
     connection.output().item(&queue, &fields)
+}
+
+/// Returns the settings of flow control that differ from their defaults, and what keeps the ready messages waiting.
+fn flow_fields(queue: &QueueV2) -> impl Iterator<Item = (&'static str, String)> {
+    let limit = |limit: u32| if limit == 0 { "unlimited".to_owned() } else { limit.to_string() };
+    let fields = [
+        ("order", queue.order.map(json_name)),
+        ("group concurrency", queue.group_concurrency.map(limit)),
+        ("max in flight", queue.max_in_flight.map(limit)),
+        ("rate", queue.rate.map(|rate| rate.to_string())),
+        ("burst", queue.burst.map(|burst| burst.to_string())),
+        ("dedup", queue.dedup.map(json_name)),
+        ("waiting for", queue.waiting_for.map(json_name)),
+        ("next delivery", queue.next_delivery.map(|time| time.to_string())),
+    ];
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }

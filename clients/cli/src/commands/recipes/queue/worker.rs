@@ -1,11 +1,14 @@
-//! The `queue work` command, which runs a command for each message, up to `--parallel` at a time.
+//! The `queue work` command, which runs a command for each message, up to `--parallel` at a time. `schedule run`
+//! uses the same worker.
 
 mod job;
 mod receiver;
+mod scheduled;
 
 use std::ffi::OsString;
 
 use coracle_client::api::Span;
+use coracle_client::{Coracle, Job};
 use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
@@ -43,6 +46,13 @@ requeued without counting a failure.";
 pub struct QueueWorkArgs {
     /// Name of the queue
     queue: String,
+    #[command(flatten)]
+    options: WorkerArgs,
+}
+
+// The options that `queue work` and `schedule run` share.
+#[derive(Debug, clap::Args)]
+pub struct WorkerArgs {
     /// Number of messages to process concurrently
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     parallel: u32,
@@ -69,6 +79,32 @@ pub struct QueueWorkArgs {
     command: Vec<OsString>,
 }
 
+impl WorkerArgs {
+    pub fn check(&self) -> Result<(), Failure> {
+        if self.time_limit == Some(Span::ZERO) {
+            return Err(Failure::Usage(
+                "--time-limit must be greater than 0; omit it for no limit".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Which messages a worker processes, and how.
+pub struct Work {
+    pub queue: String,
+    /// If set, the command runs only for the messages of this schedule.
+    pub schedule: Option<String>,
+    pub options: WorkerArgs,
+}
+
+impl Work {
+    /// Whether the command must not run for this message.
+    fn is_foreign(&self, job: &Job) -> bool {
+        self.schedule.as_ref().is_some_and(|name| !scheduled::is_run_of(name, job.message()))
+    }
+}
+
 /// The worker's shutdown stage. It only ever advances to a later variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WorkerStage {
@@ -80,19 +116,23 @@ enum WorkerStage {
     Kill,
 }
 
-pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Failure> {
-    if work.time_limit == Some(Span::ZERO) {
-        return Err(Failure::Usage("--time-limit must be greater than 0; omit it for no limit".to_owned()));
-    }
+pub async fn run(connection: &Connection, args: QueueWorkArgs) -> Result<(), Failure> {
+    args.options.check()?;
+    let work = Work { queue: args.queue, schedule: None, options: args.options };
     if connection.curl {
         return print_curl(connection, &work);
     }
-    let client = connection.client()?;
-    let (queue, inbox) = (client.queue(&work.queue), Receiver::new(client, &work));
+    supervise(connection.client()?, &work).await
+}
+
+/// Receives and processes messages until a signal or an error stops the worker.
+pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
+    let (queue, inbox) = (client.queue(&work.queue), Receiver::new(client, work));
     let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
     let mut stage = WorkerStage::Work;
     let mut is_signalled = false;
+    let mut has_started = false;
     let mut result = Ok(());
     let mut jobs = FuturesUnordered::new();
     // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
@@ -103,9 +143,10 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
-                    Ok((received, session)) => jobs.extend(
-                        received.into_iter().map(|job| job::process(&queue, job, session.clone(), &work, stages.subscribe())),
-                    ),
+                    Ok((received, session)) => for job in received {
+                        has_started |= !work.is_foreign(&job);
+                        jobs.push(job::process(&queue, job, session.clone(), work, stages.subscribe()));
+                    },
                     Err(error) => result = Err(error.into()),
                 }
             }
@@ -124,13 +165,13 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
             }
             Some(ended) = jobs.next() => result = result.and(ended),
         }
-        if result.is_err() || (work.once && !jobs.is_empty()) {
+        if result.is_err() || (work.options.once && has_started) {
             stage = stage.max(WorkerStage::Finish);
         }
         if stage > WorkerStage::Work {
             receiving = None;
             stages.send_replace(stage);
-        } else if receiving.is_none() && jobs.len() < work.parallel as usize {
+        } else if receiving.is_none() && jobs.len() < work.options.parallel as usize {
             receiving = Some(Box::pin(inbox.receive(false)));
         }
     }
@@ -139,18 +180,18 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
     result
 }
 
-fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failure> {
+fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     reject_dot_segment(&work.queue)?;
-    if work.time_limit.is_some() {
+    if work.options.time_limit.is_some() {
         return Err(Failure::Usage(
             "--curl cannot print a time limit; run the command under `timeout` instead".to_owned(),
         ));
     }
     report!("coracle: the printed command processes one message at a time, and does not renew its delivery");
     let queue = coracle_client::curl::escape(&work.queue);
-    let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();
-    let (delay, once) = (work.retry_delay.to_string(), work.once.to_string());
-    let owner = work.owner.as_deref().map(coracle_client::curl::escape).unwrap_or_default();
+    let visibility = work.options.visibility.map(|span| span.to_string()).unwrap_or_default();
+    let (delay, once) = (work.options.retry_delay.to_string(), work.options.once.to_string());
+    let owner = work.options.owner.as_deref().map(coracle_client::curl::escape).unwrap_or_default();
     let variables = [
         ("name", work.queue.as_str()),
         ("queue", queue.as_str()),
@@ -160,6 +201,6 @@ fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failu
         ("once", once.as_str()),
     ];
     let command: Result<Vec<String>, Failure> =
-        work.command.iter().map(|word| script::text(word).map(str::to_owned)).collect();
+        work.options.command.iter().map(|word| script::text(word).map(str::to_owned)).collect();
     script::show(connection, script::WORK, &variables, &command?)
 }

@@ -7,7 +7,7 @@ use coracle_client::api::Code;
 use coracle_client::{Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
-use super::{QueueWorkArgs, WorkerStage};
+use super::{Work, WorkerStage, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
@@ -37,9 +37,15 @@ pub async fn process(
     queue: &Queue,
     job: Job,
     session: Option<Session>,
-    work: &QueueWorkArgs,
+    work: &Work,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
+    if work.is_foreign(&job) {
+        scheduled::warn_of_foreign(queue.name(), job.message());
+        settle(queue, &job, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
+        tokio::time::sleep(scheduled::PAUSE_AFTER_FOREIGN).await;
+        return Ok(());
+    }
     let (end, is_over_time) = match run(queue, &job, session.as_ref(), work, &mut stages).await {
         Ok(Some(ended)) => ended,
         Ok(None) => return report_lost(&job, work, "the message was deleted"),
@@ -81,12 +87,12 @@ pub async fn process(
     ) {
         end.kill_leftovers();
     }
-    if work.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
+    if work.options.once && nack.is_some() { Err(Failure::Exit(end.code().max(1))) } else { Ok(()) }
 }
 
-fn report_lost(job: &Job, work: &QueueWorkArgs, reason: &str) -> Result<(), Failure> {
+fn report_lost(job: &Job, work: &Work, reason: &str) -> Result<(), Failure> {
     report!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
-    if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
+    if work.options.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
 }
 
 /// Runs the command to its end, and also returns whether it exceeded the time limit. Returns `None` if it was killed
@@ -95,18 +101,24 @@ async fn run(
     queue: &Queue,
     job: &Job,
     session: Option<&Session>,
-    work: &QueueWorkArgs,
+    work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
-    let mut running = SupervisedCommand::new(&work.command)
+    let mut command = SupervisedCommand::new(&work.options.command);
+    if work.schedule.is_some() {
+        for (name, value) in scheduled::variables(job.message()) {
+            command = command.env(name, value);
+        }
+    }
+    let mut running = command
         .env("CORACLE_QUEUE", queue.name())
         .env("CORACLE_MESSAGE_ID", &job.message().id)
         .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
         .env("CORACLE_RECEIPT", job.receipt())
         .input(job.bytes().to_vec())
         .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
-        .grace(work.grace.into())
+        .grace(work.options.grace.into())
         .start()
         .await?;
     let mut deleted = Box::pin(async {
@@ -114,7 +126,7 @@ async fn run(
         job.deleted().await;
         tokio::time::sleep(SHORT_JOB).await;
     });
-    let mut time_limit = pin!(tokio::time::sleep(work.time_limit.map_or(Duration::MAX, Into::into)));
+    let mut time_limit = pin!(tokio::time::sleep(work.options.time_limit.map_or(Duration::MAX, Into::into)));
     let mut is_over_time = false;
     loop {
         tokio::select! {
@@ -143,7 +155,7 @@ async fn nack_for_failure(
     queue: &Queue,
     job: &Job,
     end: CommandExit,
-    work: &QueueWorkArgs,
+    work: &Work,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Nack {
     let doubt = if end.got_sigterm { STOP_SIGNAL_WAIT_AFTER_SIGTERM } else { STOP_SIGNAL_WAIT };
@@ -153,7 +165,7 @@ async fn nack_for_failure(
     let (id, deliveries) = (&job.message().id, job.message().deliveries);
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
     let delay = if end.code() == EXIT_RETRY_LATER {
-        Some(work.retry_delay.into())
+        Some(work.options.retry_delay.into())
     } else {
         backoff(queue, deliveries).await
     };

@@ -6,20 +6,20 @@ use coracle_client::api::Code;
 use coracle_client::{Coracle, Error, Job, Session};
 use tokio::sync::Mutex;
 
-use super::QueueWorkArgs;
+use super::Work;
 use crate::support::connection::retry_while_unavailable;
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Receiver<'a> {
     client: Coracle,
-    work: &'a QueueWorkArgs,
+    work: &'a Work,
     /// Opened when the queue first requires one, and again after it has ended.
     session: Mutex<Option<Session>>,
 }
 
 impl<'a> Receiver<'a> {
-    pub fn new(client: Coracle, work: &'a QueueWorkArgs) -> Self {
+    pub fn new(client: Coracle, work: &'a Work) -> Self {
         Self { client, work, session: Mutex::default() }
     }
 
@@ -58,7 +58,7 @@ impl<'a> Receiver<'a> {
 
     async fn receive_with(&self, session: Option<&Session>, is_first: bool) -> Result<Vec<Job>, Error> {
         let mut receive = self.client.queue(&self.work.queue).receive();
-        let mut visibility = self.work.visibility;
+        let mut visibility = self.work.options.visibility;
         if session.is_some() && visibility.is_none() {
             // With a session, the server does not apply the queue's timeout by itself.
             let queue = self.client.queue(&self.work.queue).show_v2().await;
@@ -67,7 +67,7 @@ impl<'a> Receiver<'a> {
         if let Some(visibility) = visibility {
             receive = receive.visibility(visibility.into());
         }
-        if let Some(owner) = &self.work.owner {
+        if let Some(owner) = &self.work.options.owner {
             receive = receive.owner(owner);
         }
         if let Some(session) = session {
