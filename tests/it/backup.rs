@@ -72,6 +72,10 @@ async fn live_with_every_family(url: &str) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/every-family.sh");
     let lived = Command::new("bash").arg(script).arg(url).output().await.expect("bash");
     assert!(lived.status.success(), "{}", String::from_utf8_lossy(&lived.stderr));
+    // The script also runs against the releases, which lack these resource types.
+    let http = coracle_tests::http::HttpClient::new(url);
+    http.post("/v1/rates/mail/take?rate=1/24h", "").expect(200).await;
+    http.put("/v1/schedules/launch", r#"{"at":"2200-01-01T00:00:00Z"}"#).expect(201).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,7 +94,7 @@ async fn follower_backup_has_every_resource_type_at_one_revision() {
         assert_eq!(found[field], saved[field], "{field}");
     }
     assert_eq!(found["settings"]["history_count"], 4321);
-    let families = "kv sessions locks semaphores elections queues topics services groups barriers latches counters fences";
+    let families = "kv sessions locks semaphores elections queues topics services groups barriers latches counters fences rates schedules";
     for family in families.split(' ') {
         assert!(found["families"][family]["records"].as_u64() > Some(0), "{family}: {found}");
     }

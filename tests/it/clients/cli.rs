@@ -28,6 +28,8 @@ async fn created_objects_are_listed() {
         "queue send mail hello",
         "topic pub orders.paid 1",
         "kv put app/color blue",
+        "rate take mail --rate 1/1h",
+        "schedule set launch --at 2200-01-01T00:00:00Z",
         "semaphore limit gpu 4",
         "service register db --address db.example --permanent",
     ] {
@@ -50,6 +52,9 @@ async fn created_objects_are_listed() {
         ("group ls -o json", "[]\n"),
         ("queue ls -o raw", "mail\n"),
         ("queue ls nail -o raw", ""),
+        ("rate ls -o raw", "mail\n"),
+        ("schedule ls -o raw", "launch\n"),
+        ("schedule ls --attention --count -o raw", "0\n"),
         ("topic ls -o raw", "orders.paid\n"),
         ("kv ls app/ -o raw", "app/color\n"),
         ("semaphore ls -o raw", "gpu\n"),

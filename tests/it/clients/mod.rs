@@ -3,4 +3,5 @@
 mod bench;
 mod cli;
 mod rust;
+mod schedules;
 mod versions;

@@ -7,7 +7,7 @@ use coracle_tests::cluster::Cluster;
 use crate::supervisor::fixture::Scene;
 
 /// Runs shell lines in order. Each must succeed and print the expected text.
-fn prints(scene: &Scene, lines: &[(&str, &str)]) {
+pub(super) fn prints(scene: &Scene, lines: &[(&str, &str)]) {
     const FUNCTIONS: &str = r#"set -e; c() { coracle "$@"; }; quiet() { c "$@" >/dev/null; }
         fails() { code=0; c "$@" 2>err || code=$?; echo $code; }
         comments() { c kv history "$@" -o ndjson | grep -o '"comment":"[^"]*"' | cut -d '"' -f 4; }"#;

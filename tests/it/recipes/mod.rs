@@ -6,6 +6,8 @@ mod lock_streams;
 mod locks;
 mod queues;
 mod queues_crash;
+mod rates;
+mod schedules;
 mod services;
 mod sessions;
 mod sessions_faults;

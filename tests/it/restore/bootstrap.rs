@@ -16,10 +16,12 @@ async fn items(node: &Node, path: &str) -> Vec<Value> {
 /// The state is that of `every-family.sh`, as the first release stored it.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_keeps_data_and_releases_claims() {
-    const SAME: [&str; 6] = [
+    const SAME: [&str; 8] = [
         "/v1/counters",
         "/v1/fences",
         "/v1/latches",
+        "/v1/rates",
+        "/v1/schedules",
         "/v1/topics",
         "/v1/topics/orders.%3E/messages?from=first",
         "/v1/topics/settings/messages?from=first",
@@ -29,6 +31,8 @@ async fn restore_keeps_data_and_releases_claims() {
     crate::storage::formats::unpack(include_bytes!("../../fixtures/format-1/stopped.lz4"), node.data());
     node.restart().await;
     node.http().post("/v1/settings", r#"{"history_count":777}"#).expect(200).await;
+    node.http().post("/v1/rates/mail/take?rate=1/24h", "").expect(200).await;
+    node.http().put("/v1/schedules/launch", r#"{"at":"2200-01-01T00:00:00Z"}"#).expect(201).await;
     let read = async |node: &Node| {
         let mut all = Vec::new();
         for path in SAME {

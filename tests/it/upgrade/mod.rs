@@ -22,6 +22,7 @@ macro_rules! for_each_release {
     };
 }
 
+mod flow_control;
 mod golden_requests;
 mod held_features;
 mod history;
