@@ -19,6 +19,7 @@ mod participants;
 mod queues;
 mod services;
 mod stored_data;
+mod timed;
 mod topics;
 mod versions;
 mod watches;
@@ -52,6 +53,7 @@ const CURVES: &[Curve] = &[
     curve("elections", "candidates, 9 000 in a line", 100_000, claims::elections),
     curve("queues", "messages, a tenth each in flight, delayed, in one group", 1_000_000, queues::queues),
     curve("queue-waiters", "waiting receivers, 9 000 in a line", 100_000, queues::waiters),
+    curve("fair-queues", "groups with two messages each", 100_000, queues::fair),
     curve("barrier-queues", "items of a generation", 100_000, queues::generations),
     curve("topics", "messages, half of them in others", 1_000_000, topics::topics),
     curve("subscriptions", "subscriptions", 10_000, topics::subscriptions),
@@ -61,6 +63,8 @@ const CURVES: &[Curve] = &[
     curve("latches", "counts, 9 000 of a latch", 100_000, participants::latches),
     curve("counters", "counters", 1_000_000, stored_data::counters),
     curve("fences", "fences", 1_000_000, stored_data::fences),
+    curve("rates", "rate limits", 100_000, timed::rates),
+    curve("schedules", "schedules", 100_000, timed::schedules),
 ];
 
 /// The numbers of objects, one for each column of the table.

@@ -2,8 +2,8 @@
 
 use coracle_recipes::queue::barrier::{BarrierQueueConfig, DeliveryMode};
 use coracle_recipes::queue::{
-    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
-    Receive, Send,
+    self, Config, FlowChange, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions,
+    Receipt, Receipts, Receive, Send,
 };
 use coracle_recipes::{Operation as Any, Outcome as Of};
 use coracle_store::{Action, Attach, ContentType, Millis, Revision, SessionId};
@@ -106,6 +106,20 @@ pub fn queues(count: usize, meter: &mut Meter) {
     });
     meter.figures.last_mut().expect("just measured").per(100);
     meter.measure("statistics", FEW, |_| assert!(queue::read(queue.stage.view(), "q").is_some()));
+}
+
+/// Measures a fair queue with many groups.
+pub fn fair(count: usize, meter: &mut Meter) {
+    let mut queue = Queue { stage: Fixture::new() };
+    let flow = FlowChange { fair: Some(true), group_concurrency: Some(2), ..FlowChange::default() };
+    queue.run(Operation::ConfigureFlow("q".into(), Config::default(), flow));
+    let group = |number: usize| format!("group-{number:07}");
+    (0..count).for_each(|number| queue.send(2, Some(&group(number)), Millis(0)));
+    queue.stage.discard_history();
+    let (times, mut receipts) = (1_000, Vec::new());
+    meter.measure("send", times, |number| queue.send(1, Some(&group(number)), Millis(0)));
+    meter.measure("receive", times, |_| receipts.extend(queue.receive(1)));
+    meter.measure("acknowledge", times, |_| queue.settle(receipts.pop().expect("received"), None));
 }
 
 /// Measures with receivers that wait on an empty queue.

@@ -1,5 +1,7 @@
 //! Coracle under load: plain HTTP/1.1, one kept-alive connection for each client.
 
+mod queues;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
@@ -82,6 +84,8 @@ impl service::Service for Coracle {
                 Workload::QueuePairs => "bench-pairs",
                 Workload::QueueDeep => "bench-deep",
                 Workload::QueueBatch => "bench-batch",
+                Workload::QueueGroups => "bench-groups",
+                Workload::QueueFair => "bench-fair",
                 _ => QUEUE,
             },
             receipts: Vec::new(),
@@ -102,6 +106,9 @@ impl service::Service for Coracle {
         }
         if workload == Workload::QueuePairs && number == 0 {
             client.empty_queue().await?;
+        }
+        if workload == Workload::QueueFair {
+            client.configure_queue(br#"{"order":"fair"}"#).await?;
         }
         if workload == Workload::Cas {
             client.key = format!("bench/cas/{number:04}");
@@ -168,7 +175,7 @@ impl service::Client for Client {
             Workload::WatchRate => self.receive_event().await,
             Workload::QueuePairs if self.feeds => self.send().await,
             Workload::QueuePairs => self.receive_next().await,
-            Workload::Queue | Workload::QueueDeep => {
+            Workload::Queue | Workload::QueueDeep | Workload::QueueGroups | Workload::QueueFair => {
                 self.send().await?;
                 self.receive(1).await?;
                 self.acknowledge().await
@@ -179,6 +186,7 @@ impl service::Client for Client {
                 self.acknowledge().await
             }
             Workload::Update => bail!("this workload requires the etcd API"),
+            Workload::Take => self.take().await,
             Workload::Pick => self.pick().await,
             Workload::Publish => {
                 fill_value(&mut self.value, QUEUE, self.shape.value_bytes);
@@ -335,68 +343,12 @@ impl Client {
         Ok(())
     }
 
-    async fn send(&mut self) -> Result<()> {
-        fill_value(&mut self.value, QUEUE, self.shape.value_bytes);
-        let path = format_args!("/v1/queues/{}/messages", self.queue);
-        let request = Request { method: "POST", path, headers: format_args!(""), body: &self.value };
-        succeeded(&self.connection.call(request).await?, "POST", path).map(drop)
-    }
-
-    async fn send_batch(&mut self) -> Result<()> {
-        fill_value(&mut self.value, QUEUE, self.shape.value_bytes);
-        let item = format!("{{\"value\":\"{}\"}}", std::str::from_utf8(&self.value)?);
-        let body = format!("{{\"items\":[{}]}}", vec![item; BATCH].join(","));
-        let path = format_args!("/v1/queues/{}/messages?batch=true", self.queue);
-        post(&mut self.connection, path, body.as_bytes()).await.map(drop)
-    }
-
-    /// Receives `count` messages. This can take several calls, because other clients also receive from the queue.
-    async fn receive(&mut self, count: usize) -> Result<()> {
-        self.receipts.clear();
-        while self.receipts.len() < count {
-            let max = count - self.receipts.len();
-            let path = format_args!("/v1/queues/{}/receive?wait=10s&max={max}", self.queue);
-            let body = post(&mut self.connection, path, b"").await?;
-            let before = self.receipts.len();
-            self.receipts.extend(text_members(body, "receipt").map(str::to_owned));
-            ensure!(self.receipts.len() > before, "receive returned no message");
-        }
-        Ok(())
-    }
-
-    /// Receives the next message and acknowledges the previous one in the same call, as a worker would.
-    async fn receive_next(&mut self) -> Result<()> {
-        let acks = self.receipts.first().map(|receipt| format!("&acks={receipt}")).unwrap_or_default();
-        let path = format_args!("/v1/queues/{}/receive?wait=10s&max=1{acks}", self.queue);
+    /// The rate is slow enough for each bucket to stay in use, and the burst large enough for each take to be allowed.
+    async fn take(&mut self) -> Result<()> {
+        let path = format_args!("/v1/rates/bench-{}/take?rate=1/1s&burst=1000000", self.choice.choose());
         let body = post(&mut self.connection, path, b"").await?;
-        let refused = b"\"ok\":false";
-        ensure!(!body.windows(refused.len()).any(|text| text == refused), "an ack was rejected");
-        // The items precede the ack results.
-        let items = body.windows(8).position(|text| text == b"\"acks\":[").map_or(body, |acks| &body[..acks]);
-        let receipt = text_member(items, "receipt").context("receive returned no message")?.to_owned();
-        self.receipts = vec![receipt];
+        ensure!(body.starts_with(b"{\"allowed\":true"), "a take was denied");
         Ok(())
-    }
-
-    /// Removes messages left by an earlier measurement.
-    async fn empty_queue(&mut self) -> Result<()> {
-        let path = format_args!("/v1/queues/{}", self.queue);
-        let request = Request { method: "DELETE", path, headers: format_args!(""), body: b"" };
-        let response = self.connection.call(request).await?;
-        if response.status == 404 {
-            return Ok(());
-        }
-        succeeded(&response, "DELETE", path).map(drop)
-    }
-
-    async fn acknowledge(&mut self) -> Result<()> {
-        if let [receipt] = &self.receipts[..] {
-            let path = format_args!("/v1/queues/{}/ack?receipt={receipt}", self.queue);
-            return post(&mut self.connection, path, b"").await.map(drop);
-        }
-        let body = serde_json::to_vec(&serde_json::json!({ "receipts": self.receipts }))?;
-        let path = format_args!("/v1/queues/{}/ack", self.queue);
-        post(&mut self.connection, path, &body).await.map(drop)
     }
 
     async fn release(&mut self) -> Result<()> {
@@ -405,7 +357,11 @@ impl Client {
     }
 }
 
-async fn post<'a>(connection: &'a mut Connection, path: fmt::Arguments<'_>, body: &[u8]) -> Result<&'a [u8]> {
+pub async fn post<'a>(
+    connection: &'a mut Connection,
+    path: fmt::Arguments<'_>,
+    body: &[u8],
+) -> Result<&'a [u8]> {
     let headers =
         if body.is_empty() { format_args!("") } else { format_args!("content-type: application/json\r\n") };
     let request = Request { method: "POST", path, headers, body };

@@ -94,7 +94,15 @@ impl Etcd {
     }
 
     pub const fn does(workload: Workload) -> bool {
-        !matches!(workload, Workload::QueueBatch | Workload::Pick | Workload::Publish)
+        !matches!(
+            workload,
+            Workload::QueueBatch
+                | Workload::QueueGroups
+                | Workload::QueueFair
+                | Workload::Take
+                | Workload::Pick
+                | Workload::Publish
+        )
     }
 
     /// The channels go round the nodes, so that a client's node is the same either way.
@@ -224,7 +232,12 @@ impl service::Client for Client {
                 self.send().await?;
                 self.take().await
             }
-            Workload::QueueBatch | Workload::Pick | Workload::Publish => {
+            Workload::QueueBatch
+            | Workload::QueueGroups
+            | Workload::QueueFair
+            | Workload::Take
+            | Workload::Pick
+            | Workload::Publish => {
                 bail!("etcd does not support this workload")
             }
         }

@@ -20,6 +20,7 @@ mod peers;
 mod processes;
 mod protobuf;
 mod record;
+mod schedules;
 mod service;
 mod steady;
 mod table;
@@ -73,6 +74,8 @@ enum Command {
     Overload(overload::Overload),
     /// Measure other clients' throughput while one principal sends ten times its rate limit
     Flood(flood::Flood),
+    /// Measure the CPU usage and the punctuality of many schedules
+    Schedules(schedules::Schedules),
     /// Compare DNS queries per second with coredns on etcd
     Dns(dns::Dns),
     /// Run a mixed load at half of peak throughput and report whether memory usage stays flat
@@ -281,6 +284,7 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Report(options) => targets::report::run(&options),
         Command::Tail(options) => tail::run(options).await,
         Command::Flood(options) => flood::run(options).await,
+        Command::Schedules(options) => schedules::run(options).await,
         Command::Dns(options) => dns::run(options).await,
         Command::Overload(options) => overload::run(options).await,
         Command::Steady(run) => run_steadily(&run).await,

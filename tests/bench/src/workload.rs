@@ -48,6 +48,12 @@ pub enum Workload {
     QueueDeep,
     /// Send, receive and acknowledge a hundred messages a call; what is counted are messages.
     QueueBatch,
+    /// Like `queue`, but each message has one of as many groups as there are keys.
+    QueueGroups,
+    /// Like `queue-groups`, in a queue whose groups take turns.
+    QueueFair,
+    /// Take a token from one of as many rate limits as there are keys.
+    Take,
     /// Ask for an instance of a service that has as many as there are keys.
     Pick,
     /// Publish a message to a topic that all clients share.
@@ -74,6 +80,9 @@ impl Workload {
             Self::QueuePairs => "queue-pairs",
             Self::QueueDeep => "queue-deep",
             Self::QueueBatch => "queue-batch",
+            Self::QueueGroups => "queue-groups",
+            Self::QueueFair => "queue-fair",
+            Self::Take => "take",
             Self::Pick => "pick",
             Self::Publish => "publish",
         }
@@ -98,6 +107,9 @@ impl Workload {
             Self::QueuePairs => "queue, half producers and half consumers",
             Self::QueueDeep => "queue send + receive + ack, with a backlog",
             Self::QueueBatch => "queue messages, in batches of 100",
+            Self::QueueGroups => "queue send + receive + ack, with groups",
+            Self::QueueFair => "queue send + receive + ack, with groups that take turns",
+            Self::Take => "take from a rate limit",
             Self::Pick => "pick a service instance",
             Self::Publish => "publish to one topic",
         }

@@ -9,6 +9,7 @@ mod claims;
 mod counters;
 mod elections;
 mod etcd;
+mod fair_queues;
 mod groups;
 mod history;
 mod keys;
@@ -16,7 +17,9 @@ mod latches;
 mod locks;
 pub(crate) mod messaging;
 mod queues;
+mod rates;
 mod requests;
+mod schedules;
 mod semaphores;
 mod services;
 mod sessions;
@@ -67,4 +70,9 @@ pub const ALL: &[Load] = loads! {
     queues,
     barrier_queues,
     topics,
+
+    // Flow control and time.
+    fair_queues,
+    rates,
+    schedules,
 };

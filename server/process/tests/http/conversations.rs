@@ -251,6 +251,7 @@ impl ConversationRunner {
             ("full_at", "<time>"),
             ("next_delivery", "<time>"),
             ("ended", "<time>"),
+            ("schedule-time", "<time>"),
             ("retry_after", "<span>"),
         ] {
             let before = format!("\"{member}\":\"");

@@ -8,5 +8,6 @@ mod queues;
 mod service_watches;
 mod services;
 mod subscriptions;
+mod timed;
 mod topics;
 mod waits;

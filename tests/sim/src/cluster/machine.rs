@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_app::App;
+use coracle_app::resources::schedule;
 use coracle_host::Config;
 use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::identity::NodeIdentity;
@@ -223,7 +224,11 @@ impl Machine {
         self.listens.set(true);
         let _counted = StatsOnDrop(node.clone());
         self.allowed_holes.note_start(&node);
-        node.stopped().await.to_string()
+        tokio::select! {
+            biased;
+            reason = node.stopped() => reason.to_string(),
+            () = schedule::fire_due_schedules(serving.1.clone()) => unreachable!("it runs until it is dropped"),
+        }
     }
 
     async fn start_node(&self, cluster: &Cluster) -> Result<Node, String> {

@@ -72,6 +72,24 @@ pub async fn call_until_success<T: Debug + 'static>(
     }
 }
 
+/// Repeats a call that needs the newest feature level until it succeeds. Returns false if the run ends first.
+pub async fn call_once_supported(
+    load_context: &LoadContext,
+    subject: &str,
+    what: impl Display,
+    request: impl AsyncFn(App, Caller) -> Result<(), ApiError> + Clone + 'static,
+) -> bool {
+    let client = load_context.client("installer");
+    while load_context.is_running() {
+        if client.call_until_decided(subject, &what, CALL_TIMEOUT, request.clone()).await.success().is_some()
+        {
+            return true;
+        }
+        client.rng.sleep_millis(100..=300).await;
+    }
+    false
+}
+
 /// Generates a unique message body.
 pub fn body(client: &Client, number: impl Display) -> Value {
     format!("{}/{number}", client.name).into_bytes().into()

@@ -73,7 +73,10 @@ fn target(app: &App, name: &str, wanted: &api::ScheduleConfig) -> HandlerResult<
     };
     match (&wanted.queue, &wanted.topic) {
         (Some(_), Some(_)) => Err(bad_body("topic: cannot be combined with queue")),
-        (None, Some(topic)) => object("topic", topic::NAME, topic).map(Target::Topic),
+        (None, Some(name)) if !topic::is_topic(name) => {
+            Err(bad_body("topic: must be one topic's name, with parts separated by dots and without * or >"))
+        }
+        (None, Some(name)) => object("topic", topic::NAME, name).map(Target::Topic),
         (Some(queue), None) => object("queue", queue::NAME, queue).map(Target::Queue),
         (None, None) => {
             object("queue", queue::NAME, &format!("{name}{DEFAULT_QUEUE_SUFFIX}")).map(Target::Queue)

@@ -19,9 +19,10 @@ const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.
 const BREAK: &str = "locks.delete semaphores.delete queues.break";
 const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counters.delete_many fences.delete \
     fences.delete_many latches.delete latches.delete_many queues.delete queues.messages.delete queues.purge topics.delete \
-    topics.subscriptions.delete versions.purge";
+    topics.subscriptions.delete versions.purge rates.delete schedules.delete schedules.delete_many";
 const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queues.put queues.open queues.close services.put \
-    services.delete topics.put topics.subscriptions.seek versions.set_policy versions.delete_policy";
+    services.delete topics.put topics.subscriptions.seek versions.set_policy versions.delete_policy \
+    schedules.pause schedules.resume";
 /// Operations for which `write` is enough where it does not imply `read`.
 const BLIND: &str =
     "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create topics.messages.create";
@@ -34,7 +35,8 @@ fn is_in(list: &str, id: &str) -> bool {
 fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> {
     let family = path.split('/').nth(2)?;
     if !is_in(
-        "kv versions locks semaphores elections queues topics services barriers latches counters groups fences",
+        "kv versions locks semaphores elections queues topics services barriers latches counters groups fences \
+         rates schedules",
         family,
     ) || id == "versions.policies"
     {
@@ -42,6 +44,8 @@ fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> 
     }
     Some(match id {
         _ if matches!(method, "GET" | "HEAD") || id.ends_with("await") => &["read"],
+        // `write` is for its target.
+        "schedules.put" => &["configure", "write"],
         _ if is_in(BREAK, id) => &["break"],
         _ if is_in(PURGE, id) => &["purge"],
         _ if is_in(CONFIGURE, id) => &["configure"],
@@ -71,6 +75,8 @@ async fn furnish(admin: &TestPrincipal, name: &str, word: &str) {
         ("PUT /v1/latches/NAME", r#"{"members":["WORD"]}"#),
         ("POST /v1/counters/NAME/add", ""),
         ("POST /v1/fences/NAME/check?token=1", ""),
+        ("POST /v1/rates/NAME/take?rate=1/1h", ""),
+        ("PUT /v1/schedules/NAME", r#"{"at":"2200-01-01T00:00:00Z","message":{"value":"WORD"}}"#),
     ] {
         let fill = |text: &str| {
             text.replace("NAME", name).replace("WORD", word).replace("=ID", &format!("={session}"))
@@ -109,7 +115,7 @@ fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(Str
             .replace("key=x", &named)
             .replace("key=jobs/", &named)
             .replace("prefix=config/", &named);
-        (format!("{method} {target}"), request.body)
+        (format!("{method} {target}"), request.body.replace("reports", name))
     });
     ways.collect()
 }

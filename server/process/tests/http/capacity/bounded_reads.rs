@@ -207,6 +207,14 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
     ),
     ("fences", "/v1/fences", &["/v1/fences?limit=1000", "/v1/fences?watch=true"]),
     ("fences", "/v1/fences/{name}", &["/v1/fences/f000001"]),
+    ("rates", "/v1/rates", &["/v1/rates?limit=1000", "/v1/rates?watch=true"]),
+    ("rates", "/v1/rates/{name}", &["/v1/rates/r000001"]),
+    (
+        "schedules",
+        "/v1/schedules",
+        &["/v1/schedules?limit=1000", "/v1/schedules?attention=true", "/v1/schedules?watch=true"],
+    ),
+    ("schedules", "/v1/schedules/{name}", &["/v1/schedules/s000001"]),
     ("groups", "/v1/groups", &["/v1/groups?limit=1000", "/v1/groups?watch=true"]),
     (
         "groups",
@@ -278,7 +286,7 @@ macro_rules! families {
 
 families!(
     fast: keys versions sessions fences;
-    slow: locks semaphores elections queues topics barriers latches counters groups services
+    slow: locks semaphores elections queues topics barriers latches counters groups services rates schedules
 );
 
 async fn fill(crowd: &Dataset, family: &str) {
@@ -298,6 +306,8 @@ async fn fill(crowd: &Dataset, family: &str) {
         "latches" => crowd.latches().await,
         "counters" => crowd.counters().await,
         "fences" => crowd.fences().await,
+        "rates" => crowd.rates().await,
+        "schedules" => crowd.schedules().await,
         "groups" => crowd.groups().await,
         "services" => crowd.services().await,
         other => panic!("nobody fills {other}"),

@@ -227,6 +227,16 @@ const ROWS: &[(&str, LimitCheck)] = &[
         "count_per_latch_max",
         Max(|n| put("/v1/latches/all", format!(r#"{{"count":{n}}}"#)), "invalid_argument"),
     ),
+    ("rate_tokens_max", Max(|n| post(format!("/v1/rates/r/take?rate={n}/1h"), ""), "invalid_argument")),
+    (
+        "schedule_value_bytes_max",
+        Max(
+            |n| {
+                put("/v1/schedules/s", format!(r#"{{"cron":"@yearly","message":{{"value":"{}"}}}}"#, text(n)))
+            },
+            "too_large",
+        ),
+    ),
     (
         "declared_members_max",
         Max(

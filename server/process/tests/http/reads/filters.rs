@@ -19,6 +19,8 @@ const CREATE: &[(&str, &str, &str, &str)] = &[
     ("counters", "POST", "/add", ""),
     ("groups", "PUT", "/members/a?ttl=1h", ""),
     ("fences", "POST", "/check?token=1", ""),
+    ("rates", "POST", "/take?rate=1/1h", ""),
+    ("schedules", "PUT", "", r#"{"at":"2200-01-01T00:00:00Z"}"#),
 ];
 
 #[tokio::test]

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use coracle_raft::node::Node;
 use coracle_recipes::{
-    self as recipes, barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
+    self as recipes, barrier, counter, election, fence, group, latch, lock, queue, rate, schedule, semaphore,
+    service, topic,
 };
 use coracle_store::command::{OpenSession, Precondition, Principal, Put, Transaction};
 use coracle_store::versions::VersionCommand;
@@ -257,6 +258,30 @@ impl Dataset {
     pub async fn fences(&self) {
         let check = |n| recipes::Operation::Fence(fence::Operation::Check(name("f", n), Revision(1 + n)));
         self.recipes((0..self.many).map(check)).await;
+    }
+
+    pub async fn rates(&self) {
+        let rate = rate::Rate { count: 1, period: rate::MAX_PERIOD, burst: 1 };
+        let take = |n| {
+            rate::Operation::Take(rate::Take { name: name("r", n), rate, tokens: 1, wait: Millis(0) }).into()
+        };
+        self.recipes((0..self.many).map(take)).await;
+    }
+
+    pub async fn schedules(&self) {
+        let due = coracle_store::Timestamp(1 << 44);
+        let definition = schedule::Definition {
+            timing: schedule::Timing::At(due),
+            target: schedule::Target::Queue("q".into()),
+            value: Value::from(&b"{}"[..]),
+            content_type: ContentType::Json,
+            overlap: schedule::Overlap::Skip,
+            catch_up: schedule::CatchUp::Last,
+            grace: Millis(1_000),
+            jitter: Millis(0),
+        };
+        let put = |n| schedule::Operation::Put(name("s", n), definition.clone(), vec![due]).into();
+        self.recipes((0..self.many).map(put)).await;
     }
 
     pub async fn groups(&self) {
