@@ -58,6 +58,16 @@ export function setParams(changes) {
  */
 export function objectHref(family, name) {
   if (family === 'kv') return href(['keys', name]);
-  const hasScreen = ['locks', 'semaphores', 'elections', 'queues', 'services', 'topics', 'sessions'].includes(family);
+  const hasScreen = [
+    'locks',
+    'semaphores',
+    'elections',
+    'queues',
+    'schedules',
+    'rates',
+    'services',
+    'topics',
+    'sessions',
+  ].includes(family);
   return hasScreen ? href([family, name]) : null;
 }

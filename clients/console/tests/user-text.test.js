@@ -51,11 +51,14 @@ async function seed(api) {
   const topic = NAME.replace('>', '');
   await api.put(path`/v1/topics/${topic}/subscriptions/${topic.slice(0, 100)}`, {});
   await api.post(path`/v1/topics/${topic}/messages?key=${hostile('key', 128).replace('>', '')}`, VALUE);
+  await api.put(path`/v1/schedules/${NAME}`, { every: '366d', topic, message: { value: VALUE } });
+  await api.post(path`/v1/schedules/${NAME}/trigger`);
+  await api.post(path`/v1/rates/${NAME}/take?rate=1/1h`);
 
   const start = 'hostile<img src=x';
   return [
     ['#/overview', start],
-    ...['locks', 'semaphores', 'elections', 'queues', 'services', 'topics'].map((it) => [
+    ...['locks', 'semaphores', 'elections', 'queues', 'schedules', 'rates', 'services', 'topics'].map((it) => [
       `#/${it}?contains=hostile`,
       start,
     ]),
@@ -68,6 +71,8 @@ async function seed(api) {
     [path`#/queues/${NAME}`, 'value<img', 'Pause'],
     [path`#/queues/${NAME}/${id}`, 'reason<img', 'Retry'],
     [path`#/queues/${NAME}?state=dead`, 'reason<img'],
+    [path`#/schedules/${NAME}`, 'value<img', 'Trigger'],
+    [path`#/rates/${NAME}`, 'is used up', 'Reset'],
     [path`#/services/${NAME}`, 'zone<img'],
     [path`#/services/${NAME}/${NAME.slice(0, 100)}`, 'meta<img', /^Drain/],
     [path`#/keys/${KEY}`, 'value<img', 'Edit'],

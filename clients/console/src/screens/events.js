@@ -21,6 +21,8 @@ const FAMILIES = [
   'semaphores',
   'elections',
   'queues',
+  'schedules',
+  'rates',
   'services',
   'topics',
   'sessions',

@@ -30,6 +30,8 @@ const COUNTED = new Map([
   ['semaphores', ['Semaphores', 'contended']],
   ['elections', ['Elections', 'to check']],
   ['queues', ['Queues', 'to check']],
+  ['schedules', ['Schedules', 'to check']],
+  ['rates', ['Rate limits', '']],
   ['services', ['Services', 'to check']],
   ['kv', ['Keys', '']],
   ['topics', ['Topics', 'to check']],

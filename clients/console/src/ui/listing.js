@@ -29,6 +29,8 @@ import { answer, heading, hint, objectLink, series } from './text.js';
 export const PAGE_SIZE = 100;
 /** The node examines a bounded number of objects per request. One load follows this many cursors to fill a page. */
 const SCAN_REQUESTS = 5;
+/** The lists of these resource types have no `attention` filter. */
+const NEVER_TROUBLED = new Set(['rates']);
 
 /**
  * Reads one page of a filtered list, continuing past requests that found too little.
@@ -80,7 +82,9 @@ export async function loadListing(reader, route, family, extra) {
   const [cursor, onlyTroubled] = [route.params.get('cursor'), route.params.get('show') === 'attention'];
   const paged = { ...filter, ...extra, limit: PAGE_SIZE };
   /** @type {Promise<Page<Item>>} */
-  const troubledPage = scan(reader, path, { ...paged, attention: true });
+  const troubledPage = NEVER_TROUBLED.has(family)
+    ? Promise.resolve({ items: [] })
+    : scan(reader, path, { ...paged, attention: true });
   /** @type {Promise<Page<Item>>} */
   const shownPage =
     onlyTroubled && !cursor ? troubledPage : scan(reader, path, { ...paged, attention: onlyTroubled, cursor });

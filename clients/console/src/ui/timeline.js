@@ -27,6 +27,8 @@ const TROUBLE = new Set([
   'dead_lettered',
   'nacked',
   'timed_out',
+  'failed',
+  'missed',
 ]);
 
 /**

@@ -2,7 +2,7 @@
 
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
-import { count, plural } from '../../ui/format.js';
+import { count, elapsed, plural } from '../../ui/format.js';
 import { name, objectLink, ownerLink, relativeTime, series } from '../../ui/text.js';
 import { isDeadLetterName } from './reads.js';
 
@@ -75,7 +75,20 @@ function readyFinding(queue) {
 }
 
 /** Explains why the ready messages of a queue that is not paused stay ready. The clause follows "is ready, ". @type {(queue: Queue) => Finding} */
-export function whyNotDelivered({ config, consumer, consumerName, waiting, in_flight: inFlight, delayed }) {
+export function whyNotDelivered(queue) {
+  const { config, consumer, consumerName, waiting, in_flight: inFlight, delayed, next_delivery: next } = queue;
+  if (queue.waiting_for === 'max_in_flight') {
+    const sentence = `but the queue allows only ${plural(queue.max_in_flight ?? inFlight, 'message')} in flight`;
+    return { tone: 'idle', label: 'at its in-flight limit', sentence };
+  }
+  // If no consumer waits, a token arrives without an event, so the queue is not read again.
+  if (queue.waiting_for === 'rate' && next && (waiting > 0 || elapsed(next) < 0)) {
+    const sentence = [
+      `but the queue has used up its rate of ${queue.rate}`,
+      elapsed(next) < -1000 && ['; the next delivery is possible ', relativeTime(next)],
+    ];
+    return { tone: 'idle', label: 'at its rate', sentence };
+  }
   if (config.barrier?.strict && config.barrier.delivery === 'work' && inFlight + delayed > 0) {
     return {
       tone: 'idle',

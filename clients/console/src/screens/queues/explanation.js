@@ -18,6 +18,8 @@ import { findMessages } from './reads.js';
  */
 
 const EXAMINED = 100;
+/** The groups of schedules deliver one message at a time, whatever the queue's `group_concurrency` is. */
+const SCHEDULE_GROUP = 'schedule:';
 const REMOVALS = new Map([
   ['acked', 'was acknowledged'],
   ['expired', 'expired'],
@@ -58,7 +60,14 @@ export function explainMessage(message, queue, { head, position }) {
 }
 
 /** @type {(message: Message, queue: Queue, head: Message | undefined) => View} */
-function blockedClause({ group = '' }, queue, head) {
+function blockedClause({ group = '', waiting_for: waitingFor }, queue, head) {
+  const limit = queue.group_concurrency ?? 1;
+  // With several deliveries per group, no single message holds the group up.
+  if (limit !== 1 && !group.startsWith(SCHEDULE_GROUP)) {
+    return waitingFor === 'group_concurrency'
+      ? ['waits because the group ', name(group), ` has reached its limit of ${plural(limit, 'message')} at a time.`]
+      : ['waits until an earlier message of the group ', name(group), ' is delivered.'];
+  }
   return head
     ? [
         'waits behind ',

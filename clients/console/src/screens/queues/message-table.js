@@ -19,6 +19,19 @@ const DEATHS = new Map([
   ['overflow', 'the queue was full'],
 ]);
 
+/** The values of `waiting_for`, as they follow "Waiting for". */
+const WAITS = new Map([
+  ['receiver', 'a consumer'],
+  ['group', 'an earlier message'],
+  ['group_concurrency', "its group's limit"],
+  ['max_in_flight', 'the in-flight limit'],
+  ['rate', "the queue's rate"],
+  ['paused', 'the pause to end'],
+  ['delay', 'its delay'],
+  ['retry', 'its retry backoff'],
+  ['release', 'its generation'],
+]);
+
 /** The reason for a dead letter, for use in a sentence. @type {(reason: string) => View} */
 export function deathReason(reason) {
   return DEATHS.get(reason) ?? ['“', name(reason, 200), '”'];
@@ -110,6 +123,11 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       },
       some((it) => it.dead) && { label: 'Original ID', kind: 'tight', cell: (it) => it.dead?.id },
       some((it) => !it.dead || it.state !== 'ready') && { label: 'State', kind: 'tight', cell: stateCell },
+      some((it) => it.waiting_for && !it.dead) && {
+        label: 'Waiting for',
+        kind: 'tight',
+        cell: ({ waiting_for: reason }) => reason && (WAITS.get(reason) ?? reason),
+      },
       some(itemOf) && { label: 'Item', cell: (it) => itemOf(it) && name(itemOf(it) ?? '', 40) },
       some(groupOf) && { label: 'Group', cell: (it) => groupOf(it) && name(groupOf(it) ?? '', 40) },
       some((it) => it.dead ?? it.reason) && {

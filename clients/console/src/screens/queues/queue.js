@@ -104,6 +104,7 @@ export const queueScreen = defineScreen({
       (shown === 'dead' || (!shown && dead > 0 && !route.params.has('cursor'))) && deadSection(data, letters, context),
       shown !== 'dead' && messageSection(data, messages, context),
       queue && settings(queue),
+      queue && flowControl(queue),
     ];
   },
 });
@@ -266,6 +267,21 @@ function settings({ config, dead_letter: deadName, consumer, consumerName }) {
         'Single active consumer',
         config.single_active && (ownerLink({ session: consumer, owner: consumerName }) || 'none yet'),
       ],
+    ]),
+  );
+}
+
+/** The server reports only the settings that differ from their defaults. @type {(queue: Queue) => View} */
+function flowControl({ order, group_concurrency: perGroup, max_in_flight: maxInFlight, rate: limit, burst, dedup }) {
+  if ([order, perGroup, maxInFlight, limit, dedup].every((it) => it === undefined)) return null;
+  return section(
+    'Flow control',
+    facts([
+      ['Order', order === 'fair' ? 'fair: groups take turns' : 'arrival'],
+      ['In flight per group', perGroup === 0 ? 'unlimited' : count(perGroup ?? 1)],
+      ['In flight in total', maxInFlight ? count(maxInFlight) : 'unlimited'],
+      ['Rate', limit ? `${limit}, burst ${count(burst ?? 0)}` : 'unlimited'],
+      ['Deduplication', dedup === 'while_waiting' && 'while a message waits'],
     ]),
   );
 }
