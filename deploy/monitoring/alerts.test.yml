@@ -519,6 +519,60 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a dropped watchers or responses because clients fell behind"}
 
+  - name: "CoracleScheduleLate: not because of one node that lags"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedule_late_seconds{job="coracle", instance="a"}', values: 0x9 90+60x10}
+      - {series: 'coracle_schedule_late_seconds{job="coracle", instance="b"}', values: 90+60x20}
+    alert_rule_test:
+      - {alertname: CoracleScheduleLate, eval_time: 14m, exp_alerts: []}
+      - alertname: CoracleScheduleLate
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A schedule of coracle is more than a minute late in firing"}
+
+  - name: "CoracleScheduleBlocked: not for a queue that is briefly full"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedules{job="coracle", instance="a", state="blocked"}', values: 1x2 0x6 1x10}
+      - {series: 'coracle_schedules{job="coracle", instance="a", state="active"}', values: 3x20}
+    alert_rule_test:
+      - {alertname: CoracleScheduleBlocked, eval_time: 8m, exp_alerts: []}
+      - alertname: CoracleScheduleBlocked
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A schedule of coracle cannot send its message"}
+
+  - name: "CoracleScheduleMissed: new misses, also after a schedule was deleted"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="missed"}', values: 5x19 2x4 3x20}
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="skipped"}', values: 0+1x45}
+    alert_rule_test:
+      - {alertname: CoracleScheduleMissed, eval_time: 19m, exp_alerts: []}
+      - {alertname: CoracleScheduleMissed, eval_time: 23m, exp_alerts: []}
+      - {alertname: CoracleScheduleMissed, eval_time: 42m, exp_alerts: []}
+      - alertname: CoracleScheduleMissed
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A schedule of coracle missed a run"}
+
+  - name: "CoracleScheduleFailed: new failures, not old ones"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="failed"}', values: 5x20 6x10}
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="succeeded"}', values: 0+1x30}
+    alert_rule_test:
+      - {alertname: CoracleScheduleFailed, eval_time: 20m, exp_alerts: []}
+      - alertname: CoracleScheduleFailed
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A run of a schedule of coracle failed"}
+
   - name: "CoracleCertificateExpires: two weeks ahead; the test begins at time 0"
     interval: 1m
     input_series:

@@ -240,6 +240,34 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} dropped watchers or responses because clients fell behind"
 
+  # The run counts are sums over the existing schedules. They fall when one is deleted, so these rules compare with their minimum.
+  - name: coracle-schedules
+    rules:
+      - alert: CoracleScheduleLate
+        expr: min by (job) (coracle_schedule_late_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule of {{ $labels.job }} is more than a minute late in firing"
+      - alert: CoracleScheduleBlocked
+        expr: min by (job) (coracle_schedules{state="blocked"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule of {{ $labels.job }} cannot send its message"
+      - alert: CoracleScheduleMissed
+        expr: >-
+          max by (job) (coracle_schedule_runs{result="missed"} > min_over_time(coracle_schedule_runs{result="missed"}[15m]))
+        labels: {severity: warning}
+        annotations:
+          summary: "A schedule of {{ $labels.job }} missed a run"
+      - alert: CoracleScheduleFailed
+        expr: >-
+          max by (job) (coracle_schedule_runs{result="failed"} > min_over_time(coracle_schedule_runs{result="failed"}[15m]))
+        labels: {severity: warning}
+        annotations:
+          summary: "A run of a schedule of {{ $labels.job }} failed"
+
   - name: coracle-upkeep
     rules:
       - alert: CoracleCertificateExpires
