@@ -18,6 +18,8 @@ LANGUAGES = (
     ("java", "Java", ".java"),
     ("rust", "Rust", ".rs"),
 )
+# These pages have no example of their own.
+WITHOUT_EXAMPLES = {"README.md", "queue-flow-control.md", "run-once.md"}
 BEGIN = "<!-- Copied from the examples by docs/recipes/snippets.py. Do not edit. -->\n"
 END = "<!-- End of the copied examples. -->\n"
 REGION = re.compile(r"^\s*(?:#|//) ?docs:begin\n(.*?)^\s*(?:#|//) ?docs:end$", re.M | re.S)
@@ -85,7 +87,7 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="fail instead of changing a page")
     check = parser.parse_args().check
     errors = []
-    for page in sorted(set(PAGES.glob("*.md")) - {PAGES / "README.md"}):
+    for page in sorted(it for it in PAGES.glob("*.md") if it.name not in WITHOUT_EXAMPLES):
         name = page.relative_to(ROOT)
         try:
             text = updated(page)
