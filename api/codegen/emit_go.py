@@ -23,6 +23,8 @@ SCALARS = {
 }
 # Sending zero or false differs from sending nothing, so these are pointers if they are optional.
 ZERO_IS_MEANINGFUL = {"int", "float", "bool", "duration"}
+# So are these response fields, whose absence means something other than zero.
+ABSENT_IS_NOT_ZERO = {("Queue", "group_concurrency")}
 # `==` on a struct with a field of one of these kinds does not compile, or can panic for `json`.
 NOT_COMPARABLE = {"list", "map", "bytes", "value", "json"}
 # In this release, calls with equal parameters share a type through an alias.
@@ -91,7 +93,8 @@ def field_lines(api: Api, struct: Struct, field: Field) -> list[str]:
         tag, doc = "-", "The stored bytes and their content type."
     elif field.name in binary_strings(struct):
         tag, doc = "-", f"The {field.name}, which may contain any bytes."
-    of = member_type(field, sent=struct.sent, in_comparable=is_comparable(api, struct.fields))
+    sent = struct.sent or (struct.name, field.name) in ABSENT_IS_NOT_ZERO
+    of = member_type(field, sent=sent, in_comparable=is_comparable(api, struct.fields))
     return [*comment(doc, "\t"), f'\t{name} {of} `json:"{tag}"`']
 
 

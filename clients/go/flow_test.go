@@ -94,7 +94,7 @@ func TestFlowSettingsSurviveOtherChanges(t *testing.T) {
 	expect(t, queue.Pause(ctx))
 	shown := must(queue.Get(ctx))
 	equal(t, [3]string{string(shown.Order), shown.Rate, string(shown.Dedup)}, [3]string{"fair", "100/1h", "while_waiting"})
-	equal(t, [3]int64{shown.GroupConcurrency, shown.MaxInFlight, shown.Burst}, [3]int64{2, 3, 4})
+	equal(t, [3]int64{*shown.GroupConcurrency, shown.MaxInFlight, shown.Burst}, [3]int64{2, 3, 4})
 
 	must(queue.Send(ctx, coracle.Text("first")))
 	var reason api.QueueWaitingFor

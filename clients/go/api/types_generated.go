@@ -2317,7 +2317,7 @@ type Queue struct {
 	// while_waiting if a dedup_id lasts only until its message is delivered.
 	Dedup QueueDedup `json:"dedup,omitzero"`
 	// How many messages of one group can be in flight, where 0 means any number. Absent if 1.
-	GroupConcurrency int64 `json:"group_concurrency,omitzero"`
+	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
 	// How many messages can be in flight. Absent if there is no limit.
 	MaxInFlight int64 `json:"max_in_flight,omitzero"`
 	// When the rate allows the next delivery. Only present if waiting_for is rate.

@@ -10,6 +10,8 @@ use crate::shared::names;
 pub(super) const DEFINITION: u8 = b'c';
 pub(super) const STATE: u8 = b's';
 const DUE: u8 = b'd';
+/// This many skipped times in a row suggest that no worker is running, or that a job hangs.
+const SUSPICIOUS_SKIPS: u64 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
@@ -46,16 +48,25 @@ pub struct State {
 }
 
 impl State {
-    /// Returns whether the schedule cannot fire, or the latest run with a result failed or was missed.
+    /// Returns whether the schedule cannot fire, or has a [bad run](Self::bad_run).
     #[must_use]
     pub fn needs_attention(&self) -> bool {
-        let has_gone_wrong = |run: &Run| match run.state {
-            RunState::Failed | RunState::Missed => Some(true),
-            RunState::Succeeded | RunState::Published => Some(false),
-            RunState::Active | RunState::Cancelled | RunState::Skipped => None,
-        };
-        !self.paused
-            && (self.blocked.is_some() || self.runs.iter().rev().find_map(has_gone_wrong) == Some(true))
+        !self.paused && (self.blocked.is_some() || self.bad_run().is_some())
+    }
+
+    /// Returns the latest run with a result if it failed or was missed, or the latest run if it skipped several times.
+    #[must_use]
+    pub fn bad_run(&self) -> Option<&Run> {
+        let is_waiting = self.runs.iter().any(|run| run.state == RunState::Active);
+        let stuck =
+            |run: &&Run| is_waiting && run.state == RunState::Skipped && run.count >= SUSPICIOUS_SKIPS;
+        let has_result =
+            |run: &&Run| !matches!(run.state, RunState::Active | RunState::Cancelled | RunState::Skipped);
+        let latest = self.runs.iter().rfind(has_result);
+        self.runs
+            .last()
+            .filter(stuck)
+            .or(latest.filter(|run| matches!(run.state, RunState::Failed | RunState::Missed)))
     }
 }
 

@@ -5,9 +5,7 @@ use std::fmt;
 use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::{self, health};
-use coracle_app::metrics::object_counts::{
-    FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, ScheduleTotals, SubscriptionTotals,
-};
+use coracle_app::metrics::object_counts::ObjectCounts;
 use coracle_raft::runtime::files::DiskSpace;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -20,56 +18,27 @@ use super::{contents, dns, node, process};
 pub struct NodeCollector {
     app: App,
     read_filter: ReadFilter,
-    locks: Option<FinishedCount<LockTotals>>,
-    queues: Option<FinishedCount<QueueTotals>>,
-    subscriptions: Option<FinishedCount<SubscriptionTotals>>,
-    instances: Option<FinishedCount<InstanceTotals>>,
-    schedules: Option<FinishedCount<ScheduleTotals>>,
-    rates: Option<FinishedCount<u64>>,
+    census: contents::Census,
     disk: Option<DiskSpace>,
 }
 
 impl NodeCollector {
     pub async fn new(app: &App, counts: &ObjectCounts, read_filter: &ReadFilter) -> Self {
-        let locks = counts.locks(app).await;
-        let queues = counts.queues(app, health::figures(app).now).await;
-        let subscriptions = counts.subscriptions(app, health::figures(app).now).await;
-        let instances = counts.instances(app).await;
-        let schedules = counts.schedules(app, health::figures(app).now).await;
-        let rates = counts.rates(app).await;
-        let disk = health::disk(app).await;
-        Self {
-            app: app.clone(),
-            read_filter: read_filter.clone(),
-            locks,
-            queues,
-            subscriptions,
-            instances,
-            schedules,
-            rates,
-            disk,
-        }
+        let census = contents::Census::take(app, counts).await;
+        Self { app: app.clone(), read_filter: read_filter.clone(), census, disk: health::disk(app).await }
     }
 }
 
 impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self { app, read_filter, locks, queues, subscriptions, instances, schedules, rates, disk } = self;
+        let Self { app, read_filter, census, disk } = self;
         let (status, figures) = (cluster::status(app), health::figures(app));
         let page = &mut Samples(encoder);
         node::consensus(page, &status, &figures)?;
         node::members(page, &figures)?;
         node::storage(page, &status, &figures)?;
         contents::state(page, &status, &figures, &health::state_size(app))?;
-        contents::schedules_and_rates(page, schedules.as_ref(), rates.as_ref())?;
-        contents::object_counts(
-            page,
-            locks.as_ref(),
-            queues.as_ref(),
-            subscriptions.as_ref(),
-            instances.as_ref(),
-            read_filter,
-        )?;
+        contents::object_counts(page, census, read_filter)?;
         process::machine(page, &status, &figures, *disk)?;
         process::load(page, app)?;
         process::rejections(page, app)?;

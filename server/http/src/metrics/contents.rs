@@ -5,10 +5,12 @@
 
 use std::fmt;
 
+use coracle_app::App;
 use coracle_app::auth::ReadFilter;
-use coracle_app::cluster::health::StateSize;
+use coracle_app::cluster::health::{self, StateSize};
 use coracle_app::metrics::object_counts::{
-    Backlog, FinishedCount, InstanceTotals, LockTotals, QueueTotals, ScheduleTotals, SubscriptionTotals,
+    Backlog, FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, ScheduleTotals,
+    SubscriptionTotals,
 };
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_recipes::{auth, topic};
@@ -53,27 +55,43 @@ pub fn state(
     page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired)
 }
 
-pub fn object_counts(
-    page: &mut Samples<'_>,
-    locks: Option<&FinishedCount<LockTotals>>,
-    queues: Option<&FinishedCount<QueueTotals>>,
-    subscriptions: Option<&FinishedCount<SubscriptionTotals>>,
-    instances: Option<&FinishedCount<InstanceTotals>>,
-    read_filter: &ReadFilter,
-) -> fmt::Result {
+/// The last finished count of each resource type, for one scrape.
+pub struct Census {
+    locks: Option<FinishedCount<LockTotals>>,
+    queues: Option<FinishedCount<QueueTotals>>,
+    subscriptions: Option<FinishedCount<SubscriptionTotals>>,
+    instances: Option<FinishedCount<InstanceTotals>>,
+    schedules: Option<FinishedCount<ScheduleTotals>>,
+    rates: Option<FinishedCount<u64>>,
+}
+
+impl Census {
+    pub async fn take(app: &App, counts: &ObjectCounts) -> Self {
+        let now = || health::figures(app).now;
+        Self {
+            locks: counts.locks(app).await,
+            queues: counts.queues(app, now()).await,
+            subscriptions: counts.subscriptions(app, now()).await,
+            instances: counts.instances(app).await,
+            schedules: counts.schedules(app, now()).await,
+            rates: counts.rates(app).await,
+        }
+    }
+}
+
+pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &ReadFilter) -> fmt::Result {
+    let Census { locks, queues, subscriptions, instances, schedules, rates } = census;
     let began = [
-        ("locks", locks.map(|count| count.began)),
-        ("queues", queues.map(|count| count.began)),
-        ("subscriptions", subscriptions.map(|count| count.began)),
-        ("services", instances.map(|count| count.began)),
+        ("locks", locks.as_ref().map(|count| count.began)),
+        ("queues", queues.as_ref().map(|count| count.began)),
+        ("subscriptions", subscriptions.as_ref().map(|count| count.began)),
+        ("services", instances.as_ref().map(|count| count.began)),
+        ("schedules", schedules.as_ref().map(|count| count.began)),
+        ("rates", rates.as_ref().map(|count| count.began)),
     ];
     let ages = began.into_iter();
     let ages = ages.filter_map(|(family, at)| Some(([("family", family)], at?.elapsed().as_secs_f64())));
-    page.gauges(
-        "census_age_seconds",
-        "Time since the reported count of locks, queues, subscriptions or service instances started",
-        ages,
-    )?;
+    page.gauges("census_age_seconds", "Time since the reported count of a resource type started", ages)?;
     if let Some(FinishedCount { sum, .. }) = locks {
         page.gauge("locks", "Locks that are held, waited for or configured", sum.all)?;
         page.gauge("lock_waiters", "Waiters across all locks", sum.waiters)?;
@@ -90,14 +108,6 @@ pub fn object_counts(
         let counts = sum.by_status().map(|(status, count)| ([("status", status)], count));
         page.gauges("service_instances", "Instances of all services", counts)?;
     }
-    Ok(())
-}
-
-pub fn schedules_and_rates(
-    page: &mut Samples<'_>,
-    schedules: Option<&FinishedCount<ScheduleTotals>>,
-    rates: Option<&FinishedCount<u64>>,
-) -> fmt::Result {
     if let Some(FinishedCount { sum, .. }) = schedules {
         page.gauges(
             "schedules",
@@ -109,7 +119,9 @@ pub fn schedules_and_rates(
         let help = "Longest time by which a schedule is late in firing";
         page.gauge("schedule_late_seconds", help, sum.late.as_secs_f64())?;
     }
-    rates.map_or(Ok(()), |rates| page.gauge("rates", "Rate limits that have not refilled", rates.sum))
+    rates
+        .as_ref()
+        .map_or(Ok(()), |rates| page.gauge("rates", "Rate limits that have not refilled", rates.sum))
 }
 
 fn all_subscriptions(page: &mut Samples<'_>, sum: &SubscriptionTotals) -> fmt::Result {

@@ -22,7 +22,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/schedules", schedules::list).with_values().summary("List schedules.")
-            .filtered().with_attention("Include only schedules that cannot fire, or whose latest run failed or was missed.")
+            .filtered().with_attention("Include only schedules that cannot fire, whose latest run failed or was missed, or that have skipped three times in a row.")
             .paginated().with_long_poll().with_watch::<Schedule>().responses::<PageV2<Schedule>>(200).problems(&[CursorExpired]),
         delete("/v1/schedules", schedules::delete_by_prefix).operation_id("schedules.delete_many").summary("Delete all schedules whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200).problems(&[NotImplemented]),

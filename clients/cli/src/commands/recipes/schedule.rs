@@ -50,7 +50,7 @@ pub enum ScheduleCommand {
     },
     /// List schedules
     #[command(after_help = "Examples:\n  coracle schedule ls\n  \
-                            coracle schedule ls --attention      cannot fire, or the latest run failed or was missed")]
+                            coracle schedule ls --attention      blocked, stuck, or the latest run failed or was missed")]
     Ls(AttentionListArgs),
     /// Stop firing until `schedule resume`
     #[command(after_help = "Example:\n  coracle schedule pause nightly")]

@@ -21,7 +21,7 @@ export const listScreen = defineScreen({
   view: (listing, { route }) => [
     listingHeading('Schedules', listing, listSentence(listing, route.params.has('contains'))),
     listingView(listing, route, {
-      attention: 'Blocked, failed or missed',
+      attention: 'Blocked, stuck, failed or missed',
       empty: (prefix) => empty('Create a schedule:', createRequest(`${prefix}nightly`)),
       table: scheduleTable,
     }),

@@ -1,6 +1,7 @@
 //! Turns the objects that a list returns with `attention=true` into attention items.
 
 use coracle_api::{AttentionItem, Severity};
+use coracle_recipes::schedule::RunState;
 use coracle_recipes::{self as recipes, lock, queue, schedule, semaphore, service, survey};
 use coracle_store::{Store, View};
 
@@ -91,7 +92,7 @@ fn condition(family: &str) -> &'static str {
         "elections" => "has no leader",
         "queues" => "has dead letters or an overdue delivery, or is paused or broken",
         "services" => "has an unhealthy or ejected instance, or no instance",
-        "schedules" => "cannot fire, or has failed or missed its latest run",
+        "schedules" => "cannot fire, keeps skipping times, or has failed or missed its latest run",
         "topics" => "has a subscription that lags or has dead letters",
         "sessions" => "is suspect or stalled",
         _ => "is in an unusual state",
@@ -138,11 +139,22 @@ fn explain_queue(view: View<'_>, name: &str) -> Option<AttentionItem> {
 }
 
 fn explain_schedule(view: View<'_>, name: &str) -> Option<AttentionItem> {
-    let reason = schedule::read_state(view, name)?.blocked?;
-    Some(warning(
-        "objects",
-        format!("The schedule `{name}` cannot fire, and keeps trying. The cause is: {reason}."),
-    ))
+    let state = schedule::read_state(view, name)?;
+    let problem = match (&state.blocked, state.bad_run().map(|run| (run.state, quantity(run.count, "time"))))
+    {
+        (Some(reason), _) => format!("cannot fire, because {reason}. It keeps trying."),
+        (None, Some((RunState::Failed, _))) => {
+            "has failed its latest run. Look for the cause in the dead letters of its queue.".into()
+        }
+        (None, Some((RunState::Missed, times))) => {
+            format!("has missed {times}. Trigger it if the job must still run.")
+        }
+        (None, Some((_, times))) => format!(
+            "has skipped {times}, because an earlier run has not ended. Check that a worker is running."
+        ),
+        (None, None) => return None,
+    };
+    Some(warning("objects", format!("The schedule `{name}` {problem}")))
 }
 
 fn explain_service(view: View<'_>, name: &str) -> Option<AttentionItem> {

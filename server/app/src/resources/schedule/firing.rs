@@ -48,8 +48,8 @@ async fn fire_batch(app: &App, now: Timestamp) -> bool {
     for (name, Schedule { definition, defined, state }) in due {
         let Some(&due) = state.upcoming.first() else { continue };
         let action = plan::next_action(&name, &definition, due, now);
-        if matches!(action, Action::Miss(..)) {
-            // Counting the times of a long downtime takes a while.
+        if now.since(due) > definition.grace {
+            // Planning has examined the times of a downtime, which takes a while.
             tokio::task::yield_now().await;
         }
         steps.push(take_step(app, Step { name, defined, due, action }, state.blocked));
