@@ -573,6 +573,29 @@ tests:
           - exp_labels: {severity: warning, job: coracle}
             exp_annotations: {summary: "A run of a schedule of coracle failed"}
 
+  - name: "CoracleScheduleMissed: after an outage of more than 15 minutes"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="missed"}', values: 0x9 stale _x20 4x20}
+    alert_rule_test:
+      - {alertname: CoracleScheduleMissed, eval_time: 48m, exp_alerts: []}
+      - alertname: CoracleScheduleMissed
+        eval_time: 33m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle}
+            exp_annotations: {summary: "A schedule of coracle missed a run"}
+
+  - name: "CoracleScheduleMissed and CoracleScheduleFailed: not because a replaced member catches up"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="failed"}', values: 5x40}
+      - {series: 'coracle_schedule_runs{job="coracle", instance="b", result="failed"}', values: 5x19 0 5x20}
+      - {series: 'coracle_schedule_runs{job="coracle", instance="a", result="missed"}', values: 5x40}
+      - {series: 'coracle_schedule_runs{job="coracle", instance="b", result="missed"}', values: 5x19 0 5x20}
+    alert_rule_test:
+      - {alertname: CoracleScheduleFailed, eval_time: 25m, exp_alerts: []}
+      - {alertname: CoracleScheduleMissed, eval_time: 25m, exp_alerts: []}
+
   - name: "CoracleCertificateExpires: two weeks ahead; the test begins at time 0"
     interval: 1m
     input_series:

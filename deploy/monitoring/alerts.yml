@@ -241,6 +241,7 @@ groups:
           summary: "{{ $labels.instance }} dropped watchers or responses because clients fell behind"
 
   # The run counts are sums over the existing schedules. They fall when one is deleted, so these rules compare with their minimum.
+  # They use the highest count of any node, because a new member starts at 0. last_over_time bridges an outage of up to a day.
   - name: coracle-schedules
     rules:
       - alert: CoracleScheduleLate
@@ -257,13 +258,15 @@ groups:
           summary: "A schedule of {{ $labels.job }} cannot send its message"
       - alert: CoracleScheduleMissed
         expr: >-
-          max by (job) (coracle_schedule_runs{result="missed"} > min_over_time(coracle_schedule_runs{result="missed"}[15m]))
+          max by (job) (coracle_schedule_runs{result="missed"})
+          > min_over_time(max by (job) (last_over_time(coracle_schedule_runs{result="missed"}[1d]))[15m:1m])
         labels: {severity: warning}
         annotations:
           summary: "A schedule of {{ $labels.job }} missed a run"
       - alert: CoracleScheduleFailed
         expr: >-
-          max by (job) (coracle_schedule_runs{result="failed"} > min_over_time(coracle_schedule_runs{result="failed"}[15m]))
+          max by (job) (coracle_schedule_runs{result="failed"})
+          > min_over_time(max by (job) (last_over_time(coracle_schedule_runs{result="failed"}[1d]))[15m:1m])
         labels: {severity: warning}
         annotations:
           summary: "A run of a schedule of {{ $labels.job }} failed"
