@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 from conftest import DEADLINE
@@ -71,7 +71,10 @@ def test_a_triggered_run_reaches_the_default_queue(coracle_server):
     async def main():
         async with asyncio.timeout(DEADLINE), cc.AsyncCoracle() as client:
             schedule, at = client.schedule("launch"), datetime(2100, 1, 1, tzinfo=UTC)
-            assert (await schedule.configure(at=at.isoformat())).next == [at]
+            with pytest.raises(cc.InvalidError, match="has no time zone"):
+                await schedule.configure(at=at.replace(tzinfo=None))
+            for time in (at, at.astimezone(timezone(timedelta(hours=2))), at.isoformat()):
+                assert (await schedule.configure(at=time)).next == [at]
             run = (await schedule.trigger()).run
             queue = await schedule.queue()
             [job] = await queue.receive()

@@ -26,7 +26,10 @@ export class Schedule {
    * Creates or replaces the schedule. It needs one of `cron`, `every` and `at`. Repeating the call changes nothing, so
    * every instance can make it at startup.
    */
-  async configure(settings: api.ScheduleConfigRequest, options: WriteOptions = {}): Promise<api.Schedule> {
+  async configure(
+    settings: Omit<api.ScheduleConfigRequest, 'at'> & { at?: Date | string | undefined },
+    options: WriteOptions = {},
+  ): Promise<api.Schedule> {
     return this.#core.write({ method: 'PUT', target: this.#path, ...jsonBody(settings) }, options);
   }
 

@@ -50,7 +50,7 @@ test('a due time reaches a worker', async (t) => {
   assert.equal((await schedule.resume()).paused, false);
 
   const at = new Date('2100-01-01T00:00:00Z');
-  const { next } = await schedule.configure({ at: at.toISOString(), topic: 'reports' });
+  const { next } = await schedule.configure({ at, topic: 'reports' });
   assert.deepEqual(next.map(Date.parse), [at.getTime()]);
   assert.equal((await schedule.trigger()).run.state, 'published');
   await assert.rejects(schedule.queue(), InvalidError);

@@ -18,8 +18,9 @@ class AsyncSchedule(AsyncResource[models.Schedule]):
     _family, _model = "schedules", models.Schedule
 
     async def configure(self, **settings: Unpack[bodies.ScheduleConfigRequest]) -> models.Schedule:
-        """Creates or replaces the schedule. It needs one of `cron`, `every` and `at` (RFC 3339).
+        """Creates or replaces the schedule. It needs one of `cron`, `every` and `at`.
 
+        `at` is a `datetime` with a time zone, or RFC 3339 text.
         Repeating the call changes nothing, so every instance can make it at startup.
         """
         request = write("PUT", self._path).with_json(settings)

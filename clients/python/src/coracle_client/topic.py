@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Literal, Unpack
 
 from .duration import Duration, milliseconds
@@ -15,7 +15,7 @@ from .queue.source import Source
 from .resource import AsyncResource, Named, Resource
 from .runtime.blocking import blocking
 from .stream import AsyncStream, Reader, Stream
-from .transport.request import read, segment, write
+from .transport.request import read, segment, timestamp, write
 from .value import ValueLike, as_value, batch_items
 from .watch import Gap
 
@@ -26,9 +26,7 @@ TopicUpdate = models.TopicMessage | Gap
 
 def _start(start: Start | None) -> str | None:
     if isinstance(start, datetime):
-        if start.tzinfo is None:
-            raise InvalidError(f"the time {start} has no time zone")
-        return start.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        return timestamp(start)
     return None if start is None else str(start)
 
 

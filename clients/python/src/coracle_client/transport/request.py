@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote_from_bytes
 
 from ..duration import milliseconds
@@ -107,10 +107,19 @@ def _parameter(name: str, value: object) -> str:
     raise InvalidError(f"{name} cannot be of type {type(value).__name__}")
 
 
+def timestamp(time: datetime) -> str:
+    """Formats a time in RFC 3339. Rejects a naive one, which would depend on the local zone."""
+    if time.utcoffset() is None:
+        raise InvalidError(f"the time {time} has no time zone; give it one, such as tzinfo=UTC")
+    return time.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
 def _plain(document: object) -> object:
-    """Converts durations and values to their JSON form, and drops the fields that are `None`."""
+    """Converts durations, times and values to their JSON form, and drops `None` fields."""
     if isinstance(document, timedelta):
         return milliseconds(document)
+    if isinstance(document, datetime):
+        return timestamp(document)
     if isinstance(document, list | tuple):
         return [_plain(item) for item in document]
     if not isinstance(document, Mapping):
