@@ -53,6 +53,59 @@ async fn schedule_run_leaves_other_messages_in_a_shared_queue() {
 }
 
 #[tokio::test]
+async fn schedule_run_follows_the_schedule() {
+    let mut scene = Scene::new().await;
+    let set = "coracle schedule set s --at 2200-01-01T00:00:00Z";
+    let trigger = "coracle schedule trigger s";
+    scene.script(
+        "report",
+        "echo $CORACLE_QUEUE >>started; until [ -e go ]; do sleep 0.02; done; echo $CORACLE_QUEUE >>ended",
+    );
+    scene.run(&format!("{set} --queue old")).await;
+    let mut worker = scene.start("coracle schedule run s -- ./report");
+
+    // At the move, one run is in progress and another waits in the previous queue.
+    scene.run(trigger).await;
+    scene.run(trigger).await;
+    scene.has("started", "old\n").await;
+    scene.run(set).await;
+    scene.has("said", "queue=s.runs previous=old").await;
+    scene.run(trigger).await;
+    scene.run("touch go").await;
+    scene.has("ended", "old\nold\ns.runs\n").await;
+
+    scene.run("coracle schedule rm s").await;
+    scene.has("said", "the schedule does not exist").await;
+    scene.cluster.nodes[0].kill9();
+    scene.cluster.nodes[0].restart().await;
+    scene.run(&format!("{set} --queue new")).await;
+    scene.run(trigger).await;
+    scene.has("ended", "new\n").await;
+
+    scene.run(&format!("{set} --topic ticks")).await;
+    assert_eq!(worker.code().await, Some(4));
+    let said = scene.read("said");
+    assert!(said.contains("needs a queue"), "{said}");
+    assert_eq!(said.matches("the schedule does not exist").count(), 1, "{said}");
+}
+
+#[tokio::test]
+async fn tables_have_no_waiting_for_without_flow_control() {
+    let header =
+        ("c queue peek q -o table | sed -n 1p | xargs", "ID STATE TRIES SENT GROUP OWNER REASON VALUE\n");
+    prints(
+        &Scene::new().await,
+        &[
+            ("for n in 1 2; do quiet queue send q $n --group g; done", ""),
+            header,
+            (r#"quiet queue config q '{"paused":true}'"#, ""),
+            header,
+            ("c queue show q -o table | sed -n '/^paused/,$p' | xargs", "paused yes\n"),
+        ],
+    );
+}
+
+#[tokio::test]
 async fn a_denied_take_has_its_own_exit_code() {
     prints(
         &Scene::new().await,

@@ -8,12 +8,12 @@ use clap::Subcommand;
 use self::definition::DefinitionArgs;
 use super::queue::worker::{self, Work, WorkerArgs};
 use crate::support::connection::Connection;
-use crate::support::exit::{CONDITION_FAILED, Failure};
+use crate::support::exit::Failure;
 use crate::support::list_args::AttentionListArgs;
 use crate::support::name_args::NameOrPrefixArg;
 
 const SET_EXAMPLES: &str = "Examples:
-  coracle schedule set nightly --cron '12 3 * * *' --zone Europe/Berlin --queue reports
+  coracle schedule set nightly --cron '12 3 * * *' --zone Europe/Berlin
   coracle schedule set sync --every 15m --jitter 1m
   coracle schedule set launch --at 2030-01-01T09:00:00Z --topic events --message go
 
@@ -26,13 +26,17 @@ const RUN_EXAMPLES: &str = "Examples:
 Start this on several machines. One of them runs the command for each due time, and another runs it again if that \
 one dies. With --cron, --every or --at, it first creates or replaces the schedule, as `schedule set` does.
 
-It is a `queue work` on the queue that the schedule has at the start, with the same exit codes, retries, signals \
-and variables. The command also gets CORACLE_SCHEDULE, CORACLE_SCHEDULE_TIME (the due time) and \
-CORACLE_SCHEDULE_RUN (an ID that is the same in every attempt).
+It is a `queue work` on the schedule's queue, with the same exit codes, retries, signals and variables. The \
+command also gets CORACLE_SCHEDULE, CORACLE_SCHEDULE_TIME (the due time) and CORACLE_SCHEDULE_RUN (an ID that is \
+the same in every attempt).
 
-The command never runs for a message that is not from this schedule. Such a message is requeued with a warning, \
-without counting a failure, and with a delay of up to 30 seconds. So give the schedule a queue of its own, as it \
-has by default. A schedule that publishes to a topic is rejected with exit code 4.";
+If the schedule gets another queue, the worker moves there, and also finishes the runs in the previous queue. If \
+the schedule is deleted, the worker warns and waits for it. If the schedule publishes to a topic, the worker exits \
+with code 4 once its running commands have ended.
+
+Give each schedule a queue of its own, as it has by default. The command never runs for a message that is not from \
+this schedule. Such a message is requeued with a warning, without counting a failure, and with a delay of up to 30 \
+seconds. In a shared queue, that delays the runs of other schedules, and can make them skip due times.";
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
@@ -146,15 +150,7 @@ async fn work(connection: &Connection, args: ScheduleRunArgs) -> Result<(), Fail
         Some(config) => schedule.configure(&config).await?,
         None => schedule.show().await?,
     };
-    let Some(queue) = shown.config.queue else {
-        let topic = shown.config.topic.unwrap_or_default();
-        return Err(Failure::Coded(
-            CONDITION_FAILED,
-            format!(
-                "the schedule publishes to a topic, but `schedule run` needs a queue; give it one with `schedule set`, or use `topic sub` schedule={name} topic={topic}"
-            ),
-        ));
-    };
+    let queue = worker::queue_of(&name, shown.config)?;
     if shown.paused {
         report!("coracle: warning: the schedule is paused until `schedule resume` schedule={name}");
     }

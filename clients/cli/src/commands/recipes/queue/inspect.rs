@@ -1,7 +1,7 @@
 //! The `queue ls`, `queue show` and `queue peek` commands, which read queues and messages without changing them.
 
 use coracle_client::MessageSearch;
-use coracle_client::api::queue::{MessageState, MessageV2, QueueV2, Totals};
+use coracle_client::api::queue::{MessageState, MessageV2, QueueV2, Totals, WaitingFor};
 
 use super::apply_if_some;
 use crate::support::bytes_arg::readable;
@@ -72,15 +72,25 @@ pub async fn peek(connection: &Connection, args: QueuePeekArgs) -> Result<(), Fa
     search = apply_if_some(search, args.contains, MessageSearch::contains);
     search = apply_if_some(search, args.preview, MessageSearch::preview);
     let value_bytes = if args.preview.is_some() { usize::MAX } else { TABLE_VALUE_BYTES };
-    let header = ["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON", "WAITING FOR", "VALUE"];
-    connection.output().list(&search.await?, &header, |found| message_row(found, value_bytes))
+    let messages = search.await?;
+    let has_limit = messages.iter().any(|found| found.waiting_for.is_some_and(is_flow_limit));
+    let mut header = vec!["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON"];
+    header.extend(has_limit.then_some("WAITING FOR"));
+    header.push("VALUE");
+    connection.output().list(&messages, &header, |found| message_row(found, has_limit, value_bytes))
+}
+
+/// Whether the reason is a limit of flow control. Tables show `waiting_for` only then, so that scripts can rely on
+/// the output for other queues.
+fn is_flow_limit(reason: WaitingFor) -> bool {
+    matches!(reason, WaitingFor::MaxInFlight | WaitingFor::Rate)
 }
 
 /// Builds a message's table row. A dead letter shows the deliveries, group and reason from its original queue.
-fn message_row(found: &MessageV2, value_bytes: usize) -> Vec<String> {
+fn message_row(found: &MessageV2, with_waiting_for: bool, value_bytes: usize) -> Vec<String> {
     let (message, dead) = (&found.message, found.message.dead.as_ref());
     let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
-    vec![
+    let mut row = vec![
         message.id.clone(),
         message.state.map(|state| format!("{state:?}").to_lowercase()).unwrap_or_default(),
         dead.map_or(message.deliveries, |dead| dead.deliveries).to_string(),
@@ -88,9 +98,10 @@ fn message_row(found: &MessageV2, value_bytes: usize) -> Vec<String> {
         text(message.group.as_ref().or(dead.and_then(|dead| dead.group.as_ref()))),
         text(found.owner.as_ref()),
         text(message.reason.as_ref().or(dead.map(|dead| &dead.reason))),
-        found.waiting_for.map(json_name).unwrap_or_default(),
-        readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]),
-    ]
+    ];
+    row.extend(with_waiting_for.then(|| found.waiting_for.map(json_name).unwrap_or_default()));
+    row.push(readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]));
+    row
 }
 
 pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<(), Failure> {
@@ -162,7 +173,7 @@ fn flow_fields(queue: &QueueV2) -> impl Iterator<Item = (&'static str, String)> 
         ("rate", queue.rate.map(|rate| rate.to_string())),
         ("burst", queue.burst.map(|burst| burst.to_string())),
         ("dedup", queue.dedup.map(json_name)),
-        ("waiting for", queue.waiting_for.map(json_name)),
+        ("waiting for", queue.waiting_for.filter(|reason| is_flow_limit(*reason)).map(json_name)),
         ("next delivery", queue.next_delivery.map(|time| time.to_string())),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?)))

@@ -4,8 +4,10 @@
 mod job;
 mod receiver;
 mod scheduled;
+mod target;
 
 use std::ffi::OsString;
+use std::pin::pin;
 
 use coracle_client::api::Span;
 use coracle_client::{Coracle, Job};
@@ -15,6 +17,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
 use self::receiver::Receiver;
+pub use self::target::queue_of;
 use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{Signal, Signals};
 use crate::support::connection::Connection;
@@ -92,8 +95,9 @@ impl WorkerArgs {
 
 /// Which messages a worker processes, and how.
 pub struct Work {
+    /// The queue at the start.
     pub queue: String,
-    /// If set, the command runs only for the messages of this schedule.
+    /// If set, the command runs only for the messages of this schedule, and the worker follows it to other queues.
     pub schedule: Option<String>,
     pub options: WorkerArgs,
 }
@@ -127,7 +131,9 @@ pub async fn run(connection: &Connection, args: QueueWorkArgs) -> Result<(), Fai
 
 /// Receives and processes messages until a signal or an error stops the worker.
 pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
-    let (queue, inbox) = (client.queue(&work.queue), Receiver::new(client, work));
+    let moves = work.schedule.as_ref().map(|name| target::moves(client.schedule(name), work.queue.clone()));
+    let mut moves = pin!(futures::stream::iter(moves).flatten());
+    let inbox = Receiver::new(client, work);
     let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
     let mut stage = WorkerStage::Work;
@@ -143,9 +149,9 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
-                    Ok((received, session)) => for job in received {
+                    Ok((queue, received, session)) => for job in received {
                         has_started |= !work.is_foreign(&job);
-                        jobs.push(job::process(&queue, job, session.clone(), work, stages.subscribe()));
+                        jobs.push(job::process(queue.clone(), job, session.clone(), work, stages.subscribe()));
                     },
                     Err(error) => result = Err(error.into()),
                 }
@@ -164,6 +170,14 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
                 is_signalled = true;
             }
             Some(ended) = jobs.next() => result = result.and(ended),
+            Some(moved) = moves.next(), if stage == WorkerStage::Work => match moved {
+                Ok(queue) => {
+                    // If this drops a delivery, the run is received again after its visibility timeout.
+                    receiving = None;
+                    inbox.move_to(queue).await;
+                }
+                Err(failure) => result = Err(failure),
+            },
         }
         if result.is_err() || (work.options.once && has_started) {
             stage = stage.max(WorkerStage::Finish);

@@ -17,7 +17,7 @@ pub struct DefinitionArgs {
     /// IANA time zone of --cron, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "timing", conflicts_with_all = ["every", "at"])]
     zone: Option<String>,
-    /// Queue that gets the messages [default: the schedule's name followed by .runs]
+    /// Queue that gets the messages; `schedule run` needs one that is not shared [default: the schedule's name followed by .runs]
     #[arg(long, value_name = "NAME", requires = "timing")]
     queue: Option<String>,
     /// Value of each message [default: empty]
@@ -32,14 +32,14 @@ pub struct DefinitionArgs {
     /// Which of the times that are later than --catch-up-grace still fire [default: last]
     #[arg(long, value_enum, value_name = "POLICY", requires = "timing")]
     catch_up: Option<CatchUpArg>,
-    /// Maximum number of times that `--catch-up all` fires [default: 10]
+    /// Maximum number of times that `--catch-up all` fires, at most 100 [default: 10]
     #[arg(long, value_name = "N", requires = "catch_up")]
     catch_up_limit: Option<u32>,
     /// How late a time can be and still fire regardless of --catch-up; the schedule's `grace` [default: 1m]
     // This cannot be called --grace, which is the time between SIGTERM and SIGKILL in every command that runs another.
     #[arg(long, value_name = "DURATION", requires = "timing")]
     catch_up_grace: Option<Span>,
-    /// Upper bound of a pseudo-random delay of each time [default: 0s]
+    /// Upper bound of a pseudo-random delay of each time, at most the time between two runs [default: 0s]
     #[arg(long, value_name = "DURATION", requires = "timing")]
     jitter: Option<Span>,
 }

@@ -34,12 +34,13 @@ const SHORT_JOB: Duration = Duration::from_secs(1);
 
 /// Processes one message. Fails only if the worker cannot usefully continue or, with `--once`, if the command fails.
 pub async fn process(
-    queue: &Queue,
+    queue: Queue,
     job: Job,
     session: Option<Session>,
     work: &Work,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
+    let queue = &queue;
     if work.is_foreign(&job) {
         scheduled::warn_of_foreign(queue.name(), job.message());
         settle(queue, &job, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
