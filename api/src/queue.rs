@@ -8,7 +8,7 @@ mod status;
 use serde::{Deserialize, Serialize};
 
 pub use barrier::{Barrier, BarrierMode, Delivery, Draining, Filling, Finalizer, Names, OnBreak, OnDeadline};
-pub use flow::{QueueConfigV2, QueueDedup, QueueOrder, WaitingFor};
+pub use flow::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder, WaitingFor};
 pub use message::{DeadLetter, Message, MessageRole, MessageState, MessageV2, Send, SendMany};
 pub use status::{Consumer, ConsumerV2, Queue, QueueV2, Totals};
 

@@ -186,10 +186,13 @@ pub(crate) fn apply(
             redrive::redrive_ids(txn, principal, &queue, to.as_deref(), &ids)
         }
         Operation::Configure(queue, config) => admin::configure(txn, &queue, config, FlowChange::default()),
-        Operation::ConfigureFlow(..) if !txn.level().queue_flow_control() => Err(StoreRejection::Malformed),
-        Operation::ConfigureFlow(queue, config, change) => {
-            admin::configure(txn, &queue, Some(config), change)
+        Operation::ConfigureFlow(..) | Operation::ChangeFlow(..) if !txn.level().queue_flow_control() => {
+            Err(StoreRejection::Malformed)
         }
+        Operation::ConfigureFlow(queue, config, change) => {
+            admin::configure(txn, &queue, Some(*config), change)
+        }
+        Operation::ChangeFlow(queue, change) => admin::change_flow(txn, &queue, change),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
         Operation::Transfer(queue, from, to) => admin::transfer(txn, &queue, from, to),
         Operation::Control(control) => barrier::control::control(txn, control),
@@ -253,7 +256,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Redrive(..)
         | Operation::RedriveIds(..)
         | Operation::Configure(_, Some(_))
-        | Operation::ConfigureFlow(..) => false,
+        | Operation::ConfigureFlow(..)
+        | Operation::ChangeFlow(..) => false,
         Operation::Receive(_)
         | Operation::Collect(..)
         | Operation::Leave(..)

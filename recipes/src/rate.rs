@@ -36,7 +36,7 @@ pub enum Operation {
 pub struct Take {
     #[n(0)]
     pub name: Box<str>,
-    /// If it differs from the bucket's, and the take is allowed, it replaces it.
+    /// If it differs from the bucket's, it replaces it.
     #[n(1)]
     pub rate: Rate,
     /// 1 up to the burst.
@@ -58,7 +58,7 @@ pub enum Outcome {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Taken {
-    /// Whether the caller got the tokens. If not, nothing was changed.
+    /// Whether the caller got the tokens. If not, none were taken.
     #[n(0)]
     pub allowed: bool,
     #[n(1)]
@@ -94,7 +94,7 @@ pub struct RateLimit {
 /// Reads a bucket. Returns `None` if it is idle.
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Option<RateLimit> {
-    view.get(&key(name)).map(|record| minicbor::decode(&record.value).expect("a stored bucket must decode"))
+    view.get(&key(name)).map(|record| decoded(record))
 }
 
 /// Lists up to `limit` names of buckets that start with `prefix` and sort after `after`, in byte order.
@@ -130,12 +130,20 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
         return Err(Rejection::ExceedsBurst(tokens, rate.burst).into());
     }
     let stored = read(txn.view(), name);
-    let mut bucket = stored.map_or_else(Bucket::default, |it| it.bucket.with_rate(it.rate, rate, now));
+    let carried = stored.map_or_else(Bucket::default, |it| it.bucket.with_rate(it.rate, rate, now));
+    // After a much higher rate, repaying its tokens could take days. The wait is at most what that rate still needed.
+    let refill = stored.map_or(Millis(0), |it| it.bucket.full_at(it.rate, now).since(now));
+    let mut bucket = carried.at_most(rate, refill);
     let available_at = bucket.available_at(rate, now, tokens);
     let delay = available_at.since(now);
     let allowed = delay <= *wait;
+    // A denial records a new rate too, or its delay would be wrong. One that forgives debt is left out, so that callers
+    // with different rates cannot refill each other's bucket.
+    let is_new_rate = stored.is_some_and(|it| it.rate != rate) && bucket == carried;
     if allowed && !(delay.0 > 0 && InjectedBug::WaitingTakeIsFree.is_on()) {
         bucket = bucket.take(rate, now, tokens);
+    }
+    if allowed || is_new_rate {
         let timer = match stored {
             Some(stored) if stored.rate == rate => stored.timer,
             Some(stored) => {
@@ -175,11 +183,11 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// Describes an event as `taken` or `refilled`.
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, _) = names::split(event.key.name())?;
-    let bucket = |record: &Arc<Record>| minicbor::decode::<RateLimit>(&record.value).ok().map(|it| it.bucket);
+    let bucket = |record: &Arc<Record>| decoded(record).bucket;
     let op = match &event.record {
         None => "refilled",
         // Only the timer was moved.
-        Some(record) if bucket(record) == event.previous.as_ref().and_then(bucket) => return None,
+        Some(record) if Some(bucket(record)) == event.previous.as_ref().map(bucket) => return None,
         Some(_) => "taken",
     };
     Some(EventDescription { family: NAME, op, name, item: None, session: None, token: None })
@@ -187,6 +195,10 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
 
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Key(key(name))
+}
+
+fn decoded(record: &Record) -> RateLimit {
+    minicbor::decode(&record.value).expect("a stored bucket must decode")
 }
 
 fn key(name: &str) -> Key {

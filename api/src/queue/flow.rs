@@ -68,6 +68,54 @@ pub struct QueueConfigV2 {
     pub dedup: Option<QueueDedup>,
 }
 
+/// Body of `POST /v1/queues/{name}/flow`. Absent fields keep their values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct QueueFlow {
+    /// The order among message groups. The default is `arrival`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<QueueOrder>,
+    /// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_concurrency: Option<u32>,
+    /// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_in_flight: Option<u32>,
+    /// The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub rate: Option<Limit<Rate>>,
+    /// How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+    /// How long a `dedup_id` lasts. The default is `window`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup: Option<QueueDedup>,
+}
+
+impl QueueConfigV2 {
+    /// Returns the settings of flow control.
+    #[must_use]
+    pub fn flow(&self) -> QueueFlow {
+        let Self { order, group_concurrency, max_in_flight, rate, burst, dedup, .. } = *self;
+        QueueFlow { order, group_concurrency, max_in_flight, rate, burst, dedup }
+    }
+
+    /// Replaces the settings of flow control.
+    pub fn set_flow(&mut self, flow: QueueFlow) {
+        QueueFlow {
+            order: self.order,
+            group_concurrency: self.group_concurrency,
+            max_in_flight: self.max_in_flight,
+            rate: self.rate,
+            burst: self.burst,
+            dedup: self.dedup,
+        } = flow;
+    }
+}
+
 impl From<QueueConfig> for QueueConfigV2 {
     fn from(config: QueueConfig) -> Self {
         let QueueConfig {

@@ -230,7 +230,7 @@ impl From<MessageV2> for MessageWire {
     fn from(MessageV2 { message, valid_for, owner, value_size, truncated, waiting_for }: MessageV2) -> Self {
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
-        Self { value_size, truncated, valid_for, owner, waiting_for, ..wire }
+        Self { waiting_for, value_size, truncated, valid_for, owner, ..wire }
     }
 }
 

@@ -39,13 +39,13 @@ pub struct ScheduleConfig {
     /// Which of the times that could not fire within `grace` still fire. The default is `last`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<ScheduleCatchUp>,
-    /// The most times that `catch_up=all` fires: 1 to 1000, default 10.
+    /// The most times that `catch_up=all` fires: 1 to 100, default 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up_limit: Option<u32>,
     /// How late a time can be and still fire regardless of `catch_up`: 1 second to 24 hours, default 1 minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace: Option<Span>,
-    /// Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+    /// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs, default 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Span>,
 }

@@ -1,6 +1,8 @@
 //! Golden JSON for the flow control of queues, and for rate limits.
 
-use coracle_api::queue::{Message, MessageV2, Queue, QueueConfig, QueueConfigV2, QueueV2, WaitingFor};
+use coracle_api::queue::{
+    Message, MessageV2, Queue, QueueConfig, QueueConfigV2, QueueFlow, QueueV2, WaitingFor,
+};
 use coracle_api::{RateLimit, RateTaken};
 
 use super::{golden, rejected};
@@ -10,7 +12,8 @@ const FLOW: &str = r#""order":"fair","group_concurrency":2,"max_in_flight":3,"ra
 
 #[test]
 fn queue_configuration() {
-    golden::<QueueConfigV2>(&format!("{{{CONFIG},{FLOW}}}"));
+    let config = golden::<QueueConfigV2>(&format!("{{{CONFIG},{FLOW}}}"));
+    assert_eq!(config.flow(), golden::<QueueFlow>(&format!("{{{FLOW}}}")));
     golden::<QueueConfigV2>(&format!(
         r#"{{{CONFIG},"order":"arrival","rate":"unlimited","dedup":"window"}}"#
     ));

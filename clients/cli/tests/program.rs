@@ -208,9 +208,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
                 assert!(out.contains(UNREACHABLE_URL) && out.lines().count() == 1, "{example:?}: {output:?}");
                 assert!(Command::new("sh").arg("-nc").arg(&*out).status().unwrap().success(), "{out}");
             } else {
-                // Without JSON, the options of `queue config` read the queue before they write it.
-                let reads_first = arguments.contains(&"--order");
-                assert!(if has_none || reads_first { refused } else { printed }, "{example:?}: {output:?}");
+                assert!(if has_none { refused } else { printed }, "{example:?}: {output:?}");
             }
             if printed {
                 let (method, target) = method_and_target(&out);

@@ -1062,6 +1062,16 @@ func (c *Client) QueuesDelete(ctx context.Context, name string, params *QueuesDe
 	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/queues/{name}", name).Params(params))
 }
 
+// QueuesFlowParams are the query parameters of [Client.QueuesFlow].
+type QueuesFlowParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// QueuesFlow sends POST /v1/queues/{name}/flow. Change a queue's flow control, and keep its other settings.
+func (c *Client) QueuesFlow(ctx context.Context, name string, body *QueueFlow, params *QueuesFlowParams) (*Queue, error) {
+	return call[Queue](ctx, c, wire.Keyed("POST", "/v1/queues/{name}/flow", name).JSON(body).Params(params))
+}
+
 // QueuesGetParams are the query parameters of [Client.QueuesGet].
 type QueuesGetParams = BarriersGetParams
 

@@ -2660,6 +2660,22 @@ func (x QueueFinalizerRequest) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
+// QueueFlow: Body of POST /v1/queues/{name}/flow. Absent fields keep their values.
+type QueueFlow struct {
+	// How many deliveries an idle queue can make at once. It requires rate, and defaults to its count.
+	Burst *int64 `json:"burst,omitzero"`
+	// How long a dedup_id lasts. The default is window.
+	Dedup QueueDedup `json:"dedup,omitzero"`
+	// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+	GroupConcurrency *int64 `json:"group_concurrency,omitzero"`
+	// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+	MaxInFlight *int64 `json:"max_in_flight,omitzero"`
+	// The order among message groups. The default is arrival.
+	Order QueueOrder `json:"order,omitzero"`
+	// The rate of deliveries across all receivers, such as 100/1m, or unlimited (the default).
+	Rate string `json:"rate,omitzero"`
+}
+
 // QueueMessage: A queue message, as returned by a receive or by a read that does not deliver it.
 type QueueMessage struct {
 	// The number of deliveries that count toward max_deliveries, including this one.
@@ -3103,7 +3119,7 @@ type ScheduleConfig struct {
 	At time.Time `json:"at,omitzero"`
 	// Which of the times that could not fire within grace still fire. The default is last.
 	CatchUp ScheduleCatchUp `json:"catch_up,omitzero"`
-	// The most times that catch_up=all fires: 1 to 1000, default 10.
+	// The most times that catch_up=all fires: 1 to 100, default 10.
 	CatchUpLimit int64 `json:"catch_up_limit,omitzero"`
 	// A cron expression with five fields, or with six that start with the second, or a name such as @daily.
 	Cron string `json:"cron,omitzero"`
@@ -3111,7 +3127,8 @@ type ScheduleConfig struct {
 	Every Duration `json:"every,omitzero"`
 	// How late a time can be and still fire regardless of catch_up: 1 second to 24 hours, default 1 minute.
 	Grace Duration `json:"grace,omitzero"`
-	// Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+	// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
+	// default 0.
 	Jitter Duration `json:"jitter,omitzero"`
 	// The message to send, of at most 64 KiB. It is empty by default.
 	Message *ScheduleMessage `json:"message,omitzero"`
@@ -3132,7 +3149,7 @@ type ScheduleConfigRequest struct {
 	At time.Time `json:"at,omitzero"`
 	// Which of the times that could not fire within grace still fire. The default is last.
 	CatchUp ScheduleCatchUp `json:"catch_up,omitzero"`
-	// The most times that catch_up=all fires: 1 to 1000, default 10.
+	// The most times that catch_up=all fires: 1 to 100, default 10.
 	CatchUpLimit *int64 `json:"catch_up_limit,omitzero"`
 	// A cron expression with five fields, or with six that start with the second, or a name such as @daily.
 	Cron string `json:"cron,omitzero"`
@@ -3140,7 +3157,8 @@ type ScheduleConfigRequest struct {
 	Every *Duration `json:"every,omitzero"`
 	// How late a time can be and still fire regardless of catch_up: 1 second to 24 hours, default 1 minute.
 	Grace *Duration `json:"grace,omitzero"`
-	// Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+	// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
+	// default 0.
 	Jitter *Duration `json:"jitter,omitzero"`
 	// The message to send, of at most 64 KiB. It is empty by default.
 	Message *ScheduleMessageRequest `json:"message,omitzero"`

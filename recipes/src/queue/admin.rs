@@ -111,6 +111,25 @@ pub(super) fn configure(
     Ok(Outcome::Configured(fresh))
 }
 
+pub(super) fn change_flow(
+    txn: &mut Txn<'_>,
+    queue: &str,
+    change: FlowChange,
+) -> Result<Outcome, StoreRejection> {
+    check_queue(queue)?;
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let (before, fresh) = (queue_txn.config.flow(), !queue_txn.head.configured);
+    if fresh {
+        queue_txn.txn.check_quota(KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;
+    }
+    queue_txn.config.flow = change.apply_to(before, queue_txn.config.kind)?;
+    queue_txn.config.implied = None;
+    queue_txn.save_config(true);
+    queue_txn.on_flow_changed(before);
+    queue_txn.finish();
+    Ok(Outcome::Configured(fresh))
+}
+
 /// Rejects a configuration change that the current contents do not allow. Barrier queues store messages differently
 /// from other kinds, and a released generation must finish in the delivery mode in which it started.
 fn check_kind_change(queue_txn: &QueueTxn<'_, '_>, config: &Config) -> Result<(), StoreRejection> {

@@ -3,14 +3,14 @@
 //! The limits only decide whether the queue has a next message. Waiting receivers are served by the same code as
 //! always, so an ack or a new token wakes exactly as many of them as can proceed.
 
-use coracle_store::{InjectedBug, Rejection as StoreRejection, Timestamp};
+use coracle_store::{InjectedBug, Millis, Rejection as StoreRejection, Timestamp};
 use minicbor::{Decode, Encode};
 
 use super::state::QueueHead;
 use super::txn::QueueTxn;
 use super::{Config, Kind, Rejection, timers};
 use crate::check_bounds;
-use crate::shared::token_bucket::Rate;
+use crate::shared::token_bucket::{Bucket, Rate};
 
 /// The maximum of `group_concurrency` and `max_in_flight`.
 pub const MAX_CONCURRENCY: u32 = 1_000_000;
@@ -148,11 +148,12 @@ impl QueueTxn<'_, '_> {
     pub fn on_flow_changed(&mut self, before: Flow) {
         let (after, now) = (self.config.flow(), self.txn.now());
         if before.rate != after.rate {
-            let rates = before.rate.zip(after.rate);
-            self.head.bucket =
-                self.head.bucket.zip(rates).map(|(it, (old, new))| it.with_rate(old, new, now));
+            // A lower rate must not make the queue pay for deliveries that the old one allowed.
+            let convert =
+                |(bucket, (old, new)): (Bucket, _)| bucket.with_rate(old, new, now).at_most(new, Millis(0));
+            self.head.bucket = self.head.bucket.zip(before.rate.zip(after.rate)).map(convert);
         }
-        if before.group_concurrency != after.group_concurrency {
+        if (before.fair, before.group_concurrency) != (after.fair, after.group_concurrency) {
             self.review_groups(&[]);
         }
     }

@@ -126,7 +126,7 @@ impl QueueTxn<'_, '_> {
         self.group(name).is_some()
     }
 
-    /// Applies a new `group_concurrency` to one batch of groups, starting at the encoded name `from`. A timer continues.
+    /// Applies a new order or `group_concurrency` to one batch of groups, starting at the encoded name `from`. A timer continues.
     pub fn review_groups(&mut self, from: &[u8]) {
         let (all, batch) = (self.keys.all_group_heads(), incremental::batch_size(self.txn));
         let end = Key::after_prefix(all.as_bytes());
@@ -138,8 +138,13 @@ impl QueueTxn<'_, '_> {
             if reviewed == batch || self.is_over_budget() {
                 return timers::set_group_review(self.txn, &self.keys, name);
             }
-            let has_room = |group: &Group| group.active < self.concurrency(name);
-            if let Some(group) = self.group(name).filter(|group| group.ready.is_some() != has_room(group)) {
+            let Some(mut group) = self.group(name) else { continue };
+            let has_turn = |position: &ReadyPosition| position.slot != 0;
+            let misplaced = group.ready.take_if(|position| has_turn(position) != self.config.flow().fair);
+            if let Some(position) = misplaced {
+                self.demote(name, position);
+            }
+            if misplaced.is_some() || group.ready.is_some() != (group.active < self.concurrency(name)) {
                 self.refill(name, group);
             }
         }

@@ -56,7 +56,10 @@ pub enum Operation {
     RedriveIds(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] Vec<MessageId>),
     /// Sets the configuration, and changes the flow control.
     #[n(16)]
-    ConfigureFlow(#[n(0)] Box<str>, #[n(1)] Config, #[n(2)] FlowChange),
+    ConfigureFlow(#[n(0)] Box<str>, #[n(1)] Box<Config>, #[n(2)] FlowChange),
+    /// Changes only the flow control.
+    #[n(17)]
+    ChangeFlow(#[n(0)] Box<str>, #[n(1)] FlowChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

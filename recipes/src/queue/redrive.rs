@@ -120,6 +120,10 @@ fn remove_all(mut queue_txn: QueueTxn<'_, '_>, letters: &[RedrivenMessage]) {
     for letter in letters {
         queue_txn.remove(letter.id, ItemOutcome::Acked, EventCause::Redriven);
     }
+    if queue_txn.config.flow.is_some() {
+        // Saving cancels the timer of a token that has just arrived, so its receiver must be served now.
+        queue_txn.assign();
+    }
     queue_txn.save();
 }
 

@@ -23,7 +23,7 @@ impl QueueTxn<'_, '_> {
     pub fn add_suspect(&mut self, id: MessageId, body: &MessageBody<'_>, backoff: Millis) -> Millis {
         self.advance_suspects();
         // A suspect that is blocked behind this message must not be waited for.
-        if body.group.is_some_and(|group| self.has_suspect_in(group)) {
+        if self.stays_active(body) && body.group.is_some_and(|group| self.has_suspect_in(group)) {
             return backoff;
         }
         let now = self.txn.now();

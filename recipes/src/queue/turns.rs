@@ -1,8 +1,8 @@
 //! The order of a fair queue, in which groups take turns.
 //!
 //! A group draws the next turn number whenever it gets a ready message. The priority and that number form the slot of
-//! the message's ready key, so the first key is the next in turn. Messages without a group stay in slot 0, and share one
-//! turn. So do those that were ready before the queue became fair, which is why changing the order moves no key.
+//! the message's ready key, so the first key is the next in turn. Messages without a group stay in slot 0, and those of
+//! one priority share one turn.
 
 use std::sync::Arc;
 
@@ -21,9 +21,9 @@ pub(super) struct Turns {
     /// The last turn number that was drawn.
     #[n(0)]
     last: u64,
-    /// The turn of the messages in slot 0.
+    /// The turn of the messages in slot 0, for each `order`.
     #[n(1)]
-    ungrouped: u64,
+    ungrouped: [u64; 10],
 }
 
 /// Returns the slot of a turn within one priority, given as the `order` of a position.
@@ -59,7 +59,7 @@ impl QueueTxn<'_, '_> {
     pub fn end_turn(&mut self, delivered: ReadyPosition) {
         if let Some(turns) = self.head.turns.as_mut().filter(|_| delivered.slot == 0) {
             turns.last += 1;
-            turns.ungrouped = turns.last;
+            turns.ungrouped[usize::from(delivered.order)] = turns.last;
         }
     }
 
@@ -68,7 +68,7 @@ impl QueueTxn<'_, '_> {
         let ungrouped = self.txn.view().forward_from_prefix(self.keys.slot(0)).next();
         let Some(turns) = self.head.turns else { return ungrouped };
         let rank = |(key, _): &(&Key, _)| match ReadyPosition::from_key(key) {
-            Some(ReadyPosition { slot: 0, order, .. }) => slot(order, turns.ungrouped),
+            Some(ReadyPosition { slot: 0, order, .. }) => slot(order, turns.ungrouped[usize::from(order)]),
             position => position.map_or(u64::MAX, |position| position.slot),
         };
         ungrouped.into_iter().chain(self.first_with_turn(0)).min_by_key(rank)

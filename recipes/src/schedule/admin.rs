@@ -32,16 +32,19 @@ pub(super) fn put(
         Some(stored) => value.len().saturating_sub(stored.value.len()),
         None => 3 * (KEY_OVERHEAD + name.len() + 16) + value.len() + STATE_BYTES,
     })?;
-    let times = match &before {
-        Some(before) if before.definition.timing == definition.timing => before.state.upcoming.clone(),
-        _ if times.is_empty() => return Err(Rejection::NeverDue.into()),
-        Some(before) if before.state.paused => Vec::new(),
-        Some(before) => after_overdue(&before.state, times, txn.now()),
-        None => times,
+    let is_new = before.is_none();
+    let is_same_timing = before.as_ref().is_some_and(|before| before.definition.timing == definition.timing);
+    let mut state = before.map(|before| before.state).unwrap_or_default();
+    let times = match times.first() {
+        _ if is_same_timing => state.upcoming.clone(),
+        None => return Err(Rejection::NeverDue.into()),
+        Some(_) if state.paused => Vec::new(),
+        Some(first) => {
+            state.timing_starts = Timestamp(first.0.saturating_sub(1));
+            after_overdue(&state, times, txn.now())
+        }
     };
     txn.put(key, value, ContentType::Binary, None);
-    let is_new = before.is_none();
-    let state = before.map(|before| before.state).unwrap_or_default();
     state::plan(
         txn,
         name,
@@ -78,6 +81,7 @@ pub(super) fn resume(
         if schedule.definition.timing != *timing {
             return Err(Rejection::TimingChanged.into());
         }
+        schedule.state.timing_starts = Timestamp(0);
         state::plan(txn, name, schedule, times);
     }
     Ok(Outcome::Done)

@@ -45,6 +45,9 @@ pub struct State {
     /// When the latest message was sent.
     #[n(7)]
     pub(super) last_sent: Timestamp,
+    /// The timing applies only after this time. An earlier due time is left from the previous timing.
+    #[n(8)]
+    pub timing_starts: Timestamp,
 }
 
 impl State {
@@ -57,9 +60,10 @@ impl State {
     /// Returns the latest run with a result if it failed or was missed, or the latest run if it skipped several times.
     #[must_use]
     pub fn bad_run(&self) -> Option<&Run> {
-        let is_waiting = self.runs.iter().any(|run| run.state == RunState::Active);
-        let stuck =
-            |run: &&Run| is_waiting && run.state == RunState::Skipped && run.count >= SUSPICIOUS_SKIPS;
+        let has_ended_since = |time| self.runs.iter().any(|run| run.ended >= Some(time));
+        let stuck = |run: &&Run| {
+            run.state == RunState::Skipped && run.count >= SUSPICIOUS_SKIPS && !has_ended_since(run.time)
+        };
         let has_result =
             |run: &&Run| !matches!(run.state, RunState::Active | RunState::Cancelled | RunState::Skipped);
         let latest = self.runs.iter().rfind(has_result);

@@ -79,6 +79,12 @@ impl Bucket {
         Self { debt: debt.div_ceil(old.period.0.into()).try_into().unwrap_or(u64::MAX), at: now }
     }
 
+    /// Forgives the debt beyond an empty bucket and `extra` time of refilling.
+    pub(crate) fn at_most(self, rate: Rate, extra: Millis) -> Self {
+        let most = (rate.burst * rate.period.0).saturating_add(extra.0.saturating_mul(rate.count));
+        Self { debt: self.debt.min(most), ..self }
+    }
+
     fn debt_at(self, rate: Rate, now: Timestamp) -> u64 {
         self.debt.saturating_sub(now.since(self.at).0.saturating_mul(rate.count))
     }

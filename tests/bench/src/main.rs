@@ -18,6 +18,7 @@ mod observed;
 mod overload;
 mod peers;
 mod processes;
+mod programs;
 mod protobuf;
 mod record;
 mod schedules;
@@ -37,8 +38,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use tempfile::TempDir;
+use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::access::{Access, SecurityMode};
@@ -47,6 +47,7 @@ use crate::compare::{Campaign, Stage, alternate};
 use crate::load::Plan;
 use crate::measure::{Subject, publish};
 use crate::processes::Watched;
+use crate::programs::{ProgramOptions, ServiceName, existing};
 use crate::record::{Machine, Record, Setting};
 use crate::steady::Steady;
 use crate::workload::{Connections, Shape, Work, Workload};
@@ -189,46 +190,6 @@ struct Sizes {
     /// Size of the values, in bytes
     #[arg(long, default_value_t = 256)]
     value_size: usize,
-}
-
-#[derive(Args)]
-struct ProgramOptions {
-    /// Default number of nodes in a started cluster
-    #[arg(long, default_value_t = 3)]
-    nodes: usize,
-    #[arg(long, default_value = "target/release/coracle")]
-    coracle: PathBuf,
-    /// An argument for each node of Coracle; repeat it for more
-    #[arg(long = "coracle-arg", allow_hyphen_values = true)]
-    coracle_arguments: Vec<String>,
-    /// etcd's binary; default: the fetched one
-    #[arg(long)]
-    etcd: Option<PathBuf>,
-    /// NATS's server
-    #[arg(long, default_value = "/usr/sbin/nats-server")]
-    nats: PathBuf,
-    /// ZooKeeper's jar, with its dependencies in the same directory; run with `java` from the PATH
-    #[arg(long, default_value = "/usr/share/java/zookeeper.jar")]
-    zookeeper: PathBuf,
-    /// Where the clusters' data go, in a directory that is removed afterwards
-    #[arg(long)]
-    dir: Option<PathBuf>,
-    /// Keep that directory, with the logs
-    #[arg(long)]
-    keep: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ServiceName {
-    Coracle,
-    /// Coracle with authentication; clients use a token whose role has twenty rules
-    Closed,
-    /// Coracle with TLS, for clients and among the nodes
-    Tls,
-    Etcd,
-    #[value(name = "zookeeper")]
-    ZooKeeper,
-    Nats,
 }
 
 fn main() -> ExitCode {
@@ -401,91 +362,12 @@ impl LoadOptions {
     }
 }
 
-impl ProgramOptions {
-    /// Where the clusters' data go; removed at the end, unless it is to be kept.
-    fn directory(&self) -> Result<TempDir> {
-        ensure!(self.nodes > 0, "--nodes must be at least 1");
-        let parent = self.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let mut directory = tempfile::Builder::new().prefix("coracle-bench-").tempdir_in(&parent)?;
-        directory.disable_cleanup(self.keep);
-        Ok(directory)
-    }
-
-    fn kept(&self, directory: &Path) {
-        if self.keep {
-            eprintln!("data and logs are in {}", directory.display());
-        }
-    }
-
-    fn program(&self, service: ServiceName, connections: &[Connections]) -> Result<Program> {
-        let path = match service {
-            ServiceName::Coracle | ServiceName::Closed | ServiceName::Tls => {
-                existing(&self.coracle).context("build Coracle with `cargo build --release`")?
-            }
-            ServiceName::Etcd => {
-                let fetched = || peers::etcd_in(&peers::cache());
-                existing(&self.etcd.clone().unwrap_or_else(fetched))
-                    .context("install etcd with `coracle-bench fetch-peers`")?
-            }
-            ServiceName::ZooKeeper => {
-                existing(&self.zookeeper).context("install the Debian package zookeeper")?
-            }
-            ServiceName::Nats => existing(&self.nats).context("install the Debian package nats-server")?,
-        };
-        let arguments =
-            if service.kind() == ServiceKind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
-        let (connections, door) = (connections.to_vec(), service.door());
-        Ok(Program {
-            kind: service.kind(),
-            title: service.title().to_owned(),
-            path,
-            arguments,
-            door,
-            connections,
-        })
-    }
-}
-
-impl ServiceName {
-    const fn kind(self) -> ServiceKind {
-        match self {
-            Self::Coracle | Self::Closed | Self::Tls => ServiceKind::Coracle,
-            Self::Etcd => ServiceKind::Etcd,
-            Self::ZooKeeper => ServiceKind::ZooKeeper,
-            Self::Nats => ServiceKind::Nats,
-        }
-    }
-
-    const fn door(self) -> SecurityMode {
-        match self {
-            Self::Closed => SecurityMode::Authenticated,
-            Self::Tls => SecurityMode::Tls,
-            _ => SecurityMode::Plain,
-        }
-    }
-
-    const fn title(self) -> &'static str {
-        match self {
-            Self::Coracle => "Coracle",
-            Self::Closed => "Coracle, closed",
-            Self::Tls => "Coracle, TLS",
-            Self::Etcd => "etcd",
-            Self::ZooKeeper => "ZooKeeper",
-            Self::Nats => "NATS JetStream, no fsync",
-        }
-    }
-}
-
 fn appended(path: &Path) -> Result<File> {
     OpenOptions::new()
         .create(true)
         .append(true)
         .open(path)
         .with_context(|| format!("open {}", path.display()))
-}
-
-fn existing(path: &Path) -> Result<PathBuf> {
-    path.canonicalize().with_context(|| format!("find {}", path.display()))
 }
 
 /// `host:port` of a plain URL, or of text that is just that.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, CountV2, Message, MessageState, MessageV2, OnBreak, Queue as QueueView, QueueConfig,
-    QueueConfigV2, QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
+    QueueConfigV2, QueueFlow, QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
 };
 use coracle_api::{Deleted, SessionId, SettledMany, Value};
 use reqwest::Method;
@@ -137,6 +137,11 @@ impl Queue {
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &QueueConfigV2) -> Result<QueueV2, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    }
+
+    /// Changes the settings of flow control that are not `None`, and keeps all others. Requires feature level 8.
+    pub async fn set_flow(&self, flow: &QueueFlow) -> Result<QueueV2, Error> {
+        self.client.request_json(ApiCall::write(Method::POST, self.path("/flow")).json(flow)?).await
     }
 
     /// Deletes the queue's configuration and all its messages.

@@ -493,6 +493,11 @@ export class Api extends ApiBase {
     return this.call('DELETE /v1/queues/{name}', params, options);
   }
 
+  /** Change a queue's flow control, and keep its other settings. */
+  queuesFlow(params: { name: string; body?: api.QueueFlow }, options?: WriteOptions): Promise<api.Queue> {
+    return this.call('POST /v1/queues/{name}/flow', params, options, { body: 'json' });
+  }
+
   /** Get a queue's configuration, message counts and waiting receivers. */
   queuesGet(params: { name: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.Queue | undefined> {
     return this.call('GET /v1/queues/{name}?format=json', params, options);

@@ -2199,6 +2199,22 @@ export interface QueueFinalizerRequest {
   value?: ValueInput | undefined;
 }
 
+/** Body of `POST /v1/queues/{name}/flow`. Absent fields keep their values. */
+export interface QueueFlow {
+  /** How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count. */
+  burst?: number | undefined;
+  /** How long a `dedup_id` lasts. The default is `window`. */
+  dedup?: QueueDedup | undefined;
+  /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+  group_concurrency?: number | undefined;
+  /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+  max_in_flight?: number | undefined;
+  /** The order among message groups. The default is `arrival`. */
+  order?: QueueOrder | undefined;
+  /** The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default). */
+  rate?: string | undefined;
+}
+
 /** A queue message, as returned by a receive or by a read that does not deliver it. */
 export interface QueueMessage {
   /** The number of deliveries that count toward `max_deliveries`, including this one. */
@@ -2631,7 +2647,7 @@ export interface ScheduleConfig {
   at?: string;
   /** Which of the times that could not fire within `grace` still fire. The default is `last`. */
   catch_up?: Open<ScheduleCatchUp>;
-  /** The most times that `catch_up=all` fires: 1 to 1000, default 10. */
+  /** The most times that `catch_up=all` fires: 1 to 100, default 10. */
   catch_up_limit?: number;
   /** A cron expression with five fields, or with six that start with the second, or a name such as `@daily`. */
   cron?: string;
@@ -2639,7 +2655,10 @@ export interface ScheduleConfig {
   every?: string;
   /** How late a time can be and still fire regardless of `catch_up`: 1 second to 24 hours, default 1 minute. */
   grace?: string;
-  /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+  /**
+   * Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
+   * default 0.
+   */
   jitter?: string;
   /** The message to send, of at most 64 KiB. It is empty by default. */
   message?: ScheduleMessage;
@@ -2662,7 +2681,7 @@ export interface ScheduleConfigRequest {
   at?: string | undefined;
   /** Which of the times that could not fire within `grace` still fire. The default is `last`. */
   catch_up?: ScheduleCatchUp | undefined;
-  /** The most times that `catch_up=all` fires: 1 to 1000, default 10. */
+  /** The most times that `catch_up=all` fires: 1 to 100, default 10. */
   catch_up_limit?: number | undefined;
   /** A cron expression with five fields, or with six that start with the second, or a name such as `@daily`. */
   cron?: string | undefined;
@@ -2670,7 +2689,10 @@ export interface ScheduleConfigRequest {
   every?: Duration | undefined;
   /** How late a time can be and still fire regardless of `catch_up`: 1 second to 24 hours, default 1 minute. */
   grace?: Duration | undefined;
-  /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+  /**
+   * Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs,
+   * default 0.
+   */
   jitter?: Duration | undefined;
   /** The message to send, of at most 64 KiB. It is empty by default. */
   message?: ScheduleMessageRequest | undefined;

@@ -22,7 +22,7 @@ fn run(driver: &mut Driver, operation: Operation) -> Outcome {
 
 fn configure(change: FlowChange) -> Operation {
     let config = Config { max_deliveries: 0, visibility: Millis(3_600_000), ..Config::default() };
-    Operation::ConfigureFlow("q".into(), config, change)
+    Operation::ConfigureFlow("q".into(), config.into(), change)
 }
 
 fn send(driver: &mut Driver, messages: Vec<Message>) -> queue::Sent {
@@ -103,8 +103,6 @@ struct Model {
     tokens: Option<u64>,
     /// For each group that could be served, the others that have been served since.
     overtaken_by: BTreeMap<Option<usize>, BTreeSet<Option<usize>>>,
-    /// The order was changed while the queue had messages, so that some are still in the old one.
-    is_mixed: bool,
 }
 
 impl Model {
@@ -134,9 +132,9 @@ impl Model {
         let Some(delivery) = delivery else { return };
         let group = self.messages[&delivery.id].0;
         assert_eq!(candidates.get(&group), Some(&delivery.id));
-        assert!(self.fair || self.is_mixed || candidates.values().min() == Some(&delivery.id));
+        assert!(self.fair || candidates.values().min() == Some(&delivery.id));
         self.overtaken_by.remove(&group);
-        for other in candidates.keys().filter(|other| **other != group && self.fair && !self.is_mixed) {
+        for other in candidates.keys().filter(|other| **other != group && self.fair) {
             assert!(
                 self.overtaken_by.entry(*other).or_default().insert(group),
                 "{group:?} twice before {other:?}"
@@ -202,7 +200,7 @@ impl Model {
                     ..FlowChange::default()
                 };
                 run(driver, configure(change));
-                self.is_mixed |= fair != self.fair;
+                self.overtaken_by.retain(|_, _| fair);
                 (self.fair, self.group_concurrency, self.max_in_flight) =
                     (fair, group_concurrency as usize, max_in_flight as usize);
             }
@@ -225,8 +223,7 @@ proptest! {
             model.apply(&mut driver, step);
             let candidates = model.candidates();
             model.overtaken_by.retain(|group, _| candidates.contains_key(group));
-            model.is_mixed &= !model.messages.is_empty();
-            let counts = queue::read(driver.store.view(), "q").unwrap();
+                        let counts = queue::read(driver.store.view(), "q").unwrap();
             let ungrouped = model.messages.values().filter(|it| **it == (None, State::Waiting)).count();
             prop_assert_eq!(counts.ready, (candidates.keys().flatten().count() + ungrouped) as u64);
             prop_assert_eq!(counts.in_flight, model.in_flight().len() as u64);
@@ -242,11 +239,15 @@ proptest! {
 
 #[test]
 fn a_quiet_group_behind_three_busy_ones_is_served_fourth_instead_of_last() {
-    for (fair, expected) in [(false, 91), (true, 4)] {
+    let order = |fair| configure(FlowChange { fair: Some(fair), ..FlowChange::default() });
+    for (before, after, expected) in
+        [(false, false, 91), (true, true, 4), (false, true, 4), (true, false, 91)]
+    {
         let mut driver = Driver::new();
-        run(&mut driver, configure(FlowChange { fair: Some(fair), ..FlowChange::default() }));
+        run(&mut driver, order(before));
         send(&mut driver, (0..90).map(|n| in_group(Some(n / 30))).collect());
         let quiet = send(&mut driver, vec![in_group(Some(9))]).id;
+        run(&mut driver, order(after));
         let place = (1..=91).find(|_| {
             let delivery = receive(&mut driver).unwrap();
             run(&mut driver, Operation::Ack(receipts(receipt(&delivery))));
@@ -276,6 +277,36 @@ fn a_new_group_concurrency_reaches_more_groups_than_one_entry_can_review() {
     run(&mut driver, concurrency(1));
     assert!(ready(&driver) > 0);
     assert_eq!(receive(&mut driver), None);
+}
+
+#[test]
+fn urgent_messages_without_a_group_do_not_starve_the_others_without_one() {
+    let mut driver = Driver::new();
+    let config = Config { kind: queue::Kind::Priority, ..Config::default() };
+    let flow = FlowChange { fair: Some(true), group_concurrency: Some(0), ..FlowChange::default() };
+    run(&mut driver, Operation::ConfigureFlow("q".into(), config.into(), flow));
+    send(&mut driver, (0..10).map(|n| in_group(Some(n % 2))).collect());
+    let low = send(&mut driver, vec![message()]).id;
+    let mut after_an_urgent_one = || {
+        send(&mut driver, vec![Message { priority: 9, ..message() }]);
+        assert_eq!(receive(&mut driver).unwrap().priority, 9);
+        receive(&mut driver).unwrap().id
+    };
+    assert!((0..3).any(|_| after_an_urgent_one() == low));
+}
+
+#[test]
+fn concurrent_messages_of_a_group_get_their_last_delivery_in_turn() {
+    let mut driver = Driver::new();
+    let config = Config { max_deliveries: 3, visibility: Millis(1_000), ..Config::default() };
+    let flow = FlowChange { group_concurrency: Some(5), ..FlowChange::default() };
+    run(&mut driver, Operation::ConfigureFlow("q".into(), config.into(), flow));
+    send(&mut driver, vec![in_group(Some(0)); 4]);
+    let rounds = [(); 3].map(|()| {
+        driver.wait(1_000);
+        std::iter::from_fn(|| receive(&mut driver)).count()
+    });
+    assert_eq!(rounds, [4, 4, 1]);
 }
 
 #[test]

@@ -22,7 +22,9 @@ use crate::request::write::AppReply;
 use crate::wait::wakeup::WaiterWatches;
 use crate::{ApiError, App, Caller};
 
-pub use admin::{GenerationControlled, QueueConfigured, configure, control, delete, pause, purge, transfer};
+pub use admin::{
+    GenerationControlled, QueueConfigured, change_flow, configure, control, delete, pause, purge, transfer,
+};
 pub use consume::{ConsumeRequest, QueueConsumer, consume};
 pub use generation::{ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
 pub use item::{

@@ -5,9 +5,9 @@ mod firing;
 mod plan;
 mod timetable;
 
-use coracle_api::{CodeV2 as Code, Instant};
+use coracle_api::{CodeV2 as Code, Instant, Span};
 use coracle_recipes::schedule::{self, Definition, Operation, Outcome, Run, Schedule};
-use coracle_store::{Action, FeatureLevel, Timestamp};
+use coracle_store::{Action, FeatureLevel, Millis, Timestamp};
 
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
@@ -42,6 +42,7 @@ pub async fn put(
 ) -> Result<AppReply<ScheduleSaved>, ApiError> {
     let timetable = timetable(&definition)?;
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);
+    check_jitter(definition.jitter, &times)?;
     let done = app.run_recipe(caller, Operation::Put(name.into(), definition, times)).await?;
     let is_new = done.outcome == Outcome::Put(true);
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))
@@ -74,10 +75,17 @@ pub async fn resume(app: &App, caller: Caller, name: &str) -> Result<AppReply<Sc
 /// There is no such schedule, or its target rejects the message.
 pub async fn trigger(app: &App, caller: Caller, name: &str) -> Result<AppReply<Run>, ApiError> {
     let time = time_text(current_time(app, &caller).await?);
-    app.run_recipe(caller, Operation::Trigger(name.into(), time)).await?.and_then(|outcome| match outcome {
-        Outcome::Triggered(run) => Ok(run),
-        other => Err(ApiError::unexpected_outcome(&other)),
-    })
+    // The caller may have no permission to see the target's counts.
+    let without_counts = |error: ApiError| match error.code {
+        Code::QueueFull | Code::TopicFull => ApiError::new(error.code, "the schedule's target is full"),
+        _ => error,
+    };
+    app.run_recipe(caller, Operation::Trigger(name.into(), time)).await.map_err(without_counts)?.and_then(
+        |outcome| match outcome {
+            Outcome::Triggered(run) => Ok(run),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        },
+    )
 }
 
 /// Deletes a schedule. The messages that it has sent stay in their queue.
@@ -112,6 +120,20 @@ pub fn run_id(name: &str, run: &Run) -> String {
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     ApiError::new(Code::ScheduleNotFound, format!("no such schedule schedule={name}")).with("schedule", name)
+}
+
+/// Times fire in order, so a jitter that reaches past the next time would make that one late.
+fn check_jitter(jitter: Millis, times: &[Timestamp]) -> Result<(), ApiError> {
+    match times.windows(2).map(|pair| pair[1].since(pair[0])).min().filter(|gap| jitter > *gap) {
+        Some(Millis(gap)) => {
+            let detail = format!(
+                "jitter: must not exceed the time between two runs max={}",
+                Span::from_millis_saturating(gap)
+            );
+            Err(ApiError::invalid_argument("body", detail))
+        }
+        None => Ok(()),
+    }
 }
 
 fn time_text(time: Timestamp) -> Box<str> {

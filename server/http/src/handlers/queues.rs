@@ -102,13 +102,24 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
         queue::Config { flow: None, ..queue::config(view, &name) } != queue::default_config(&name)
     };
     let (wanted, bytes) = call.settings_json::<wire::QueueConfigV2>(has_settings).await?;
-    let flow = flow::from_json(&wanted)?;
+    let flow = flow::from_json(wanted.flow())?;
     let config = config::from_json(&call.state, &name, wanted)?;
     let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, config, flow).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|configured| body::queue(&name, configured.queue));
     Ok(respond::write_result(&done, status, &done.outcome))
+}
+
+/// `POST /v1/queues/{q}/flow`
+pub async fn change_flow(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let (wanted, bytes) = call.json::<wire::QueueFlow>().await?;
+    let flow = flow::from_json(wanted)?;
+    let caller = call.write_caller(&bytes)?;
+    let done =
+        app::change_flow(&call.state, caller, &name, flow).await?.map(|it| body::queue(&name, it.queue));
+    Ok(respond::write_result(&done, StatusCode::OK, &done.outcome))
 }
 
 /// `DELETE /v1/queues/{q}`: deletes the queue's configuration and messages, including those in flight.

@@ -81,7 +81,7 @@ impl RoutePermission {
             ("PUT", "counters", _) => Verb::Write,
             ("PUT", _, [_])
             | ("DELETE", "services", [_])
-            | (_, "queues", [_, "close"])
+            | (_, "queues", [_, "close" | "flow"])
             | (_, "schedules", [_, "pause" | "resume"]) => Verb::Configure,
             ("DELETE", _, [] | [_] | [_, "messages", _]) | (_, _, [_, "purge"]) => Verb::Purge,
             _ => Verb::Write,

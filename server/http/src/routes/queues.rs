@@ -1,11 +1,13 @@
 //! The routes for queues.
 
 use coracle_api::CodeV2::{
-    CursorExpired, FenceStale, MessageNotFound, NotConsumer, QueueFull, QueueKindMismatch, QueueNotEmpty,
-    QueueNotFound, ReceiptStale, SessionExpired, SessionRequired, TooManyWaiters, UnsupportedMediaType,
+    CursorExpired, FenceStale, MessageNotFound, NotConsumer, NotImplemented, QueueFull, QueueKindMismatch,
+    QueueNotEmpty, QueueNotFound, ReceiptStale, SessionExpired, SessionRequired, TooManyWaiters,
+    UnsupportedMediaType,
 };
 use coracle_api::queue::{
-    Consuming, Controlled, CountV2, Message, QueueConfigV2, QueueV2, ReceivedV2, Sent, SentOneOrMany,
+    Consuming, Controlled, CountV2, Message, QueueConfigV2, QueueFlow, QueueV2, ReceivedV2, Sent,
+    SentOneOrMany,
 };
 use coracle_api::{Deleted, HoldFrame, PageV2, Receipts, SettledManyV2, Span};
 use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
@@ -99,7 +101,9 @@ fn rows() -> Vec<Endpoint> {
             .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),
         put("/v1/queues/{name}", queues::configure).with_values().summary("Configure a queue.")
             .json::<QueueConfigV2>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
-            .responses::<QueueV2>(200).responses::<QueueV2>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
+            .responses::<QueueV2>(200).responses::<QueueV2>(201).problems(&[QueueNotEmpty, QueueKindMismatch, NotImplemented]),
+        post("/v1/queues/{name}/flow", queues::change_flow).with_values().summary("Change a queue's flow control, and keep its other settings.")
+            .json::<QueueFlow>().example_body(r#"{"max_in_flight":20}"#).mutating().responses::<QueueV2>(200).problems(&[QueueKindMismatch, NotImplemented]),
         delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
             .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
         get("/v1/queues/{name}/messages", queues::messages).with_values().summary("List messages without receiving them.")

@@ -114,6 +114,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/queues/{name}/ack", Small),
     ("POST", "/v1/queues/{name}/break", Small),
     ("POST", "/v1/queues/{name}/close", Small),
+    ("POST", "/v1/queues/{name}/flow", Small),
     ("GET", "/v1/queues/{name}/messages", Large("queues")),
     ("POST", "/v1/queues/{name}/messages", Small),
     ("DELETE GET", "/v1/queues/{name}/messages/{id}", Small),

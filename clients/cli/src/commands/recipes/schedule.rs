@@ -154,5 +154,5 @@ async fn work(connection: &Connection, args: ScheduleRunArgs) -> Result<(), Fail
     if shown.paused {
         report!("coracle: warning: the schedule is paused until `schedule resume` schedule={name}");
     }
-    worker::supervise(client, &Work { queue, schedule: Some(name), options }).await
+    Box::pin(worker::supervise(client, &Work { queue, schedule: Some(name), options })).await
 }

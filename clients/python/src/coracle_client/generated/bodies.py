@@ -200,6 +200,16 @@ class QueueFinalizerRequest(TypedDict, total=False):
     value: ValueLike
 
 
+class QueueFlow(TypedDict, total=False):
+    """Body of `POST /v1/queues/{name}/flow`."""
+    burst: int
+    dedup: str
+    group_concurrency: int
+    max_in_flight: int
+    order: str
+    rate: str
+
+
 class QueueSend(TypedDict, total=False):
     """One message in the body of `POST /v1/queues/{name}/messages?batch=true`."""
     dedup_id: str

@@ -982,6 +982,15 @@ class AsyncApi(PlainCalls):
             "DELETE", f"/v1/queues/{segment(name, 'name')}", models.Deleted, {"if_held": if_held}, needs_key=True,
         )
 
+    async def queues_flow(
+        self, name: str, body: bodies.QueueFlow | None = None, *, if_held: Sequence[str] | None = None,
+    ) -> models.Queue:
+        """Change a queue's flow control, and keep its other settings."""
+        return await self._call(
+            "POST", f"/v1/queues/{segment(name, 'name')}/flow", models.Queue, {"if_held": if_held}, json=body,
+            needs_key=True,
+        )
+
     async def queues_get(
         self, name: str, *, consistency: str | None = None, max_stale: Duration | None = None,
         min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
@@ -1985,6 +1994,7 @@ class Api(PlainCalls):
     queues_break = blocking(AsyncApi.queues_break)
     queues_close = blocking(AsyncApi.queues_close)
     queues_delete = blocking(AsyncApi.queues_delete)
+    queues_flow = blocking(AsyncApi.queues_flow)
     queues_get = blocking(AsyncApi.queues_get)
     queues_list = blocking(AsyncApi.queues_list)
     queues_messages_create = blocking(AsyncApi.queues_messages_create)

@@ -43,9 +43,32 @@ pub async fn configure(
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
         app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
-        Operation::ConfigureFlow(name.into(), config.clone(), flow)
+        Operation::ConfigureFlow(name.into(), config.clone().into(), flow)
     };
-    let done = app.run_recipe(caller, operation).await?;
+    configured(app, app.run_recipe(caller, operation).await?, name, config).await
+}
+
+/// Changes a queue's flow control, and keeps its other settings.
+///
+/// # Errors
+/// The queue is a barrier queue.
+pub async fn change_flow(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    flow: FlowChange,
+) -> Result<AppReply<QueueConfigured>, ApiError> {
+    app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+    let done = app.run_recipe(caller, Operation::ChangeFlow(name.into(), flow)).await?;
+    configured(app, done, name, queue::default_config(name)).await
+}
+
+async fn configured(
+    app: &App,
+    done: AppReply<Outcome>,
+    name: &str,
+    config: Config,
+) -> Result<AppReply<QueueConfigured>, ApiError> {
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
         let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };

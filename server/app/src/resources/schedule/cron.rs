@@ -4,14 +4,16 @@
 //! the wrong days without anyone noticing.
 
 use croner::Cron;
+use croner::errors::CronError;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 /// The maximum length of a cron expression.
 const MAX_CRON_BYTES: usize = 1_024;
 
-/// The first three fields of a six-field expression, and the number of values that each has.
-const TIME_FIELDS: [(&str, u32); 3] = [("second", 60), ("minute", 60), ("hour", 24)];
+/// The fields of a six-field expression, and the number of values that each has.
+const FIELDS: [(&str, u32); 6] =
+    [("second", 60), ("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 
 /// # Errors
 /// A message for the user that names the cause.
@@ -20,8 +22,18 @@ pub(super) fn parse(text: &str) -> Result<Cron, String> {
     // Vixie cron, also if it has several of them.
     let parser = CronParser::builder().sloppy_ranges(true).fixed_time_rule(FixedTimeRule::NoWildcard).build();
     check(text)
-        .and_then(|()| parser.parse(text).map_err(|error| error.to_string()))
+        .and_then(|()| parser.parse(text).map_err(|error| explain(&error)))
         .map_err(|cause| format!("cron: {cause}"))
+}
+
+fn explain(error: &CronError) -> String {
+    match error {
+        CronError::ComponentError(cause) if cause.contains("out of bounds") => format!(
+            "{cause} Minutes are 0-59, hours 0-23, days 1-31, months 1-12 and weekdays 0-7. A range must not wrap \
+             around: write 22-2 as 22-23,0-2"
+        ),
+        other => other.to_string(),
+    }
 }
 
 fn check(text: &str) -> Result<(), String> {
@@ -46,11 +58,11 @@ fn check(text: &str) -> Result<(), String> {
             Err("six fields start with the second, not end with the year as on AWS; remove the last field"
                 .into())
         }
-        [minute, hour, day, _, weekday] => {
-            check_steps(["0", minute, hour]).and(check_days(day, weekday, false))
+        [minute, hour, day, month, weekday] => {
+            check_steps(["0", minute, hour, day, month, weekday]).and(check_days(day, weekday, false))
         }
-        [second, minute, hour, day, _, weekday] | [second, minute, hour, day, _, weekday, _] => {
-            check_steps([second, minute, hour]).and(check_days(day, weekday, true))
+        [second, minute, hour, day, month, weekday] | [second, minute, hour, day, month, weekday, _] => {
+            check_steps([second, minute, hour, day, month, weekday]).and(check_days(day, weekday, true))
         }
         _ => Err(format!(
             "expected five fields (minute, hour, day, month, weekday), or six that start with the second, and no command fields={}",
@@ -60,8 +72,8 @@ fn check(text: &str) -> Result<(), String> {
 }
 
 /// Rejects a step such as `*/90` in the minutes, which would not mean every 90 minutes.
-fn check_steps(fields: [&str; 3]) -> Result<(), String> {
-    for (field, (unit, values)) in fields.into_iter().zip(TIME_FIELDS) {
+fn check_steps(fields: [&str; 6]) -> Result<(), String> {
+    for (field, (unit, values)) in fields.into_iter().zip(FIELDS) {
         let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok());
         if let Some(step) = steps.find(|step| *step > values) {
             return Err(format!(
@@ -73,6 +85,11 @@ fn check_steps(fields: [&str; 3]) -> Result<(), String> {
 }
 
 fn check_days(day: &str, weekday: &str, has_seconds: bool) -> Result<(), String> {
+    if day.contains("l-") {
+        return Err(
+            "an offset from the last day, such as L-3, is not supported; use L or a day's number".into()
+        );
+    }
     let is_restricted = |field: &str| !matches!(field, "*" | "?");
     let has_number = weekday.split(',').any(|part| {
         part.split(['#', '/']).next().is_some_and(|days| days.contains(|it: char| it.is_ascii_digit()))

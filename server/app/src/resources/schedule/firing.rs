@@ -45,9 +45,10 @@ async fn fire_batch(app: &App, now: Timestamp) -> bool {
         names.filter_map(|(_, name)| Some((name.into(), schedule::read(store.view(), name)?))).collect()
     });
     let mut steps = Vec::with_capacity(due.len());
-    for (name, Schedule { definition, defined, state }) in due {
-        let Some(&due) = state.upcoming.first() else { continue };
-        let action = plan::next_action(&name, &definition, due, now);
+    for (name, schedule) in due {
+        let Some(&due) = schedule.state.upcoming.first() else { continue };
+        let action = plan::next_action(&name, &schedule, due, now);
+        let Schedule { definition, defined, state } = schedule;
         if now.since(due) > definition.grace {
             // Planning has examined the times of a downtime, which takes a while.
             tokio::task::yield_now().await;

@@ -26,12 +26,8 @@ impl Timetable {
 
     /// Returns the next times of a schedule that starts at `now`. A single time may be up to `grace` in the past.
     pub fn first_times(&self, now: Timestamp, grace: Millis) -> Vec<Timestamp> {
-        self.upcoming(if let Self::At(_) = self { Timestamp(now.0.saturating_sub(grace.0)) } else { now })
-    }
-
-    /// Returns as many of the times after `time` as a schedule stores.
-    pub fn upcoming(&self, time: Timestamp) -> Vec<Timestamp> {
-        self.after(time).take(UPCOMING).collect()
+        let start = if let Self::At(_) = self { Timestamp(now.0.saturating_sub(grace.0)) } else { now };
+        self.after(start).take(UPCOMING).collect()
     }
 
     /// Returns all times after `time`, in order.

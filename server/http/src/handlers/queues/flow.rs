@@ -9,7 +9,7 @@ use super::config::check_range;
 use crate::handlers::rates;
 use crate::response::problem::{HandlerResult, bad_body};
 
-pub fn from_json(wanted: &wire::QueueConfigV2) -> HandlerResult<FlowChange> {
+pub fn from_json(wanted: wire::QueueFlow) -> HandlerResult<FlowChange> {
     check_range("group_concurrency", wanted.group_concurrency.map(u64::from), 0, MAX_CONCURRENCY.into())?;
     check_range("max_in_flight", wanted.max_in_flight.map(u64::from), 0, MAX_CONCURRENCY.into())?;
     check_range("burst", wanted.burst, 1, MAX_TOKENS)?;

@@ -19,7 +19,7 @@ const SECOND: u64 = 1_000;
 const DAY: u64 = 24 * 3_600 * SECOND;
 const DEFAULT_GRACE: Millis = Millis(60 * SECOND);
 const DEFAULT_CATCH_UP_LIMIT: u32 = 10;
-const MAX_CATCH_UP_LIMIT: u32 = 1_000;
+const MAX_CATCH_UP_LIMIT: u32 = 100;
 
 pub fn from_json(app: &App, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
     let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);

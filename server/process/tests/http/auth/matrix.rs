@@ -22,7 +22,7 @@ const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counte
     topics.subscriptions.delete versions.purge rates.delete schedules.delete schedules.delete_many";
 const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queues.put queues.open queues.close services.put \
     services.delete topics.put topics.subscriptions.seek versions.set_policy versions.delete_policy \
-    schedules.pause schedules.resume";
+    queues.flow schedules.pause schedules.resume";
 /// Operations for which `write` is enough where it does not imply `read`.
 const BLIND: &str =
     "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create topics.messages.create";

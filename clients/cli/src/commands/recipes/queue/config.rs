@@ -1,8 +1,7 @@
 //! The `queue config` command, which shows or replaces a queue's configuration, or changes only its flow control.
 
-use coracle_client::Queue;
-use coracle_client::api::queue::{QueueConfigV2, QueueDedup, QueueOrder, QueueV2};
-use coracle_client::api::{Code, Limit, Rate};
+use coracle_client::api::queue::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder, QueueV2};
+use coracle_client::api::{Limit, Rate};
 
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -14,7 +13,7 @@ pub const EXAMPLES: &str = r#"Examples:
   coracle queue config mail --order fair --max-in-flight 20 --rate 100/1m
   coracle queue config gather '{"kind":"barrier","barrier":{"size":10,"strict":true,"finalizer":{}}}'
 
-The options set flow control, and take precedence over JSON. Without JSON, the command reads the other settings and writes them back."#;
+The options set flow control, and take precedence over JSON. Without JSON, the other settings stay as they are."#;
 
 #[derive(Debug, clap::Args)]
 pub struct QueueConfigArgs {
@@ -67,7 +66,8 @@ enum DedupArg {
 }
 
 impl FlowArgs {
-    fn apply(&self, config: &mut QueueConfigV2) {
+    /// Returns `flow` with the settings that the options name.
+    fn over(&self, mut flow: QueueFlow) -> QueueFlow {
         let order = self.order.map(|order| match order {
             OrderArg::Arrival => QueueOrder::Arrival,
             OrderArg::Fair => QueueOrder::Fair,
@@ -76,46 +76,36 @@ impl FlowArgs {
             DedupArg::Window => QueueDedup::Window,
             DedupArg::WhileWaiting => QueueDedup::WhileWaiting,
         });
-        config.order = order.or(config.order);
-        config.group_concurrency = self.group_concurrency.or(config.group_concurrency);
-        config.max_in_flight = self.max_in_flight.or(config.max_in_flight);
-        config.dedup = dedup.or(config.dedup);
+        flow.order = order.or(flow.order);
+        flow.group_concurrency = self.group_concurrency.or(flow.group_concurrency);
+        flow.max_in_flight = self.max_in_flight.or(flow.max_in_flight);
+        flow.dedup = dedup.or(flow.dedup);
         if self.rate.is_some() {
-            (config.rate, config.burst) = (self.rate, self.burst);
+            (flow.rate, flow.burst) = (self.rate, self.burst);
         }
+        flow
     }
 }
 
 pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), Failure> {
     let queue = connection.client()?.queue(&args.queue);
-    let mut config = match &args.json {
-        Some(json) => input::json(&input::value(json)?.bytes, "a configuration")?,
+    let configured = match &args.json {
+        Some(json) => {
+            let mut config: QueueConfigV2 = input::json(&input::value(json)?.bytes, "a configuration")?;
+            config.set_flow(args.flow.over(config.flow()));
+            queue.set_config(&config).await?
+        }
         None if args.flow == FlowArgs::default() => {
             let config = full_config(&queue.show_v2().await?);
             return connection.output().item(&config, &[("config", serde_json::to_string(&config)?)]);
         }
-        None if connection.curl => {
-            return Err(Failure::Usage(
-                "there is no curl command that keeps the queue's other settings; also pass the configuration as JSON"
-                    .to_owned(),
-            ));
-        }
-        None => other_settings(&queue).await?,
+        None => queue.set_flow(&args.flow.over(QueueFlow::default())).await?,
     };
-    args.flow.apply(&mut config);
-    let configured = queue.set_config(&config).await?;
     connection.output().item(&configured, &[("config", serde_json::to_string(&full_config(&configured))?)])
 }
 
-/// Reads the settings that a request would reset by omitting them.
-async fn other_settings(queue: &Queue) -> Result<QueueConfigV2, Failure> {
-    match queue.show_v2().await {
-        Err(error) if error.code() == Some(Code::QueueNotFound) => Ok(QueueConfigV2::default()),
-        shown => Ok(shown?.config.into()),
-    }
-}
-
-/// Returns the configuration that makes another queue like this one. Flow control is absent where it has its default.
+/// Returns the configuration that makes a new queue like this one. Flow control is absent where it has its default, so
+/// that an older server accepts it.
 fn full_config(queue: &QueueV2) -> QueueConfigV2 {
     let mut config = QueueConfigV2::from(queue.config.clone());
     config.order = queue.order;

@@ -126,7 +126,7 @@ pub async fn run(connection: &Connection, args: QueueWorkArgs) -> Result<(), Fai
     if connection.curl {
         return print_curl(connection, &work);
     }
-    supervise(connection.client()?, &work).await
+    Box::pin(supervise(connection.client()?, &work)).await
 }
 
 /// Receives and processes messages until a signal or an error stops the worker.
@@ -170,7 +170,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
                 is_signalled = true;
             }
             Some(ended) = jobs.next() => result = result.and(ended),
-            Some(moved) = moves.next(), if stage == WorkerStage::Work => match moved {
+            Some(target) = moves.next(), if stage == WorkerStage::Work => match target {
                 Ok(queue) => {
                     // If this drops a delivery, the run is received again after its visibility timeout.
                     receiving = None;

@@ -739,6 +739,13 @@ public final class Api {
         return Blocking.await(() -> async.queuesDelete(name, query));
     }
 
+    /** Change a queue's flow control, and keep its other settings. <code>POST /v1/queues/{name}/flow</code>. */
+    public Model.Queue queuesFlow(String name, Requests.QueueFlow body) { return queuesFlow(name, body, new Query()); }
+    /** Accepts if_held. */
+    public Model.Queue queuesFlow(String name, Requests.QueueFlow body, Query query) {
+        return Blocking.await(() -> async.queuesFlow(name, body, query));
+    }
+
     /** Get a queue's configuration, message counts and waiting receivers. <code>GET /v1/queues/{name}</code>. */
     public Optional<Model.Queue> queuesGet(String name) { return queuesGet(name, new Query()); }
     /** Accepts consistency, max_stale, min_revision, wait, after. */
@@ -1995,6 +2002,12 @@ public final class Api {
         public CompletableFuture<Model.Deleted> queuesDelete(String name, Query query) {
             return context.call(Call.delete("/v1/queues/" + Text.segment(name)).queries(query.parameters)
                     , Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.Queue> queuesFlow(String name, Requests.QueueFlow body) { return queuesFlow(name, body, new Query()); }
+        public CompletableFuture<Model.Queue> queuesFlow(String name, Requests.QueueFlow body, Query query) {
+            return context.call(Call.post("/v1/queues/" + Text.segment(name) + "/flow")
+                    .queries(query.parameters).json(body), Model.Queue::fromJson);
         }
 
         public CompletableFuture<Optional<Model.Queue>> queuesGet(String name) { return queuesGet(name, new Query()); }

@@ -2959,14 +2959,15 @@ public final class Model {
      * @param at A single time.
      * @param catchUp Which of the times that could not fire within <code>grace</code> still fire. The default
      * is <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
-     * @param catchUpLimit The most times that <code>catch_up=all</code> fires: 1 to 1000, default 10.
+     * @param catchUpLimit The most times that <code>catch_up=all</code> fires: 1 to 100, default 10.
      * @param cron A cron expression with five fields, or with six that start with the second, or a name such
      * as <code>&#64;daily</code>.
      * @param every An interval of 1 second to 366 days. The schedule is due at its multiples since the Unix
      * epoch.
      * @param grace How late a time can be and still fire regardless of <code>catch_up</code>: 1 second to 24
      * hours, default 1 minute.
-     * @param jitter Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0.
+     * @param jitter Each time fires later by a pseudo-random duration below this: up to 24 hours and the time
+     * between two runs, default 0.
      * @param message The message to send, of at most 64 KiB. It is empty by default.
      * @param onOverlap What happens while the previous run is still active. The default is <code>skip</code>.
      * A topic supports only <code>allow</code>. Known values: <code>skip</code>, <code>queue</code>,

@@ -427,6 +427,35 @@ public final class Requests {
         public QueueFinalizer value(Value value) { set("value", value); return this; }
     }
 
+    /** Body of <code>POST /v1/queues/{name}/flow</code>. Absent fields keep their values. */
+    public static final class QueueFlow extends RequestBody {
+        public QueueFlow() {}
+        /**
+         * How many deliveries an idle queue can make at once. It requires <code>rate</code>, and defaults to its
+         * count.
+         */
+        public QueueFlow burst(long burst) { set("burst", burst); return this; }
+        /**
+         * How long a <code>dedup_id</code> lasts. The default is <code>window</code>. Known values:
+         * <code>window</code>, <code>while_waiting</code>.
+         */
+        public QueueFlow dedup(@Nullable String dedup) { set("dedup", dedup); return this; }
+        /** How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1. */
+        public QueueFlow groupConcurrency(long groupConcurrency) { set("group_concurrency", groupConcurrency); return this; }
+        /** How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000. */
+        public QueueFlow maxInFlight(long maxInFlight) { set("max_in_flight", maxInFlight); return this; }
+        /**
+         * The order among message groups. The default is <code>arrival</code>. Known values: <code>arrival</code>,
+         * <code>fair</code>.
+         */
+        public QueueFlow order(@Nullable String order) { set("order", order); return this; }
+        /**
+         * The rate of deliveries across all receivers, such as <code>100/1m</code>, or <code>unlimited</code> (the
+         * default).
+         */
+        public QueueFlow rate(@Nullable String rate) { set("rate", rate); return this; }
+    }
+
     /**
      * One message in the body of <code>POST /v1/queues/{name}/messages?batch=true</code>. To send a single
      * message, put its value in the body and pass the other fields as query parameters.
@@ -556,7 +585,7 @@ public final class Requests {
          * <code>last</code>. Known values: <code>last</code>, <code>all</code>, <code>none</code>.
          */
         public ScheduleConfig catchUp(@Nullable String catchUp) { set("catch_up", catchUp); return this; }
-        /** The most times that <code>catch_up=all</code> fires: 1 to 1000, default 10. */
+        /** The most times that <code>catch_up=all</code> fires: 1 to 100, default 10. */
         public ScheduleConfig catchUpLimit(long catchUpLimit) { set("catch_up_limit", catchUpLimit); return this; }
         /**
          * A cron expression with five fields, or with six that start with the second, or a name such as
@@ -570,7 +599,10 @@ public final class Requests {
          * 1 minute.
          */
         public ScheduleConfig grace(@Nullable Duration grace) { set("grace", grace); return this; }
-        /** Each time fires later by a pseudo-random duration below this: up to 24 hours, default 0. */
+        /**
+         * Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two
+         * runs, default 0.
+         */
         public ScheduleConfig jitter(@Nullable Duration jitter) { set("jitter", jitter); return this; }
         /** The message to send, of at most 64 KiB. It is empty by default. */
         public ScheduleConfig message(Requests.ScheduleMessage message) { set("message", message); return this; }
