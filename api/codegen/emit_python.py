@@ -20,7 +20,7 @@ RECEIVED = SCALARS | {
 }
 SENT = SCALARS | {
     "duration": "Duration",
-    "instant": "str",
+    "instant": "datetime | str",
     "bytes": "str",
     "json": "Any",
     "value": "ValueLike",
@@ -41,6 +41,7 @@ BODIES_HEAD = '''"""The JSON bodies of the API's requests, including the setting
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import {typing}
 
 from ..duration import Duration

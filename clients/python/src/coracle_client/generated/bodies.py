@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Required, TypedDict
 
 from ..duration import Duration
@@ -266,7 +267,7 @@ class RoleLimitsRequest(TypedDict, total=False):
 
 class ScheduleConfigRequest(TypedDict, total=False):
     """Body of `PUT /v1/schedules/{name}`."""
-    at: str
+    at: datetime | str
     catch_up: str
     catch_up_limit: int
     cron: str
