@@ -131,14 +131,13 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
     }
     let stored = read(txn.view(), name);
     let carried = stored.map_or_else(Bucket::default, |it| it.bucket.with_rate(it.rate, rate, now));
-    // After a much higher rate, repaying its tokens could take days. The wait is at most what that rate still needed.
+    // After a much higher rate, repaying its tokens could take days. They cost at most that rate's refill time.
     let refill = stored.map_or(Millis(0), |it| it.bucket.full_at(it.rate, now).since(now));
     let mut bucket = carried.at_most(rate, refill);
     let available_at = bucket.available_at(rate, now, tokens);
     let delay = available_at.since(now);
     let allowed = delay <= *wait;
-    // A denial records a new rate too, or its delay would be wrong. One that forgives debt is left out, so that callers
-    // with different rates cannot refill each other's bucket.
+    // A denial records a new rate too, or a higher one might never apply. One that would forgive debt is not recorded.
     let is_new_rate = stored.is_some_and(|it| it.rate != rate) && bucket == carried;
     if allowed && !(delay.0 > 0 && InjectedBug::WaitingTakeIsFree.is_on()) {
         bucket = bucket.take(rate, now, tokens);

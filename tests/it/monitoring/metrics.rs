@@ -152,7 +152,8 @@ async fn large_lock_count_is_spread_over_two_scrapes() {
     assert!(first.starting_with("lock").is_empty(), "a partial count was reported as the total: {first:?}");
     assert_eq!(
         first.starting_with("census_age_seconds"),
-        [r#"{family="queues"}"#, r#"{family="services"}"#, r#"{family="subscriptions"}"#]
+        ["queues", "rates", "schedules", "services", "subscriptions"]
+            .map(|family| format!(r#"{{family="{family}"}}"#))
     );
     // The third scrape starts a new count, and reports the one that the second scrape finished.
     let (second, third) = (Samples::of(http).await, Samples::of(http).await);

@@ -100,7 +100,7 @@ async fn times_of_a_downtime_are_caught_up_or_missed_as_configured() {
     for catch_up in ["all", "none"] {
         let mut config = json!({"every": "1s", "grace": "1s", "on_overlap": "allow", "catch_up": catch_up});
         if catch_up == "all" {
-            config["catch_up_limit"] = json!(1000);
+            config["catch_up_limit"] = json!(100);
         }
         node.http().put(&format!("/v1/schedules/{catch_up}"), config.to_string()).expect(201).await;
     }

@@ -42,7 +42,13 @@ pub async fn put(
 ) -> Result<AppReply<ScheduleSaved>, ApiError> {
     let timetable = timetable(&definition)?;
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);
-    check_jitter(definition.jitter, &times)?;
+    // The gaps among the next times vary, and a request that was accepted once must stay repeatable.
+    let is_checked = |stored: Schedule| {
+        (&stored.definition.timing, stored.definition.jitter) == (&definition.timing, definition.jitter)
+    };
+    if !read(app, name).is_ok_and(is_checked) {
+        check_jitter(definition.jitter, &times)?;
+    }
     let done = app.run_recipe(caller, Operation::Put(name.into(), definition, times)).await?;
     let is_new = done.outcome == Outcome::Put(true);
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))

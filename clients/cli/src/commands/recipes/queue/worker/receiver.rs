@@ -18,6 +18,8 @@ struct Queues {
     current: Queue,
     /// The schedule's previous queues that may still have runs.
     previous: Vec<Queue>,
+    /// The last message came from a previous queue, whose backlog must not starve the current one.
+    is_turn_of_current: bool,
 }
 
 pub struct Receiver<'a> {
@@ -30,7 +32,11 @@ pub struct Receiver<'a> {
 
 impl<'a> Receiver<'a> {
     pub fn new(client: Coracle, work: &'a Work) -> Self {
-        let queues = Mutex::new(Queues { current: client.queue(&work.queue), previous: Vec::new() });
+        let queues = Mutex::new(Queues {
+            current: client.queue(&work.queue),
+            previous: Vec::new(),
+            is_turn_of_current: false,
+        });
         Self { client, work, queues, session: Mutex::default() }
     }
 
@@ -46,10 +52,19 @@ impl<'a> Receiver<'a> {
     /// fails if the cluster is unreachable; later calls wait out any outage.
     pub async fn receive(&self, is_first: bool) -> Result<(Queue, Vec<Job>, Option<Session>), Error> {
         let mut queues = self.queues.lock().await;
+        if std::mem::take(&mut queues.is_turn_of_current) {
+            let (jobs, session) = self.receive_from(&queues.current, Some(Duration::ZERO)).await?;
+            if !jobs.is_empty() {
+                return Ok((queues.current.clone(), jobs, session));
+            }
+        }
         for queue in queues.previous.clone() {
             match self.receive_remaining(&queue).await {
                 Ok(Some((jobs, _))) if jobs.is_empty() => continue,
-                Ok(Some((jobs, session))) => return Ok((queue, jobs, session)),
+                Ok(Some((jobs, session))) => {
+                    queues.is_turn_of_current = true;
+                    return Ok((queue, jobs, session));
+                }
                 Ok(None) => {}
                 Err(error) if error.code() == Some(Code::QueueNotFound) => {}
                 Err(error) => report!(
