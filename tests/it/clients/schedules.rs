@@ -64,7 +64,8 @@ async fn schedule_run_follows_the_schedule() {
     scene.run(&format!("{set} --queue old")).await;
     let mut worker = scene.start("coracle schedule run s -- ./report");
 
-    // At the move, one run is in progress and another waits in the previous queue.
+    // At the move, one run is in progress and two wait in the previous queue, which takes turns with the new one.
+    scene.run(trigger).await;
     scene.run(trigger).await;
     scene.run(trigger).await;
     scene.has("started", "old\n").await;
@@ -72,7 +73,7 @@ async fn schedule_run_follows_the_schedule() {
     scene.has("said", "queue=s.runs previous=old").await;
     scene.run(trigger).await;
     scene.run("touch go").await;
-    scene.has("ended", "old\nold\ns.runs\n").await;
+    scene.has("ended", "old\nold\ns.runs\nold\n").await;
 
     scene.run("coracle schedule rm s").await;
     scene.has("said", "the schedule does not exist").await;
