@@ -1,0 +1,176 @@
+import coracle.client.Coracle;
+import coracle.client.Resolver;
+import coracle.client.testing.TestServer;
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
+
+/**
+ * Replaces both applications twice while they call each other, and fails if any call does. Nothing retries a call.
+ *
+ * <p>The arguments are the example's folder, and then options for the applications' JVMs.
+ */
+public final class RollingRestart {
+    private static final Duration PATIENCE = Duration.ofMinutes(3);
+    private static final int ROUNDS = 2;
+    private static final int CALLS_PER_STEP = 10;
+
+    private final HttpClient http = HttpClient.newHttpClient();
+    private final List<Process> started = new ArrayList<>();
+    private final Queue<String> failures = new ConcurrentLinkedQueue<>();
+    private final Map<String, Integer> responses = new ConcurrentHashMap<>();
+    private final List<String> arguments;
+    private final String url;
+    private final Coracle coracle;
+    private volatile boolean isCalling = true;
+
+    private RollingRestart(List<String> arguments, String url, Coracle coracle) {
+        this.arguments = arguments;
+        this.url = url;
+        this.coracle = coracle;
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        try (var server = TestServer.start();
+                var coracle = server.newClient()) {
+            var check = new RollingRestart(List.of(arguments), server.url(), coracle);
+            try {
+                check.run();
+            } finally {
+                check.isCalling = false;
+                check.started.forEach(Process::destroyForcibly);
+            }
+        }
+    }
+
+    private void run() throws Exception {
+        Process orders = start("orders");
+        Process inventory = start("inventory");
+        var callers = List.of(startCalling("orders", "/order"), startCalling("inventory", "/restock"));
+        awaitCalls(orders, inventory);
+        for (int round = 0; round < ROUNDS; round++) {
+            Process oldInventory = inventory;
+            inventory = start("inventory");
+            stop(oldInventory);
+            awaitCalls(orders, inventory);
+            Process oldOrders = orders;
+            orders = start("orders");
+            stop(oldOrders);
+            awaitCalls(orders, inventory);
+        }
+        isCalling = false;
+        for (Thread caller : callers) {
+            caller.join();
+        }
+        expect("no call fails: " + failures, failures.isEmpty());
+        checkActuator();
+        stop(orders);
+        stop(inventory);
+        expect("the locked task ran once", coracle.counter("stocktakings").get() == 1);
+        expect("no instance is left", healthy("orders") + healthy("inventory") == 0);
+        int calls = responses.values().stream().mapToInt(count -> count).sum();
+        System.out.println(calls + " calls through " + 2 * ROUNDS + " restarts, and none failed");
+    }
+
+    /** Returns as soon as the new instance is ready, which is when a deployment would stop the old one. */
+    private Process start(String service) throws IOException, InterruptedException {
+        long before = healthy(service);
+        var command = new ArrayList<>(List.of("java"));
+        command.addAll(arguments.subList(1, arguments.size()));
+        command.addAll(List.of("-jar", arguments.get(0) + "/" + service + "/target/" + service + ".jar"));
+        var builder = new ProcessBuilder(command).inheritIO();
+        builder.environment().keySet().removeIf(name -> name.startsWith("CORACLE_"));
+        builder.environment().put("CORACLE_URL", url);
+        Process process = builder.start();
+        started.add(process);
+        await(service + " is ready", () -> {
+            expect(service + " is running", process.isAlive());
+            return healthy(service) > before;
+        });
+        return process;
+    }
+
+    private void stop(Process process) throws InterruptedException {
+        process.destroy();
+        expect("the application stops", process.waitFor(PATIENCE.toSeconds(), TimeUnit.SECONDS));
+    }
+
+    private long healthy(String service) {
+        return coracle.service(service).instances().stream()
+                .filter(instance -> instance.status().equals("passing"))
+                .count();
+    }
+
+    private Thread startCalling(String service, String path) {
+        var resolver = coracle.service(service).resolver();
+        var caller = new Thread(() -> {
+            while (isCalling) {
+                try {
+                    responses.merge(send(resolver, "POST", path), 1, Integer::sum);
+                    Thread.sleep(50);
+                } catch (Exception | AssertionError error) {
+                    failures.add(service + path + ": " + error);
+                    return;
+                }
+            }
+        });
+        caller.start();
+        return caller;
+    }
+
+    private String send(Resolver service, String method, String path) throws IOException, InterruptedException {
+        var instance = service.pick().orElseThrow();
+        var request = HttpRequest.newBuilder(URI.create("http://" + instance.address() + ":" + instance.port() + path))
+                .method(method, HttpRequest.BodyPublishers.noBody())
+                .timeout(PATIENCE)
+                .build();
+        var response = http.send(request, HttpResponse.BodyHandlers.ofString());
+        expect("this is a success: " + response.body(), response.statusCode() == 200);
+        return response.body();
+    }
+
+    /** Waits for further calls between these two processes, in both directions. */
+    private void awaitCalls(Process orders, Process inventory) throws InterruptedException {
+        String one = "orders-" + orders.pid();
+        String other = "inventory-" + inventory.pid();
+        for (String route : List.of(one + " > " + other, other + " > " + one)) {
+            int wanted = responses.getOrDefault(route, 0) + CALLS_PER_STEP;
+            await("calls pass " + route, () -> responses.getOrDefault(route, 0) >= wanted);
+        }
+    }
+
+    private void checkActuator() throws IOException, InterruptedException {
+        try (var orders = coracle.service("orders").resolver()) {
+            String health = send(orders, "GET", "/actuator/health");
+            expect("Coracle is up in " + health, health.contains("\"coracle\":{\"status\":\"UP\"}"));
+            String status = send(orders, "GET", "/actuator/serviceregistry");
+            expect("the instance is up, but it is " + status, status.contains("UP"));
+        }
+    }
+
+    private void await(String what, BooleanSupplier condition) throws InterruptedException {
+        long deadline = System.nanoTime() + PATIENCE.toNanos();
+        while (!condition.getAsBoolean()) {
+            expect("no call fails: " + failures, failures.isEmpty());
+            expect(what, System.nanoTime() - deadline < 0);
+            Thread.sleep(100);
+        }
+    }
+
+    private static void expect(String what, boolean isTrue) {
+        if (!isTrue) {
+            throw new AssertionError("expected that " + what);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+package coracle.spring;
+
+import coracle.client.Coracle;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
+import org.springframework.boot.SpringBootVersion;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
+
+/** Creates the client that the other beans share, unless the application has its own. Spring closes it. */
+@AutoConfiguration
+@ConditionalOnProperty(name = "coracle.enabled", matchIfMissing = true)
+@EnableConfigurationProperties(CoracleProperties.class)
+public final class CoracleAutoConfiguration {
+    CoracleAutoConfiguration() {
+        // Spring Boot 3 would start, but without the health indicator and with LoadBalancer's cache.
+        String version = SpringBootVersion.getVersion();
+        if (version.startsWith("3.")) {
+            throw new IllegalStateException("the Coracle starter needs Spring Boot 4, but this is " + version);
+        }
+    }
+
+    @Bean
+    @ConditionalOnMissingBean
+    Coracle coracle(CoracleProperties properties) {
+        return new Coracle(ClientConfig.from(properties));
+    }
+
+    @Bean
+    @ConditionalOnMissingBean
+    LockHandles coracleLockHandles(Coracle coracle, CoracleProperties properties, Environment environment) {
+        String owner = environment.getProperty("spring.application.name", "application") + "@" + hostName() + ":"
+                + ProcessHandle.current().pid();
+        var locks = properties.locks();
+        return name -> coracle.lock(locks.prefix() + name).ttl(locks.ttl()).owner(owner);
+    }
+
+    private static String hostName() {
+        try {
+            return InetAddress.getLocalHost().getHostName();
+        } catch (UnknownHostException unresolved) {
+            return "unknown";
+        }
+    }
+}

@@ -1,0 +1,54 @@
+package coracle.spring.discovery;
+
+import coracle.client.Coracle;
+import coracle.spring.CoracleAutoConfiguration;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.cloud.client.ConditionalOnBlockingDiscoveryEnabled;
+import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
+import org.springframework.cloud.client.ConditionalOnReactiveDiscoveryEnabled;
+import org.springframework.cloud.client.discovery.DiscoveryClient;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import reactor.core.publisher.Flux;
+
+/** Creates the discovery clients, which Spring Cloud combines with any others. */
+@AutoConfiguration(
+        after = CoracleAutoConfiguration.class,
+        beforeName = {
+            "org.springframework.cloud.client.CommonsClientAutoConfiguration",
+            "org.springframework.cloud.client.ReactiveCommonsClientAutoConfiguration"
+        })
+@ConditionalOnClass(DiscoveryClient.class)
+@ConditionalOnBean(CoracleAutoConfiguration.class)
+@ConditionalOnDiscoveryEnabled
+public final class CoracleDiscoveryAutoConfiguration {
+    CoracleDiscoveryAutoConfiguration() {}
+
+    @Bean
+    ServiceDirectory coracleServiceDirectory(Coracle coracle) {
+        return new ServiceDirectory(coracle);
+    }
+
+    /** Spring Cloud's condition applies only to classes. */
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnBlockingDiscoveryEnabled
+    static final class Blocking {
+        @Bean
+        CoracleDiscoveryClient coracleDiscoveryClient(ServiceDirectory directory) {
+            return new CoracleDiscoveryClient(directory);
+        }
+    }
+
+    /** Keeps Reactor's types out of the enclosing class, which must load without them. */
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(Flux.class)
+    @ConditionalOnReactiveDiscoveryEnabled
+    static final class Reactive {
+        @Bean
+        CoracleReactiveDiscoveryClient coracleReactiveDiscoveryClient(ServiceDirectory directory) {
+            return new CoracleReactiveDiscoveryClient(directory);
+        }
+    }
+}

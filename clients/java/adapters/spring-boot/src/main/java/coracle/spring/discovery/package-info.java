@@ -1,0 +1,3 @@
+/** Finds the instances of services for Spring Cloud. */
+@org.jspecify.annotations.NullMarked
+package coracle.spring.discovery;

@@ -1,0 +1,3 @@
+/** Reports the connection to the cluster to Spring Boot's health endpoint. */
+@org.jspecify.annotations.NullMarked
+package coracle.spring.health;

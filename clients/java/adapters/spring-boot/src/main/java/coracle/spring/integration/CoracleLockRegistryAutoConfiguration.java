@@ -1,0 +1,24 @@
+package coracle.spring.integration;
+
+import coracle.spring.CoracleAutoConfiguration;
+import coracle.spring.LockHandles;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.integration.support.locks.LockRegistry;
+
+/** Creates the {@link LockRegistry}, unless the application has its own. */
+@AutoConfiguration(after = CoracleAutoConfiguration.class)
+@ConditionalOnClass(LockRegistry.class)
+@ConditionalOnBean(CoracleAutoConfiguration.class)
+public final class CoracleLockRegistryAutoConfiguration {
+    CoracleLockRegistryAutoConfiguration() {}
+
+    @Bean
+    @ConditionalOnMissingBean(LockRegistry.class)
+    CoracleLockRegistry coracleLockRegistry(LockHandles handles) {
+        return new CoracleLockRegistry(handles);
+    }
+}

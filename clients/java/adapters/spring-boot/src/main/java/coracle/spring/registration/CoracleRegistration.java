@@ -1,0 +1,25 @@
+package coracle.spring.registration;
+
+import java.util.LinkedHashMap;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+import org.springframework.cloud.client.DefaultServiceInstance;
+import org.springframework.cloud.client.serviceregistry.Registration;
+
+/** An instance to register. The metadata entries {@code zone}, {@code version} and {@code weight} set those fields. */
+public final class CoracleRegistration extends DefaultServiceInstance implements Registration {
+    /** Without an ID, the instance is registered under its host and port. */
+    public CoracleRegistration(
+            @Nullable String id, String service, String host, int port, boolean secure, Map<String, String> metadata) {
+        super(id, service, host, port, secure, new LinkedHashMap<>(metadata));
+    }
+
+    @Override
+    public String getInstanceId() {
+        return idOf(super.getInstanceId(), this);
+    }
+
+    static String idOf(@Nullable String id, Registration instance) {
+        return id == null || id.isEmpty() ? instance.getHost() + ":" + instance.getPort() : id;
+    }
+}

@@ -1,0 +1,36 @@
+package coracle.spring.shedlock;
+
+import coracle.client.Claim;
+import coracle.client.Lock;
+import coracle.client.errors.NotAcquiredException;
+import coracle.spring.LockHandles;
+import java.time.Duration;
+import java.util.Optional;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+
+/**
+ * ShedLock's locks on Coracle. A lock is renewed while its task runs, so a crash frees it after the TTL, however long
+ * {@code lockAtMostFor} is. The cluster enforces {@code lockAtLeastFor}, so that outlasts the process.
+ */
+public final class CoracleLockProvider implements ExtensibleLockProvider {
+    private final LockHandles handles;
+
+    public CoracleLockProvider(LockHandles handles) {
+        this.handles = handles;
+    }
+
+    @Override
+    public Optional<SimpleLock> lock(LockConfiguration configuration) {
+        Lock handle = handles.lock(configuration.getName());
+        long requested = System.nanoTime();
+        Claim claim;
+        try {
+            claim = handle.acquire(Duration.ZERO);
+        } catch (NotAcquiredException held) {
+            return Optional.empty();
+        }
+        return new TaskClaim(configuration.getName(), handle, claim, requested).start(configuration);
+    }
+}

@@ -1,0 +1,3 @@
+/** Provides ShedLock's locks. */
+@org.jspecify.annotations.NullMarked
+package coracle.spring.shedlock;
