@@ -16,6 +16,10 @@ try:
     coracle_client.AsyncCoracle()
 except ModuleNotFoundError as error:
     print(error)
+try:
+    import coracle_client.celery
+except ModuleNotFoundError as error:
+    print(error)
 """
 
 
@@ -46,5 +50,7 @@ def test_the_package_is_installed_and_typed():
 
 def test_the_sync_client_needs_only_the_standard_library(coracle):
     command = [sys.executable, "-S", "-c", WITHOUT_DEPENDENCIES]
-    assert "[async]" in subprocess.check_output(command, text=True)
+    output = subprocess.check_output(command, text=True)
+    assert "[async]" in output
+    assert "[celery]" in output
     assert coracle.kv.get("key").value.text() == "value"

@@ -30,7 +30,7 @@ def _start(start: Start | None) -> str | None:
     return None if start is None else str(start)
 
 
-class _TopicFrames:
+class TopicFrames:
     def __init__(self, start: str | None, after: int | None) -> None:
         if start is not None and after is not None:
             raise InvalidError("pass either start or after")
@@ -63,7 +63,7 @@ class _TopicFrames:
 def _reader(
     topic: Named, start: Start | None, after: int | None, heartbeat: Duration | None
 ) -> Reader[TopicUpdate]:
-    engine, frames = topic._core.engine, _TopicFrames(_start(start), after)
+    engine, frames = topic._core.engine, TopicFrames(_start(start), after)
     return Reader(engine, engine.caller, f"{topic._path}/messages", frames, heartbeat)
 
 

@@ -1,0 +1,90 @@
+"""Workers and nodes that stop, crash or freeze."""
+
+import os
+import signal
+import time
+
+from cluster import DEADLINE, wait_for
+
+from coracle_client import Coracle
+
+
+def test_a_warm_shutdown_requeues_prefetched_tasks(site, coracle):
+    site.configure(site.app.conf.broker_url, {"visibility_timeout": "1h"})
+    queue, names = coracle.queue("celery.celery"), [f"n{number}" for number in range(6)]
+    worker = site.worker("-c", "1", "--prefetch-multiplier", "3")
+    site.send("note", "tomorrow", countdown=86400)
+    site.send("hold", "running")
+    site.wait_for_lines("start running")
+    for name in names:
+        site.send("note", name)
+    wait_for(lambda: queue.show().in_flight == 4)
+    worker.process.terminate()
+    wait_for(lambda: "Warm shutdown" in worker.log())
+    site.finish("running")
+    assert worker.process.wait(DEADLINE) == 0
+    state = queue.show()
+    assert (state.in_flight, state.totals.failed) == (0, 0)
+
+    site.worker()
+    site.wait_for_lines(*names)
+    wait_for(lambda: queue.show().length == 1)
+    assert sorted(site.journal()) == ["end running", *names, "start running"]
+
+
+def test_the_tasks_of_a_killed_worker_go_to_another(site, coracle):
+    queue = coracle.queue("celery.celery")
+    worker = site.worker("-c", "1")
+    site.send("hold", "running")
+    site.wait_for_lines("start running")
+    site.send("note", "prefetched")
+    wait_for(lambda: queue.show().in_flight == 2)
+    worker.kill()
+    site.finish("running")
+    site.worker()
+    wait_for(lambda: queue.show().length == 0)
+    site.wait_for_lines("prefetched")
+    assert sorted(site.journal()) == ["end running", "prefetched", "start running", "start running"]
+
+
+def test_a_killed_leader_loses_and_repeats_nothing(cluster, deployment):
+    cluster.start(3)
+    leader = wait_for(cluster.leader)
+    nodes = sorted(cluster.nodes, key=lambda it: it != leader)  # All clients use the leader.
+    deployment.configure(";".join(f"coracle://{it}" for it in nodes), {"visibility_timeout": 15})
+    workers = [deployment.start(), deployment.start()]
+    for worker in workers:
+        worker.wait_until_ready()
+    deployment.send("hold", "long")
+    deployment.wait_for_lines("start long")
+    deployment.send("note", "later", countdown=20)
+    names = [f"n{number}" for number in range(60)]
+    for name in names:
+        deployment.send("relay", name)
+        if name == "n30":
+            cluster.nodes[wait_for(cluster.leader)].kill()
+    deployment.wait_for_lines("later", *names)
+    assert len(deployment.app.control.ping(timeout=DEADLINE, limit=2)) == 2
+    deployment.finish("long")
+    with Coracle(nodes) as client:
+        wait_for(lambda: client.queue("celery.celery").show().length == 0)
+    for worker in workers:
+        worker.stop()
+    assert sorted(deployment.journal()) == sorted(["start long", "end long", "later", *names])
+
+
+def test_a_worker_forgets_the_tasks_that_it_could_not_renew(site, coracle_server, coracle):
+    site.configure(site.app.conf.broker_url, {"timeout": 3})
+    worker = site.worker()
+    due = time.monotonic() + 15
+    site.send("note", "due in the outage", countdown=14)
+    wait_for(lambda: "received" in worker.log())
+    os.kill(coracle_server.pid, signal.SIGSTOP)
+    try:
+        wait_for(lambda: "no renewal succeeded" in worker.log() and time.monotonic() > due)
+    finally:
+        os.kill(coracle_server.pid, signal.SIGCONT)
+    wait_for(lambda: coracle.queue("celery.celery").show().length == 0)
+    assert site.app.control.ping(["w1@test"], timeout=DEADLINE)
+    worker.stop()
+    assert site.journal() == ["due in the outage"]

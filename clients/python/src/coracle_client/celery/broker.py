@@ -1,0 +1,130 @@
+"""Stores queues, bindings and broadcasts in the cluster, under the names of one namespace."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+from collections.abc import Iterator
+from dataclasses import asdict
+
+from amqp.exceptions import RecoverableConnectionError
+
+from ..client import Coracle
+from ..errors import ClosedError, CoracleError, ProblemError, has_code
+from ..generated import codes, models
+from ..queue.handle import Queue
+from ..topic import Topic
+from ..transport.retry import is_transient
+from ..value import Value
+from .entities import Binding
+from .settings import Settings
+
+_LISTENERS = Binding("fanout", "", None)
+_BROADCAST_RETENTION = "5m"
+_RESERVED = re.compile(r"[%*>/]|^\.|\.(?=\.|$)")
+"""What would make an exchange's name a topic pattern, an invalid topic or another key prefix."""
+
+
+@contextlib.contextmanager
+def outages_as_connection_errors() -> Iterator[None]:
+    """Lets kombu retry after an outage. Other errors, such as a wrong token, reach the caller."""
+    try:
+        yield
+    except CoracleError as error:
+        if is_transient(error) or isinstance(error, ClosedError):
+            raise RecoverableConnectionError(str(error)) from error
+        raise
+
+
+def _escape(exchange: str) -> str:
+    return _RESERVED.sub(lambda it: f"%{ord(it[0]):02X}", exchange)
+
+
+class Broker:
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.client = Coracle(settings.urls, **settings.client_options)
+        self._bindings = f"{settings.namespace}.bindings/"
+
+    def check(self) -> None:
+        """Fails unless the cluster responds and accepts the credentials."""
+        self.client.kv.get(self._bindings)
+
+    def queue(self, name: str) -> Queue:
+        return self.client.queue(f"{self.settings.namespace}.{name}")
+
+    def topic(self, exchange: str) -> Topic:
+        return self.client.topic(f"{self.settings.namespace}.{_escape(exchange)}")
+
+    def show(self, queue: str) -> models.Queue | None:
+        try:
+            return self.queue(queue).show()
+        except ProblemError as error:
+            if error.code == codes.QUEUE_NOT_FOUND:
+                return None
+            raise
+
+    def create(self, queue: str) -> models.Queue:
+        """Configures a queue, but keeps the settings of one that is configured already."""
+        if (state := self.show(queue)) and state.configured:
+            return state
+        # A task with a long countdown is in flight throughout, and may outlive many workers.
+        return self.queue(queue).configure(kind="priority", max_deliveries=0, retention="366d")
+
+    def delete(self, queue: str) -> None:
+        for entry in self.client.kv.list(self._bindings):
+            if entry.value.json()["queue"] == queue:
+                self.client.kv.delete(entry.key)
+        try:
+            self.queue(queue).delete()
+        except ProblemError as error:
+            if error.code != codes.QUEUE_NOT_FOUND:
+                raise
+
+    def send(self, queue: str, value: Value, priority: int, ttl: float | None) -> None:
+        try:
+            self.queue(queue).send(value, priority=priority or None, ttl=ttl)
+        except ProblemError as error:
+            # A queue that has not been configured has no priorities.
+            is_fifo = has_code(error, codes.QUEUE_KIND_MISMATCH)
+            if not (is_fifo and self.create(queue).config.kind == "priority"):
+                raise
+            self.queue(queue).send(value, priority=priority, ttl=ttl)
+
+    def publish(self, exchange: str, routing_key: str, value: Value, priority: int) -> None:
+        """Reads the bindings each time, so that those of other processes apply at once."""
+        entries = self.client.kv.list(self._prefix(exchange))
+        bindings = [Binding(**it.value.json()) for it in entries]
+        for queue, ttl in {it.queue: it.ttl for it in bindings if it.matches(routing_key)}.items():
+            if queue is None:
+                self.topic(exchange).publish(value, headers={"routing-key": routing_key})
+            else:
+                self.send(queue, value, priority, ttl)
+
+    def bind(self, exchange: str, binding: Binding) -> None:
+        key, value = self._key(exchange, binding), Value.from_json(asdict(binding))
+        # Celery repeats some declarations for every task, and a read is cheaper than a write.
+        if (entry := self.client.kv.get(key)) is None or entry.value != value:
+            if binding.queue is None:
+                self.topic(exchange).configure(max_age=_BROADCAST_RETENTION, merge=True)
+            self.client.kv.put(key, value)
+
+    def unbind(self, exchange: str, binding: Binding) -> None:
+        self.client.kv.delete(self._key(exchange, binding))
+
+    def unbind_all(self, exchange: str) -> None:
+        self.client.kv.delete_range(prefix=self._prefix(exchange))
+
+    def listen(self, exchange: str) -> int:
+        """Makes publishers copy the exchange's messages to its topic, and returns its position."""
+        self.bind(exchange, _LISTENERS)
+        return self.topic(exchange).read(start="new").after
+
+    def _prefix(self, exchange: str) -> str:
+        return f"{self._bindings}{_escape(exchange)}/"
+
+    def _key(self, exchange: str, binding: Binding) -> str:
+        # The two names together can be longer than a key.
+        names = Value.from_json([binding.queue, binding.routing_key]).data
+        return self._prefix(exchange) + hashlib.sha256(names).hexdigest()[:32]

@@ -1,0 +1,166 @@
+"""The half of a kombu channel that consumes and settles messages."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any
+
+from amqp.exceptions import RecoverableConnectionError
+from kombu.utils.json import loads
+
+from ..queue.inbox import Inbox
+from ..runtime.background import log
+from . import receivers
+from .broker import outages_as_connection_errors
+from .entities import Declaration
+from .prefetch import Consumer, Prefetch, Received
+from .topology import Topology
+
+
+class Channel(Topology):
+    _prefetch: Prefetch | None = None
+
+    @property
+    def prefetch(self) -> Prefetch:
+        """A forked child starts with an empty one, and so leaves its parent's messages alone."""
+        if self._prefetch is None or self._prefetch.engine.pid != os.getpid():
+            self._prefetch = Prefetch(self.broker.client._core.engine, self.connection.wakeup)
+        return self._prefetch
+
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
+    ) -> None:
+        self.prefetch.set_limit(prefetch_count)
+
+    @outages_as_connection_errors()
+    def basic_consume(
+        self,
+        queue: str,
+        no_ack: bool,
+        callback: Callable[[Any], object],
+        consumer_tag: str,
+        **options: Any,
+    ) -> str:
+        prefetch, consumer = self.prefetch, Consumer(queue, bool(no_ack), callback)
+        prefetch.consumers[consumer_tag] = consumer
+        if listeners := self._declaration(queue).listeners:
+            for exchange in listeners:
+                self._listen(consumer, exchange)
+        else:
+            inbox = self._inbox(queue)
+            receivers.start(
+                prefetch, consumer, lambda: receivers.from_queue(prefetch, consumer, inbox)
+            )
+        return consumer_tag
+
+    def on_new_listener(self, queue: str, exchange: str) -> None:
+        for consumer in self.prefetch.consumers.values():
+            if consumer.queue == queue:
+                self._listen(consumer, exchange)
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if not self.closed and (consumer := self.prefetch.consumers.pop(consumer_tag, None)):
+            self.prefetch.cancel([consumer])
+            for listener in self._declaration(consumer.queue).listeners.values():
+                listener.after = None
+
+    @outages_as_connection_errors()
+    def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
+        while received := self._get_one(Consumer(queue, bool(no_ack))):
+            self.prefetch.track(received)
+            if message := self._open(received):
+                return message
+        return None
+
+    def deliver(self) -> bool:
+        """Passes one prefetched message to its consumer, and returns whether there was one."""
+        while received := self.prefetch.take():
+            if (message := self._open(received)) and received.consumer.callback:
+                received.consumer.callback(message)
+                return True
+        return False
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        self._check_open()
+        tags = list(self.prefetch.unacked) if multiple else [delivery_tag]
+        if delivery_tag in tags:
+            for tag in tags[: tags.index(delivery_tag) + 1]:
+                self.prefetch.settle(tag, "ack", {})
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        self._check_open()
+        if not (received := self.prefetch.unacked.get(delivery_tag)):
+            return
+        # Dead letters would outlive an auto-delete queue, and `rpc://` requeues on every poll.
+        keeps_failures = not self._declaration(received.consumer.queue).auto_delete
+        if requeue:
+            self.prefetch.requeue(delivery_tag, is_failure=keeps_failures)
+        elif keeps_failures:
+            self.prefetch.settle(delivery_tag, "nack", {"fatal": True, "reason": "rejected"})
+        else:
+            self.prefetch.settle(delivery_tag, "ack", {})
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        for tag in list(self.prefetch.unacked):
+            self.prefetch.requeue(tag, is_failure=False)
+
+    def close(self) -> None:
+        if not self.closed and self._prefetch and not self._prefetch.engine.is_orphaned:
+            self._prefetch.close()
+        super().close()
+
+    def _check_open(self) -> None:
+        if self.closed:
+            raise RecoverableConnectionError("the channel is closed, and has requeued the message")
+
+    def _declaration(self, queue: str) -> Declaration:
+        return self.declared.get(queue, Declaration())
+
+    def _inbox(self, queue: str) -> Inbox:
+        source = self.broker.queue(queue)._source
+        return Inbox(self.prefetch.engine, source, self.broker.settings.visibility_timeout)
+
+    def _listen(self, consumer: Consumer, exchange: str) -> None:
+        prefetch, topic = self.prefetch, self.broker.topic(exchange)
+        listener = self.declared[consumer.queue].listeners[exchange]
+        if listener.after is None:
+            listener.after = self.broker.listen(exchange)
+        receivers.start(
+            prefetch, consumer, lambda: receivers.from_topic(prefetch, consumer, topic, listener)
+        )
+
+    def _get_one(self, consumer: Consumer) -> Received | None:
+        listeners = self._declaration(consumer.queue).listeners
+        for exchange, listener in listeners.items():
+            if listener.after is None:
+                listener.after = self.broker.listen(exchange)
+            while items := self.broker.topic(exchange).read(after=listener.after, limit=1).items:
+                listener.after = items[0].seq
+                if listener.matches(items[0].headers):
+                    return Received(consumer, items[0].value)
+        if not listeners:
+            inbox = self._inbox(consumer.queue)
+            for delivery in self.prefetch.call(lambda: receivers.receive(consumer, inbox, 1, 0.0)):
+                return Received(consumer, delivery.message.value, delivery)
+        return None
+
+    def _open(self, received: Received) -> Any:
+        """Returns kombu's message, or rejects a value that is not one and returns `None`."""
+        delivery = received.delivery
+        try:
+            payload = loads(received.value.data)
+            properties = payload["properties"]
+            # The sender's tag is the same in every copy and every delivery of the message.
+            properties["delivery_tag"] = received.tag
+            is_redelivered = bool(delivery and (delivery.message.deliveries or 1) > 1)
+            properties.setdefault("delivery_info", {})["redelivered"] = is_redelivered
+            message = self.Message(payload, channel=self)
+        except Exception as error:
+            queue, reason = received.consumer.queue, "not a kombu message"
+            log.error("a message in the queue %r is %s: %r", queue, reason, error)
+            self.prefetch.settle(received.tag, "nack", {"fatal": True, "reason": reason})
+            return None
+        if received.consumer.no_ack:
+            self.prefetch.settle(received.tag, "ack", {})
+        return message

@@ -1,0 +1,107 @@
+"""Fills a channel's `Prefetch` from queues and topics, on the keep-alive thread."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from ..errors import CoracleError, ProblemError
+from ..queue.inbox import RECEIVE_STEP, Delivery, Inbox
+from ..runtime.background import log
+from ..runtime.signal import wait_async
+from ..stream import Reader
+from ..topic import Topic, TopicFrames
+from ..transport.retry import Backoff
+from ..watch import Gap
+from .entities import Listener
+from .prefetch import Consumer, Prefetch, Received
+
+_HEARTBEAT = 5.0
+_REJECTIONS = (400, 401, 403, 409)
+"""The statuses of a receive that only another setting or credential can fix."""
+
+
+def start(
+    prefetch: Prefetch, consumer: Consumer, receiver: Callable[[], Coroutine[Any, Any, None]]
+) -> None:
+    """Runs a receiver until its consumer is cancelled. Its error is raised by `drain_events`."""
+
+    async def receive_and_report() -> None:
+        try:
+            await receiver()
+        except Exception as error:
+            if not consumer.stop.is_set:
+                prefetch.fail(error)
+
+    consumer.tasks.append(prefetch.engine.background.spawn(receive_and_report))
+
+
+async def receive(consumer: Consumer, inbox: Inbox, count: int, wait: float) -> list[Delivery]:
+    query = {"max": count, "owner": f"{socket.gethostname()}:{os.getpid()}"}
+    return (await inbox.receive(query, wait, None, consumer.stop, None))[0]
+
+
+async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> None:
+    """Receives from a queue through any outage.
+
+    The queues of a channel share its prefetch limit. Those with a backlog take turns to fill it.
+    An empty one waits for a single message without reserving room, and gives it back if the room
+    is gone by then, so that the message does not wait here while another worker is idle.
+    """
+    backoff = Backoff()
+    while not consumer.stop.is_set:
+        try:
+            if not await _take_turn(prefetch, consumer, inbox) and not consumer.stop.is_set:
+                deliveries = await receive(consumer, inbox, 1, RECEIVE_STEP)
+                await inbox.give_back(prefetch.offer(consumer, deliveries))
+            backoff = Backoff()
+        except CoracleError as error:
+            is_rejected = isinstance(error, ProblemError) and error.status in _REJECTIONS
+            if is_rejected or consumer.stop.is_set or prefetch.engine.closed.is_set:
+                raise
+            log.warning("receiving from the %s failed, and is retried: %s", inbox.source, error)
+            await wait_async((consumer.stop,), backoff.next(error))
+
+
+async def _take_turn(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> bool:
+    """Receives without waiting for messages, and returns whether there were any."""
+    prefetch.turns.append(consumer)
+    try:
+        while not consumer.stop.is_set:
+            changed = prefetch.changed.signal
+            # A consumer without room, such as one that nobody drains, does not block the others.
+            first = next((it for it in prefetch.turns if prefetch.room(it)), None)
+            if first is consumer and (room := prefetch.room(consumer)):
+                deliveries = await receive(consumer, inbox, room, 0.0)
+                await inbox.give_back(prefetch.offer(consumer, deliveries))
+                return bool(deliveries)
+            await wait_async((changed, consumer.stop))
+        return False
+    finally:
+        prefetch.turns.remove(consumer)
+        prefetch.changed.notify()
+
+
+async def from_topic(
+    prefetch: Prefetch, consumer: Consumer, topic: Topic, listener: Listener
+) -> None:
+    """Streams an exchange's topic through any outage, and keeps the messages that are bound."""
+    engine, frames = prefetch.engine, TopicFrames(None, listener.after)
+    target = f"{topic._path}/messages"
+    reader = Reader(engine, engine.keepalive, target, frames, _HEARTBEAT, has_worked=True)
+    consumer.stop.subscribe(reader.stopped.set)
+    try:
+        while (update := await reader.next()) is not None:
+            if isinstance(update, Gap):
+                log.warning("the queue %r has missed messages of %r", consumer.queue, topic.name)
+            elif listener.matches(update.headers):
+                prefetch.add(Received(consumer, update.value))
+            while not consumer.stop.is_set:
+                changed = prefetch.changed.signal
+                if prefetch.room(consumer, is_shared=False):
+                    break
+                await wait_async((changed, consumer.stop))
+    finally:
+        reader.stop()

@@ -1,0 +1,122 @@
+"""The half of a kombu channel that declares exchanges, queues and bindings, and publishes."""
+
+from __future__ import annotations
+
+from typing import Any
+from uuid import uuid4
+
+from amqp.exceptions import NotFound
+from amqp.protocol import queue_declare_ok_t
+from kombu.transport import virtual
+from kombu.transport.base import to_rabbitmq_queue_arguments
+from kombu.utils.json import dumps
+
+from ..errors import InvalidError
+from ..value import JSON, Value
+from .broker import Broker, outages_as_connection_errors
+from .entities import EXCHANGE_TYPES, Binding, Declaration, Listener
+
+_TRANSIENT = 1
+"""The `delivery_mode` of a message that need not be kept."""
+
+
+class Topology(virtual.Channel):  # type: ignore[misc]
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self.broker: Broker = connection.broker
+        self.declared: dict[str, Declaration] = connection.declared
+
+    def exchange_declare(
+        self, exchange: str | None = None, type: str = "direct", *args: Any, **options: Any
+    ) -> None:
+        if (type or "direct") not in EXCHANGE_TYPES or options.get("arguments"):
+            raise InvalidError(
+                "the Coracle transport supports only direct, topic and fanout exchanges without "
+                f"arguments: exchange={exchange!r} type={type!r}"
+            )
+        super().exchange_declare(exchange, type, *args, **options)
+
+    @outages_as_connection_errors()
+    def exchange_delete(self, exchange: str, if_unused: bool = False, nowait: bool = False) -> None:
+        if if_unused:
+            raise InvalidError("the Coracle transport does not support if_unused")
+        self.broker.unbind_all(exchange)
+        self.state.exchanges.pop(exchange, None)
+
+    def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
+        return to_rabbitmq_queue_arguments(arguments, **options)
+
+    @outages_as_connection_errors()
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
+        queue = queue or f"amq.gen-{uuid4()}"
+        declaration = self.declared.get(queue, Declaration())
+        if not passive:
+            declaration.update(queue, options)
+            self.declared[queue] = declaration
+        # A queue that is not configured disappears by itself when it is empty.
+        is_created = not (passive or declaration.auto_delete)
+        state = self.broker.create(queue) if is_created else self.broker.show(queue)
+        if state is None and queue not in self.declared:
+            raise NotFound(f"no queue {queue!r}")
+        return queue_declare_ok_t(queue, state.ready if state else 0, 0)
+
+    @outages_as_connection_errors()
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
+    ) -> None:
+        if if_unused or if_empty:
+            raise InvalidError("the Coracle transport does not support if_unused and if_empty")
+        if not self.declared.pop(queue, Declaration()).listeners:
+            self.broker.delete(queue)
+
+    @outages_as_connection_errors()
+    def queue_purge(self, queue: str, **options: Any) -> int:
+        return self.broker.queue(queue).purge()
+
+    @outages_as_connection_errors()
+    def queue_bind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
+    ) -> None:
+        exchange = exchange or "amq.direct"
+        if exchange not in self.state.exchanges:
+            raise NotFound(f"declare the exchange {exchange!r} before binding the queue {queue!r}")
+        declaration = self.declared.get(queue, Declaration())
+        kind = self.state.exchanges[exchange]["type"]
+        binding = Binding(kind, routing_key or "", queue, declaration.ttl)
+        if not declaration.listens_to(kind):
+            self.broker.bind(exchange, binding)
+            return
+        listener = declaration.listeners.get(exchange, Listener())
+        if listener.after is None:
+            listener.after = self.broker.listen(exchange)
+        listener.bindings |= {binding}
+        if exchange not in declaration.listeners:
+            declaration.listeners[exchange] = listener
+            for channel in self.connection.channels:
+                channel.on_new_listener(queue, exchange)
+
+    @outages_as_connection_errors()
+    def queue_unbind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
+    ) -> None:
+        exchange, key = exchange or "amq.direct", routing_key or ""
+        if listener := self.declared.get(queue, Declaration()).listeners.get(exchange):
+            listener.bindings = frozenset(it for it in listener.bindings if it.routing_key != key)
+        else:
+            self.broker.unbind(exchange, Binding("direct", key, queue))
+
+    @outages_as_connection_errors()
+    def basic_publish(
+        self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any
+    ) -> None:
+        self._inplace_augment_message(message, exchange, routing_key)
+        value, priority = Value(dumps(message).encode(), JSON), self._get_message_priority(message)
+        if exchange:
+            self.broker.publish(exchange, routing_key or "", value, priority)
+        elif declaration := self.declared.get(routing_key):
+            self.broker.send(routing_key, value, priority, declaration.ttl)
+        else:
+            # This is how `rpc://` sends a result, to a caller that may be gone.
+            is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
+            ttl = self.broker.settings.reply_ttl if is_transient else None
+            self.broker.send(routing_key, value, priority, ttl)

@@ -1,0 +1,116 @@
+"""The kombu transport: one client, and the channels that share it."""
+
+from __future__ import annotations
+
+import math
+import os
+from typing import Any, Self
+
+from amqp.exceptions import RecoverableConnectionError
+from kombu.transport import virtual
+
+from ..clock import now
+from ..runtime.signal import wait_blocking
+from .broker import Broker, outages_as_connection_errors
+from .channel import Channel
+from .entities import EXCHANGE_TYPES, Declaration
+from .settings import load_settings
+from .wakeup import Wakeup
+
+
+class Transport(virtual.Transport):  # type: ignore[misc]
+    """Keeps Celery's tasks in Coracle queues, and sends its broadcasts through topics."""
+
+    Channel = Channel
+    driver_type = "coracle"
+    driver_name = "coracle-client"
+    can_parse_url = True
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=EXCHANGE_TYPES
+    )
+    recoverable_connection_errors = (RecoverableConnectionError,)
+    broker: Broker
+
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        self.settings = load_settings(client)
+        self.declared: dict[str, Declaration] = {}
+        self._wakeups: dict[int, Wakeup] = {}
+        self._turn = 0
+
+    @property
+    def wakeup(self) -> Wakeup:
+        """A forked child has its own, because it shares the parent's `epoll` registrations."""
+        pid = os.getpid()
+        return self._wakeups.get(pid) or self._wakeups.setdefault(pid, Wakeup())
+
+    @property
+    def default_connection_params(self) -> dict[str, object]:
+        return {}
+
+    def as_uri(self, uri: str | None, include_password: bool = False, mask: str = "**") -> str:
+        nodes = (it.replace("http", "coracle", 1) for it in self.settings.urls)
+        return ";".join(f"{it}/{self.settings.namespace}" for it in nodes)
+
+    @outages_as_connection_errors()
+    def establish_connection(self) -> Self:
+        self.broker = Broker(self.settings)
+        try:
+            self.broker.check()
+        except BaseException:
+            self.broker.client.close()
+            raise
+        return self
+
+    def close_connection(self, connection: object) -> None:
+        try:
+            super().close_connection(connection)
+        finally:
+            self.wakeup.detach()
+            self.broker.client.close()
+
+    def register_with_event_loop(self, connection: object, loop: Any) -> None:
+        self.wakeup.attach(loop, self._on_wakeup, self._check_connection)
+
+    def unregister_from_event_loop(self, connection: object, loop: Any) -> None:
+        self.wakeup.detach()
+
+    def drain_events(self, connection: object, timeout: float | None = None) -> None:
+        """Passes one message to its consumer, or raises `socket.timeout`."""
+        end = now() + (math.inf if timeout is None else timeout)
+        self._set_drained(True)
+        while True:
+            changed = self.wakeup.signal
+            if self._deliver_one():
+                return
+            if now() >= end:
+                break
+            wait_blocking((changed,), end - now())
+        # A caller that polls without waiting depends on what arrives between its calls.
+        self._set_drained(not timeout)
+        if not self._deliver_one():
+            raise TimeoutError
+
+    def _on_wakeup(self) -> None:
+        # One message at a time, so that the loop also serves its timers and its pool.
+        if self._deliver_one():
+            self.wakeup.notify()
+
+    def _check_connection(self) -> None:
+        # A worker's heartbeat blocks its loop throughout an outage, and overdue timers run first
+        # after it. This one must precede those of the countdown tasks that went to other workers.
+        for channel in self.channels:
+            if isinstance(channel.prefetch.failure, RecoverableConnectionError):
+                raise channel.prefetch.failure
+
+    def _set_drained(self, is_drained: bool) -> None:
+        for channel in list(self.channels):
+            channel.prefetch.set_drained(is_drained)
+
+    def _deliver_one(self) -> bool:
+        channels = list(self.channels)
+        for _ in channels:
+            self._turn = (self._turn + 1) % len(channels)
+            if channels[self._turn].deliver():
+                return True
+        return False
