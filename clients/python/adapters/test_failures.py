@@ -4,6 +4,7 @@ import os
 import signal
 import time
 
+import pytest
 from cluster import DEADLINE, wait_for
 
 from coracle_client import Coracle
@@ -73,9 +74,10 @@ def test_a_killed_leader_loses_and_repeats_nothing(cluster, deployment):
     assert sorted(deployment.journal()) == sorted(["start long", "end long", "later", *names])
 
 
-def test_a_worker_forgets_the_tasks_that_it_could_not_renew(site, coracle_server, coracle):
+@pytest.mark.parametrize("pool", ["prefork", "solo"])
+def test_a_worker_forgets_the_tasks_that_it_could_not_renew(site, coracle_server, coracle, pool):
     site.configure(site.app.conf.broker_url, {"timeout": 3})
-    worker = site.worker()
+    worker = site.worker("--pool", pool)
     due = time.monotonic() + 15
     site.send("note", "due in the outage", countdown=14)
     wait_for(lambda: "received" in worker.log())

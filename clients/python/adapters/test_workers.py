@@ -48,6 +48,8 @@ def test_serializers_names_and_routes(site):
     for exchange, key in (("größe", "größe"), ("media", "feed.a.b")):
         result = site.send("echo", key, exchange=exchange, routing_key=key, declare=[])
         assert result.get(DEADLINE) == key
+    rows = [it.split() for it in site.celery("list", "bindings").splitlines()]
+    assert ["feeds", "media", "feed.#"] in rows
 
 
 def test_long_tasks_and_countdowns_run_once(site, coracle):

@@ -7,6 +7,7 @@ import hashlib
 import re
 from collections.abc import Iterator
 from dataclasses import asdict
+from urllib.parse import unquote
 
 from amqp.exceptions import RecoverableConnectionError
 
@@ -73,9 +74,9 @@ class Broker:
         return self.queue(queue).configure(kind="priority", max_deliveries=0, retention="366d")
 
     def delete(self, queue: str) -> None:
-        for entry in self.client.kv.list(self._bindings):
-            if entry.value.json()["queue"] == queue:
-                self.client.kv.delete(entry.key)
+        for exchange, binding in self.bindings():
+            if binding.queue == queue:
+                self.unbind(exchange, binding)
         try:
             self.queue(queue).delete()
         except ProblemError as error:
@@ -101,6 +102,11 @@ class Broker:
                 self.topic(exchange).publish(value, headers={"routing-key": routing_key})
             else:
                 self.send(queue, value, priority, ttl)
+
+    def bindings(self) -> list[tuple[str, Binding]]:
+        """Returns all stored bindings, each with its exchange."""
+        entries = self.client.kv.list(self._bindings)
+        return [(unquote(it.key.split("/")[1]), Binding(**it.value.json())) for it in entries]
 
     def bind(self, exchange: str, binding: Binding) -> None:
         key, value = self._key(exchange, binding), Value.from_json(asdict(binding))

@@ -176,7 +176,7 @@ class Prefetch:
                 await inbox.give_back([it for it in deliveries if it.inbox is inbox])
 
         if deliveries:
-            self.call(give_back)
+            self._wait(self.engine.background.spawn(give_back, "requeueing messages").done)
 
     def _wait(self, done: Signal) -> None:
         run(self.engine.wait(done, timeout=self.engine.config.timeout))

@@ -106,6 +106,11 @@ class Topology(virtual.Channel):  # type: ignore[misc]
             self.broker.unbind(exchange, Binding("direct", key, queue))
 
     @outages_as_connection_errors()
+    def list_bindings(self) -> list[tuple[str, str, str]]:
+        bindings = self.broker.bindings()
+        return [(it.queue, exchange, it.routing_key) for exchange, it in bindings if it.queue]
+
+    @outages_as_connection_errors()
     def basic_publish(
         self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any
     ) -> None:
