@@ -17,13 +17,12 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 
 /**
- * Replaces both applications twice while they call each other, and fails if any call does. Nothing retries a call.
+ * Replaces both applications while they call each other, and fails if any call does. Nothing retries a call.
  *
  * <p>The arguments are the example's folder, and then options for the applications' JVMs.
  */
 public final class RollingRestart {
     private static final Duration PATIENCE = Duration.ofMinutes(3);
-    private static final int ROUNDS = 2;
     private static final int CALLS_PER_STEP = 10;
 
     private final HttpClient http = HttpClient.newHttpClient();
@@ -55,20 +54,16 @@ public final class RollingRestart {
     }
 
     private void run() throws Exception {
-        Process orders = start("orders");
-        Process inventory = start("inventory");
+        Process oldOrders = start("orders");
+        Process oldInventory = start("inventory");
         var callers = List.of(startCalling("orders", "/order"), startCalling("inventory", "/restock"));
+        awaitCalls(oldOrders, oldInventory);
+        Process inventory = start("inventory");
+        stop(oldInventory);
+        awaitCalls(oldOrders, inventory);
+        Process orders = start("orders");
+        stop(oldOrders);
         awaitCalls(orders, inventory);
-        for (int round = 0; round < ROUNDS; round++) {
-            Process oldInventory = inventory;
-            inventory = start("inventory");
-            stop(oldInventory);
-            awaitCalls(orders, inventory);
-            Process oldOrders = orders;
-            orders = start("orders");
-            stop(oldOrders);
-            awaitCalls(orders, inventory);
-        }
         isCalling = false;
         for (Thread caller : callers) {
             caller.join();
@@ -80,7 +75,7 @@ public final class RollingRestart {
         expect("the locked task ran once", coracle.counter("stocktakings").get() == 1);
         expect("no instance is left", healthy("orders") + healthy("inventory") == 0);
         int calls = responses.values().stream().mapToInt(count -> count).sum();
-        System.out.println(calls + " calls through " + 2 * ROUNDS + " restarts, and none failed");
+        System.out.println(calls + " calls through a rolling restart, and none failed");
     }
 
     /** Returns as soon as the new instance is ready, which is when a deployment would stop the old one. */

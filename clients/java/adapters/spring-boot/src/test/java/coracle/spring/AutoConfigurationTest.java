@@ -91,6 +91,17 @@ class AutoConfigurationTest {
     }
 
     @Test
+    void passesTheTlsFilesOnAndPrintsNoSecret(TestServer server) {
+        starter(server)
+                .withPropertyValues(
+                        "coracle.cacert=ca.pem", "coracle.cert=me.pem", "coracle.key=me.key", "coracle.token=hunter2")
+                .run(context -> assertThat(
+                                context.getBean(Coracle.class) + " " + context.getBean(CoracleProperties.class))
+                        .containsSubsequence("ca.pem", "me.pem", "me.key")
+                        .doesNotContain("hunter2"));
+    }
+
+    @Test
     void appliesTheLockSettings(TestServer server, Coracle coracle) {
         starter(server)
                 .withPropertyValues("spring.application.name=shop", "coracle.locks.prefix=a.", "coracle.locks.ttl=1h")
