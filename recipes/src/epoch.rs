@@ -9,7 +9,7 @@ use crate::{Operation, barrier, election, fence, group, lock, queue, semaphore, 
 
 /// Rejects a fencing token from an earlier epoch.
 pub(crate) fn check_token(view: View<'_>, token: Revision) -> Result<(), StoreRejection> {
-    if view.epoch().starts_after(token) { Err(StoreRejection::EpochChanged(view.epoch())) } else { Ok(()) }
+    if view.predates(token, view.epoch()) { Err(StoreRejection::EpochChanged(view.epoch())) } else { Ok(()) }
 }
 
 /// Rejects an operation on a claim or delivery from an earlier epoch. The store itself checks the sessions that an

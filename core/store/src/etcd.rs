@@ -33,11 +33,11 @@ pub const MAX_LEASE_TTL: Millis = Millis(9_000_000_000_000);
 pub const TXN_RESPONSE_BYTES: usize = 24 * 1024 * 1024;
 
 /// Returns the highest target of a revision bump at time `now`. It covers every revision that a restored cluster can
-/// have reached, but does not reach into the epoch of a later restore.
+/// have reached, but does not reach into the long numbers of a later restore.
 #[must_use]
 pub fn max_bump_revision(now: Timestamp) -> Revision {
     // A restore uses the next second as its epoch. The lower bound is a second in 2001, in case the clock is wrong.
-    Epoch((now.0 / 1000 + 2).clamp(1_000_000_000, Epoch::LAST.0)).start()
+    Epoch((now.0 / 1000 + 2).clamp(1_000_000_000, Epoch::LAST.0)).long_start()
 }
 
 /// The etcd operation of one log entry.

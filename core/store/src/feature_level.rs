@@ -260,5 +260,7 @@ rules! {
         rate_limits,
         /// Schedules exist. Below, their operations are rejected as malformed.
         schedules,
+        /// A restore of this state begins an epoch with short numbers. Below, it begins one with long numbers.
+        restores_with_short_numbers,
     }
 }

@@ -19,7 +19,7 @@ use crate::ids::{Key, Millis, ResourceType, SessionId};
 use crate::mvcc::record::{Cause, ContentType, Record};
 use crate::program::Program;
 use crate::restore::epoch::Epoch;
-use crate::restore::lineage::{Lineage, PendingRestore, Predecessor};
+use crate::restore::lineage::{PendingRestore, Predecessor};
 use crate::session::claim;
 use crate::session::{self, Session};
 use crate::store::{State, Store};
@@ -65,8 +65,15 @@ impl Store {
         mut operations: Vec<Operation>,
     ) {
         let state = &mut self.state;
-        operations.extend(state.lineage.pending.take().unwrap_or_default().operations);
-        state.lineage = Lineage { predecessors, pending: Some(PendingRestore { earliest, operations }) };
+        let may_be_short = match state.lineage.pending.take() {
+            Some(pending) => {
+                operations.extend(pending.operations);
+                pending.may_be_short
+            }
+            None => state.level.restores_with_short_numbers().then_some(true),
+        };
+        state.lineage.predecessors = predecessors;
+        state.lineage.pending = Some(PendingRestore { earliest, operations, may_be_short });
         state.settings.upgrade_defaults(state.level, FeatureLevel::NEWEST);
         state.level = FeatureLevel::NEWEST;
         // A backup has no archive.
@@ -88,13 +95,16 @@ pub(crate) fn begin_pending(
     program: &dyn Program,
     epoch: Epoch,
 ) -> (EndedSessions, Vec<Reply>) {
-    let Some(PendingRestore { operations, .. }) = state.lineage.pending.take() else {
+    let Some(PendingRestore { operations, may_be_short, .. }) = state.lineage.pending.take() else {
         return (EndedSessions::default(), Vec::new());
     };
     let epoch = epoch.min(Epoch::LAST).max(state.next_epoch());
     state.restores.push((state.revision, epoch));
     state.epoch = epoch;
-    state.jump_to(epoch.start());
+    if may_be_short == Some(true) && state.revision.max(state.token) < epoch.short_start() {
+        state.lineage.short_epochs.get_or_insert_default().push(epoch);
+    }
+    state.jump_to(state.start_of(epoch));
 
     let is_of_keys = |session: &Arc<Session>| {
         session.private
@@ -131,7 +141,7 @@ pub(crate) fn begin_pending(
 
 impl State {
     fn next_epoch(&self) -> Epoch {
-        Epoch::above(self.revision.max(self.token))
+        Epoch::above(self.revision.max(self.token)).max(Epoch(self.epoch.0 + 1))
     }
 }
 

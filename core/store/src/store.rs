@@ -236,8 +236,7 @@ impl Store {
     /// If a restore lost `revision`, returns the last revision that this restore kept.
     #[must_use]
     pub fn kept_before(&self, revision: Revision) -> Option<Revision> {
-        let has_lost = |(kept, epoch): &&(Revision, Epoch)| *kept < revision && epoch.starts_after(revision);
-        self.state.restores.iter().find(has_lost).map(|(kept, _)| *kept)
+        self.state.restore_that_lost(revision).map(|(kept, _)| kept)
     }
     /// Running hash of the replicated state; equal on all nodes at equal revision.
     #[must_use]

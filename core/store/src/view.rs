@@ -75,6 +75,16 @@ impl<'a> View<'a> {
     pub fn epoch(self) -> Epoch {
         self.state.epoch
     }
+    /// Returns the revision at which the current epoch started.
+    #[must_use]
+    pub fn epoch_start(self) -> Revision {
+        self.state.start_of(self.state.epoch)
+    }
+    /// Returns whether a number was issued before `epoch`, which is the current epoch or an earlier one of this state.
+    #[must_use]
+    pub fn predates(self, number: Revision, epoch: Epoch) -> bool {
+        self.state.predates(number, epoch)
+    }
     pub(crate) fn level(self) -> FeatureLevel {
         self.state.level
     }

@@ -75,7 +75,7 @@ impl HistoryHead {
             view.get(&Key::new(RESOURCE_TYPE, HEAD)).map(|it| decoded(it)).unwrap_or_default();
         // Clients treat index 0 as absent. After a restore, skip ahead so that the indexes of lost changes are not
         // reused.
-        let start = view.epoch().start().0;
+        let start = view.epoch_start().0;
         head.index = head.index.max(start).max(1);
         head.cleared = head.cleared.max(start);
         head

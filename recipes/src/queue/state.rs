@@ -1,6 +1,6 @@
 //! The records that are stored under a queue's keys.
 
-use coracle_store::{Epoch, Millis, Revision, SessionId, Timestamp};
+use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
 use super::dropped::DroppedCount;
@@ -258,7 +258,7 @@ impl QueueHead {
     }
 
     /// Returns the number of the next generation.
-    pub fn next_generation(&self, epoch: Epoch) -> u64 {
-        self.generation.max(epoch.start().0) + 1
+    pub fn next_generation(&self, epoch_start: Revision) -> u64 {
+        self.generation.max(epoch_start.0) + 1
     }
 }

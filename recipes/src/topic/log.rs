@@ -239,11 +239,11 @@ impl<'n> TopicHandle<'n> {
 
     /// Appends messages as one publish.
     pub fn append(&self, txn: &mut Txn<'_>, log: &mut TopicState, drafts: Vec<NewTopicMessage>) {
-        let (revision, epoch) = (txn.revision(), txn.view().epoch());
+        let (revision, epoch, epoch_start) = (txn.revision(), txn.view().epoch(), txn.view().epoch_start());
         // After a restore, skip ahead: the old cluster may already have assigned the next seqs.
-        if log.last_seq < epoch.start().0 {
+        if log.last_seq < epoch_start.0 {
             log.epoch_jumps.get_or_insert_default().push((log.last_seq, epoch));
-            log.last_seq = epoch.start().0;
+            log.last_seq = epoch_start.0;
         }
         let newest =
             txn.view().scan(RESOURCE_TYPE, global_key(ORDER, &revision.0.to_be_bytes()).name()).next_back();

@@ -243,7 +243,7 @@ pub fn kept_before(view: View<'_>, topic: &str, seq: u64) -> Option<u64> {
     let topic = TopicHandle::new(topic);
     let log = topic.log(view).unwrap_or_else(|| topic.initial_state(view));
     let mut leaps = log.epoch_jumps.into_iter().flatten().chain([(log.last_seq, view.epoch())]);
-    leaps.find(|(kept, epoch)| *kept < seq && epoch.starts_after(Revision(seq))).map(|(kept, _)| kept)
+    leaps.find(|(kept, epoch)| *kept < seq && view.predates(Revision(seq), *epoch)).map(|(kept, _)| kept)
 }
 
 /// Returns the position before all retained messages of a subject.

@@ -227,8 +227,8 @@ fn a_restore_keeps_the_tree_and_gives_no_index_again() {
     assert_eq!(etcd_v2::find(driver.store.view(), &before.path).ok(), before.node);
     assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared(..))));
     driver.wait(1_000);
-    let expired = recalled(&driver, epoch.start().0 + 1).unwrap();
-    assert_eq!((expired[0].action, expired[0].index), (Action::Expire, epoch.start().0 + 1));
+    let expired = recalled(&driver, epoch.long_start().0 + 1).unwrap();
+    assert_eq!((expired[0].action, expired[0].index), (Action::Expire, epoch.long_start().0 + 1));
 }
 
 #[test]

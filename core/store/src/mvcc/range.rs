@@ -23,7 +23,7 @@ impl State {
     pub(crate) fn compacted_error(&self, at: Revision) -> HistoryError {
         if at >= self.compacted {
             HistoryError::Archived
-        } else if self.epoch.starts_after(at) {
+        } else if self.predates(at, self.epoch) {
             HistoryError::BeforeRestore(self.epoch)
         } else {
             HistoryError::Compacted(self.compacted)

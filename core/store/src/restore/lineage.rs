@@ -15,6 +15,9 @@ pub(crate) struct Lineage {
     pub predecessors: Vec<Predecessor>,
     #[n(1)]
     pub pending: Option<PendingRestore>,
+    /// The epochs of this state that have short numbers.
+    #[n(2)]
+    pub short_epochs: Option<Vec<Epoch>>,
 }
 
 /// A cluster that this state was restored or recovered from.
@@ -53,6 +56,10 @@ pub(crate) struct PendingRestore {
     /// Applied as soon as the epoch has begun.
     #[n(1)]
     pub operations: Vec<Operation>,
+    /// Whether the epoch may have short numbers. It may not if an older version can restore the same source, because
+    /// that cluster may have issued long ones.
+    #[n(2)]
+    pub may_be_short: Option<bool>,
 }
 
 impl Store {

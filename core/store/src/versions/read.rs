@@ -125,8 +125,8 @@ impl<'a> Versions<'a> {
         if revision > self.0.revision {
             return Err(Rejection::FutureRevision(self.0.revision));
         }
-        match self.0.restores.iter().find(|(kept, it)| *kept < revision && it.starts_after(revision)) {
-            Some((_, epoch)) => Err(Rejection::EpochChanged(*epoch)),
+        match self.0.restore_that_lost(revision) {
+            Some((_, epoch)) => Err(Rejection::EpochChanged(epoch)),
             None => Ok(()),
         }
     }

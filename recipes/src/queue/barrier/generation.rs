@@ -25,7 +25,7 @@ impl QueueTxn<'_, '_> {
         match self.txn.get(&self.keys.generation(slot)) {
             Some(record) => decoded(&record.value),
             None => Generation {
-                number: self.head.next_generation(self.txn.view().epoch()),
+                number: self.head.next_generation(self.txn.view().epoch_start()),
                 missing: self.head.declared,
                 ..Generation::default()
             },
@@ -46,7 +46,7 @@ impl QueueTxn<'_, '_> {
     /// Renumbers the filling generation after a restore, because the old cluster may already have released it.
     pub fn renumber_generation(&mut self) {
         if let Some(filling) = self.stored_generation(self.head.filling) {
-            let number = self.head.next_generation(self.txn.view().epoch());
+            let number = self.head.next_generation(self.txn.view().epoch_start());
             self.save_generation(self.head.filling, &Generation { number, ..filling });
         }
     }

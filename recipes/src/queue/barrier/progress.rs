@@ -54,7 +54,7 @@ pub fn progress(view: View<'_>, queue: &str) -> Option<BarrierProgress> {
     let barrier = with_large_fields(view, &keys, read::config(view, &keys, queue)).barrier?;
     let head = head(view, &keys);
     let filling = generation(view, &keys, head.filling).unwrap_or_else(|| Generation {
-        number: head.next_generation(view.epoch()),
+        number: head.next_generation(view.epoch_start()),
         missing: head.declared,
         ..Generation::default()
     });

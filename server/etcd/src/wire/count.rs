@@ -45,6 +45,7 @@ pub trait Counted {
 }
 
 impl Counted for bool {}
+impl Counted for f64 {}
 impl Counted for i32 {}
 impl Counted for i64 {}
 impl Counted for u32 {}

@@ -135,6 +135,21 @@ impl Json for i32 {
     }
 }
 
+/// Reads only what is written as a floating-point number. Any other value is zero.
+impl Json for f64 {
+    fn write(&self, out: &mut Vec<u8>, _: &[&str]) {
+        out.extend_from_slice(Value::from(*self).to_string().as_bytes());
+    }
+
+    fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
+        Ok(value.as_f64().filter(|_| value.is_f64()).unwrap_or_default())
+    }
+
+    fn is_zero(&self) -> bool {
+        *self == 0.0
+    }
+}
+
 impl Json for bool {
     fn write(&self, out: &mut Vec<u8>, _: &[&str]) {
         out.extend_from_slice(if *self { b"true" } else { b"false" });

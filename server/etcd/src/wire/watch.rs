@@ -20,6 +20,8 @@ messages! {
         6 prev_kv: bool = [bool];
         7 watch_id: i64 = [int64];
         8 fragment: bool = [bool];
+        // Not a field of etcd: `start_revision` again, if JSON has it as a floating-point number.
+        1000 float_start_revision "start_revision": f64 = [double];
     }
     WatchCancelRequest {
         1 watch_id: i64 = [int64];

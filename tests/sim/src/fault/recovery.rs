@@ -130,7 +130,9 @@ fn is_past_ttl(ledger: &Ledger, message: &Record, made: &RestoreReport) -> bool 
 fn check_claims_ended(made: &RestoreReport, store: &Store) -> Verdict {
     let view = store.view();
     ensure!(
-        made.epoch.starts_after(made.revision.next()) && store.revision() >= made.epoch.start(),
+        store.epoch() >= made.epoch
+            && view.predates(made.revision.next(), store.epoch())
+            && store.revision() >= view.epoch_start(),
         "R2",
         "",
         "{made:?}"

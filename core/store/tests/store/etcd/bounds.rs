@@ -20,8 +20,8 @@ fn sessions_end_behind_the_last_id_also_in_the_past() {
 fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
     let (mut node, epoch) = (Node::new(), Epoch(1_800_000_000));
     node.now = epoch.0 * 1000;
-    assert!(node.ask(EtcdCommand::BumpRevision(Revision(epoch.start().0 + 5))).result.is_ok());
-    assert!(node.ask(EtcdCommand::BumpRevision(Epoch(epoch.0 + 10).start())).result.is_err());
+    assert!(node.ask(EtcdCommand::BumpRevision(Revision(epoch.long_start().0 + 5))).result.is_ok());
+    assert!(node.ask(EtcdCommand::BumpRevision(Epoch(epoch.0 + 10).long_start())).result.is_err());
 }
 
 #[test]
