@@ -344,6 +344,21 @@ impl Coracle {
         Ok(self.send(call).await?.body)
     }
 
+    /// Reads a path of etcd's v2 API, or with `form` writes it. For `coracle import-etcd`.
+    ///
+    /// # Errors
+    /// As for any request.
+    #[doc(hidden)]
+    pub async fn call_etcd_v2(&self, path: &str, form: Option<Bytes>) -> Result<Bytes, Error> {
+        let call = match form {
+            Some(form) => {
+                ApiCall::write(reqwest::Method::PUT, path).body(form, "application/x-www-form-urlencoded")
+            }
+            None => ApiCall::get(path).flag("recursive", true).flag("quorum", true),
+        };
+        Ok(self.send(call).await?.body)
+    }
+
     pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {
         match self.trace {
             Some(trace) => call.header("traceparent", trace.to_string()),

@@ -1,14 +1,17 @@
 //! This crate reads and writes etcd's database file, `member/snap/db`. A snapshot is that file followed by its SHA-256.
 //!
-//! It handles only the current keys and leases. It does not handle history, users or members, and does not depend on
-//! the rest of Coracle.
+//! It handles the current keys and leases, and reads users and roles. It does not handle history or members, and does
+//! not depend on the rest of Coracle.
 
 mod bolt;
 pub mod read;
 mod schema;
 mod write;
 
+use std::collections::BTreeMap;
+
 pub use read::read;
+pub use schema::Permission;
 pub use write::SnapshotChunks;
 
 /// A key with its value, owned or borrowed.
@@ -46,8 +49,17 @@ pub struct SnapshotContents<K = KeyEntry> {
     /// The keys that were deleted at exactly this revision. A watch can start there and must see them.
     pub deleted: Vec<Vec<u8>>,
     pub leases: Vec<Lease>,
-    /// Whether the file that was read has users. The users themselves are neither read nor written.
-    pub has_users: bool,
+    /// They are read, but not written.
+    pub access: AccessControl,
+}
+
+/// Users and roles, without passwords.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AccessControl {
+    /// The roles of each user.
+    pub users: BTreeMap<String, Vec<String>>,
+    /// The permissions of each role.
+    pub roles: BTreeMap<String, Vec<Permission>>,
 }
 
 /// The reason why a file cannot be read.

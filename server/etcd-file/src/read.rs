@@ -7,7 +7,7 @@ use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use crate::bolt::{BoltBucket, BoltReader};
-use crate::schema::{self, KeyValue, LeaseRecord, RevisionKey};
+use crate::schema::{self, KeyValue, LeaseRecord, RevisionKey, RoleRecord, UserRecord};
 use crate::{Error, Lease, SnapshotContents};
 
 const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
@@ -20,7 +20,7 @@ pub fn is_snapshot(length: u64) -> bool {
     length % SECTOR_BYTES == CHECKSUM_BYTES
 }
 
-/// Reads all leases, and the keys that start with `prefix` in key order.
+/// Reads all leases, users and roles, and the keys that start with `prefix` in key order.
 ///
 /// # Errors
 /// If the file is not an etcd snapshot or database, or is truncated or damaged. Without a checksum, damage inside a
@@ -58,8 +58,16 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
         Ok(())
     })?;
     if let Ok(users) = bucket(schema::USERS) {
-        database.rows(users, |_| {
-            contents.has_users = true;
+        database.rows(users, |row| {
+            let user = UserRecord::decode(row.value).map_err(|_| "a user cannot be decoded")?;
+            contents.access.users.insert(user.name, user.roles);
+            Ok(())
+        })?;
+    }
+    if let Ok(roles) = bucket(schema::ROLES) {
+        database.rows(roles, |row| {
+            let role = RoleRecord::decode(row.value).map_err(|_| "a role cannot be decoded")?;
+            contents.access.roles.insert(role.name, role.permissions);
             Ok(())
         })?;
     }

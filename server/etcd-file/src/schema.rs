@@ -9,8 +9,9 @@ pub const KEYS: &[u8] = b"key";
 /// The bucket of leases, each stored under its big-endian ID.
 pub const LEASES: &[u8] = b"lease";
 pub const META: &[u8] = b"meta";
-/// The bucket of users. It is one of [`OTHER_BUCKETS`].
+/// The buckets of users and of roles. They are among [`OTHER_BUCKETS`].
 pub const USERS: &[u8] = b"authUsers";
+pub const ROLES: &[u8] = b"authRoles";
 /// The other buckets that etcd expects to exist.
 pub const OTHER_BUCKETS: [&str; 7] =
     ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
@@ -90,4 +91,34 @@ pub struct LeaseRecord {
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl: i64,
+}
+
+/// A value in the [`USERS`] bucket, without its password hash.
+#[derive(Message)]
+pub struct UserRecord {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, repeated, tag = "3")]
+    pub roles: Vec<String>,
+}
+
+/// A value in the [`ROLES`] bucket.
+#[derive(Message)]
+pub struct RoleRecord {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: Vec<Permission>,
+}
+
+/// A role's access to a key, or to a range of keys.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Permission {
+    /// 0 is read, 1 is write, and 2 is both.
+    #[prost(int32, tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub range_end: Vec<u8>,
 }

@@ -50,8 +50,13 @@ fn reads_current_keys_from_etcd_snapshot_and_database() {
     keys.extend((100..220).map(numbered));
     keys.extend([entry(b"thrice", b"3", [2, 7, 3, 0]), entry(b"\xff\xfe", b"\x01\xff", [10, 10, 1, 0])]);
     let leases = vec![Lease { id: 1, ttl: 3600 }, Lease { id: 2, ttl: 7200 }];
-    let expected =
-        SnapshotContents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases, has_users: false };
+    let expected = SnapshotContents {
+        revision: 17,
+        keys,
+        deleted: vec![b"gone".to_vec()],
+        leases,
+        ..Default::default()
+    };
     assert_eq!(all(ETCD_SNAPSHOT).unwrap(), expected);
 
     let mut database = without_checksum(ETCD_SNAPSHOT);
@@ -76,7 +81,8 @@ fn written_snapshots_round_trip() {
         });
         let leases = (1..=count).chain([-1]).map(|id| Lease { id, ttl: 5 + id }).collect();
         let deleted = (0..count % 3).map(|n| format!("deleted/{n}").into_bytes()).collect();
-        let contents = SnapshotContents { revision, keys: keys.collect(), deleted, leases, has_users: false };
+        let contents =
+            SnapshotContents { revision, keys: keys.collect(), deleted, leases, ..Default::default() };
         assert!(all(&written(contents.clone())).unwrap() == contents, "count={count} bytes={bytes}");
     }
 }

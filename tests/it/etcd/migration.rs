@@ -2,6 +2,7 @@
 //! running etcd; `tests/etcd/moving` uses a real one.
 
 mod interceptor;
+mod other_data;
 mod snapshot;
 
 use std::collections::BTreeMap;

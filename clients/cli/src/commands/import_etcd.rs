@@ -1,11 +1,14 @@
-//! The `import-etcd` command, which imports keys and leases from a running etcd or an etcd snapshot.
+//! The `import-etcd` command, which imports keys, leases, users and roles from a running etcd or an etcd snapshot.
 //!
 //! The whole source is read and compared with the destination first, so that conflicts and oversized keys fail the
 //! import before its first write.
 
+mod access;
 mod gateway;
+mod left_behind;
 mod plan;
 mod source;
+mod v2;
 mod wire;
 mod write;
 
@@ -15,6 +18,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use self::gateway::GatewayClient;
+use self::left_behind::LeftBehind;
 use self::plan::ImportPlan;
 use self::source::ImportSource;
 use crate::support::bytes_arg::{bytes, readable, warn_no_keys};
@@ -31,7 +35,8 @@ Keys keep their values and leases. Leases keep their IDs and TTLs, and each TTL 
 first raised above the source's; keys get new revisions and version 1. Nothing is deleted, and only keys that \
 differ are written, so it is safe to repeat an interrupted import. All keys are held in memory during the import.
 
-History, users and v2 API keys are not imported. For the full migration procedure, see \
+The summary says whether the import is complete, and names what it left behind. History and passwords are never \
+imported. For the full migration procedure, see \
 /docs/migration/import-from-etcd on any node.";
 
 /// The maximum number of keys that are listed for each kind of problem.
@@ -39,6 +44,7 @@ const MAX_LISTED_KEYS: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct ImportEtcdArgs {
     /// Source to import: etcd URLs separated by commas, a file from `etcdctl snapshot save`, or a stopped member's
     /// data directory or its member/snap/db file
@@ -53,6 +59,12 @@ pub struct ImportEtcdArgs {
     /// Skip keys that, with their value, do not fit into a 1.5 MiB request, instead of aborting the import
     #[arg(long)]
     skip_too_large: bool,
+    /// Also import users and roles, without passwords; existing ones gain the source's roles and permissions
+    #[arg(long)]
+    users: bool,
+    /// Also import the keys of the v2 API, from a running etcd
+    #[arg(long)]
+    v2: bool,
     /// Read and compare, but change nothing
     #[arg(long)]
     dry_run: bool,
@@ -75,6 +87,13 @@ struct EtcdImportSummary {
     bytes: u64,
     source_revision: i64,
     revision: i64,
+    /// The numbers of imported users, roles, and v2 keys and directories.
+    users: usize,
+    roles: usize,
+    v2_keys: usize,
+    /// Whether `left_behind` is empty.
+    complete: bool,
+    left_behind: LeftBehind,
 }
 
 pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Failure> {
@@ -87,13 +106,15 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         (ImportSource::from_args(&args.source, &args.access, connection)?, bytes(&args.prefix));
     let here = GatewayClient::for_coracle(connection.client()?);
     let before = here.revision(prefix).await?;
-    let contents = source.read(prefix).await?;
+    let mut contents = source.read(prefix).await?;
     if contents.keys.is_empty() {
         warn_no_keys(prefix);
     }
-    if contents.has_users {
-        report!("coracle: warning: the source's users and roles are not imported: recreate them in Coracle");
-    }
+    let mut left_behind = LeftBehind::default();
+    let access =
+        access::read(&source, std::mem::take(&mut contents.access), args.users, &mut left_behind).await?;
+    let v2 = v2::read(&source, prefix, args.v2, &mut left_behind).await?;
+    let v2 = v2::V2Plan::build(v2, &here).await?;
     let (keys, source_revision) = (contents.keys.len(), contents.revision);
     let plan = ImportPlan::build(contents, &here, prefix).await?;
 
@@ -106,11 +127,12 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         );
         return Err(Failure::Exit(ERROR));
     }
-    if !plan.conflicts.is_empty() && !args.overwrite {
+    let conflicts = plan.conflicts.len() + v2.conflicts.len();
+    if conflicts > 0 && !args.overwrite {
         report_keys("already exists with a different value or lease", &plan.conflicts);
+        report_keys("already exists in the v2 API with a different value", &v2.conflicts);
         report!(
-            "coracle: nothing was imported; use --overwrite to replace the {} conflicting key(s)",
-            plan.conflicts.len()
+            "coracle: nothing was imported; use --overwrite to replace the {conflicts} conflicting key(s)"
         );
         return Err(Failure::Exit(CONDITION_FAILED));
     }
@@ -123,11 +145,17 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     } else {
         write::write_plan(&here, &plan).await?
     };
+    let (v2_keys, (users, roles)) = if args.dry_run {
+        (v2.total, (access.users.len(), access.roles.len()))
+    } else {
+        (v2.write(&here, &mut left_behind).await?, access::write(&here, &access, &mut left_behind).await?)
+    };
     if let Some(now) = source.revision(prefix).await.filter(|now| *now > source_revision) {
-        report!(
-            "coracle: warning: etcd has been written to since it was read: read={source_revision} now={now}"
-        );
+        let reason = format!("etcd has been written to since it was read: read={source_revision} now={now}");
+        left_behind.add_unnamed("later writes", reason);
     }
+    left_behind.add("keys", "they are too large", plan.too_large.iter().map(|key| readable(key)));
+    left_behind.report();
     let (too_large, lease_ended) = (plan.too_large.len(), plan.lease_ended.len());
     let summary = EtcdImportSummary {
         keys,
@@ -140,12 +168,17 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         bytes: written.bytes,
         source_revision,
         revision: here.revision(prefix).await?,
+        users,
+        roles,
+        v2_keys,
+        complete: left_behind.is_empty(),
+        left_behind,
     };
     connection.output().item(&summary, &summary.fields())
 }
 
 impl EtcdImportSummary {
-    fn fields(&self) -> [(&'static str, String); 10] {
+    fn fields(&self) -> [(&'static str, String); 14] {
         [
             ("keys", self.keys.to_string()),
             ("written", self.written.to_string()),
@@ -157,6 +190,10 @@ impl EtcdImportSummary {
             ("bytes", human_bytes(self.bytes)),
             ("source revision", self.source_revision.to_string()),
             ("revision", self.revision.to_string()),
+            ("users", self.users.to_string()),
+            ("roles", self.roles.to_string()),
+            ("v2 keys", self.v2_keys.to_string()),
+            ("complete", if self.complete { "yes" } else { "no: see the warnings" }.to_owned()),
         ]
     }
 }

@@ -75,7 +75,7 @@ fn contents(EtcdDump { revision, keys, change, ttls }: EtcdDump) -> SnapshotCont
         keys,
         deleted: deleted.map(|event| event.key.name().to_vec()).collect(),
         leases: leases.collect(),
-        has_users: false,
+        access: coracle_etcd_file::AccessControl::default(),
     }
 }
 

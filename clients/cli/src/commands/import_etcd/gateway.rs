@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use coracle_client::api::Problem;
 use coracle_client::{Coracle, Error};
 use coracle_etcd_file::KeyEntry;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::wire::{GatewayResponse, base64};
 use crate::support::exit::{CONDITION_FAILED, Failure, exit_code};
@@ -78,12 +78,29 @@ impl GatewayClient {
         Ok(self.call("/v3/kv/range", request.to_string()).await?.header.revision)
     }
 
-    /// Whether the server is known to have users. A denied request counts, since only a server with users denies it.
-    pub async fn has_users(&self) -> bool {
-        const PATH: &str = "/v3/auth/user/list";
-        match self.send(PATH, "{}".into()).await {
-            Ok(body) => self.parse(PATH, &body).is_ok_and(|response| !response.users.is_empty()),
-            Err(error) => matches!(error, Error::Problem(it) if message(&it).ends_with("permission denied")),
+    /// Like [`Self::call`], but returns the server's message if it rejects the request, which a retry would not change.
+    pub async fn try_call(
+        &self,
+        path: &str,
+        json: &Value,
+    ) -> Result<Result<GatewayResponse, String>, Failure> {
+        match self.send(path, json.to_string()).await {
+            Ok(body) => self.parse(path, &body).map(Ok),
+            Err(Error::Problem(problem)) if is_rejection(&problem) => Ok(Err(message(&problem).to_owned())),
+            Err(error) => Err(self.failure(&error, path)),
+        }
+    }
+
+    /// Lists a path of the v2 API, or with `form` writes it. The inner error is the status and message of a rejection.
+    pub async fn call_v2(
+        &self,
+        path: &str,
+        form: Option<String>,
+    ) -> Result<Result<Vec<u8>, (u16, String)>, Failure> {
+        match self.client.call_etcd_v2(path, form.map(Into::into)).await {
+            Ok(body) => Ok(Ok(body.into())),
+            Err(Error::Problem(it)) if is_rejection(&it) => Ok(Err((it.status, message(&it).to_owned()))),
+            Err(error) => Err(self.failure(&error, "/v2/keys")),
         }
     }
 
@@ -228,11 +245,15 @@ pub fn of_etcd(error: &Error) -> String {
         .fold(error.to_string(), |error_text, (ours, theirs)| error_text.replace(ours, theirs))
 }
 
+fn is_rejection(problem: &Problem) -> bool {
+    problem.status < 500 && problem.status != 429
+}
+
 fn needs_authentication(problem: &Problem) -> bool {
     let has_suffix = |words: &&str| message(problem).ends_with(words);
     ["user name is empty", "invalid auth token", "revision of auth store is old"].iter().any(has_suffix)
 }
 
 fn message(problem: &Problem) -> &str {
-    problem.extra.get("message").and_then(serde_json::Value::as_str).unwrap_or(&problem.detail)
+    problem.extra.get("message").and_then(Value::as_str).unwrap_or(&problem.detail)
 }

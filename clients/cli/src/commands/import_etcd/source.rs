@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coracle_client::api::Span;
 use coracle_client::{Coracle, TlsOptions};
-use coracle_etcd_file::{Lease, SnapshotContents};
+use coracle_etcd_file::{AccessControl, Lease, SnapshotContents};
 use futures::{StreamExt, TryStreamExt};
 
 use super::gateway::{GatewayClient, of_etcd};
@@ -183,6 +183,6 @@ async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<Snap
         keys,
         deleted: Vec::new(),
         leases,
-        has_users: gateway.has_users().await,
+        access: AccessControl::default(),
     })
 }

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use coracle_etcd_file::KeyEntry;
+use coracle_etcd_file::{KeyEntry, Permission};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -29,6 +29,35 @@ pub struct GatewayResponse {
     pub token: String,
     #[serde(default)]
     pub users: Vec<String>,
+    #[serde(default)]
+    pub roles: Vec<String>,
+    #[serde(default)]
+    pub perm: Vec<GatewayPermission>,
+}
+
+#[derive(Deserialize)]
+pub struct GatewayPermission {
+    #[serde(default, rename = "permType")]
+    kind: PermissionKind,
+    #[serde(default, deserialize_with = "bytes")]
+    key: Vec<u8>,
+    #[serde(default, deserialize_with = "bytes")]
+    range_end: Vec<u8>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum PermissionKind {
+    #[default]
+    Read,
+    Write,
+    ReadWrite,
+}
+
+impl From<GatewayPermission> for Permission {
+    fn from(GatewayPermission { kind, key, range_end }: GatewayPermission) -> Self {
+        Self { kind: kind as i32, key, range_end }
+    }
 }
 
 #[derive(Deserialize)]
