@@ -10,6 +10,7 @@ mod cluster {
     mod join;
 }
 mod process {
+    mod etcd_flags;
     mod signals;
     mod startup;
 }

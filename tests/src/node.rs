@@ -33,6 +33,8 @@ pub struct Node {
     variables: Vec<(String, String)>,
     /// The binary to run instead of the one under test.
     pub program: Option<PathBuf>,
+    /// Whether to run `coracle etcd` instead of `coracle serve`.
+    pub has_etcd_flags: bool,
     process: Option<Child>,
     http: HttpClient,
 }
@@ -53,6 +55,7 @@ impl Node {
             arguments: Vec::new(),
             variables: Vec::new(),
             program: None,
+            has_etcd_flags: false,
             process: None,
             http: HttpClient::new(&format!("http://127.0.0.1:{listen}")),
         }
@@ -137,10 +140,17 @@ impl Node {
     /// Returns the arguments with which `coracle` is started.
     #[must_use]
     pub fn command_line(&self) -> Vec<OsString> {
-        let mut line: Vec<OsString> = vec!["serve".into(), "--name".into(), (&self.name).into()];
-        line.extend(["--data".into(), self.data.clone().into()]);
-        line.extend(["--listen".into(), self.address().into()]);
-        line.extend(["--peer-listen".into(), self.peer_address().into()]);
+        let (command, data, addresses) = if self.has_etcd_flags {
+            let peer = format!("http://{}", self.peer_address());
+            let peer =
+                ["--listen-peer-urls", "--initial-advertise-peer-urls"].map(|flag| (flag, peer.clone()));
+            ("etcd", "--data-dir", [&[("--listen-client-urls", self.url())], &peer[..]].concat())
+        } else {
+            ("serve", "--data", vec![("--listen", self.address()), ("--peer-listen", self.peer_address())])
+        };
+        let mut line: Vec<OsString> = vec![command.into(), "--name".into(), (&self.name).into()];
+        line.extend([data.into(), self.data.clone().into()]);
+        line.extend(addresses.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
         line.extend(self.arguments.iter().cloned());
         line
     }

@@ -18,7 +18,7 @@ use crate::commands::recipes::{
     barrier, counter, election, fence, group, latch, lock, queue, rate, schedule, semaphore, service, topic,
 };
 use crate::commands::snapshot::{self, restore};
-use crate::commands::{auth, bench, cert, dev, events, history, import_etcd, kv, serve, session, txn};
+use crate::commands::{auth, bench, cert, dev, etcd, events, history, import_etcd, kv, serve, session, txn};
 use crate::support::connection::Connection;
 use crate::support::dash_values;
 
@@ -71,6 +71,8 @@ impl Args {
 pub enum Command {
     /// Run a server node
     Serve(serve::ServeArgs),
+    /// Run a server node with etcd's flags, variables or configuration file
+    Etcd(etcd::EtcdArgs),
     /// Run a local development cluster; Ctrl-C stops it
     Dev(dev::DevArgs),
     /// Create and revoke TLS certificates, and generate the peer secret
@@ -152,7 +154,7 @@ pub enum Command {
     /// Save, verify and restore backups
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Import keys and leases from a running etcd or an etcd snapshot
+    /// Import keys, leases, users and roles from a running etcd or an etcd snapshot
     ImportEtcd(import_etcd::ImportEtcdArgs),
     /// Check whether a node is ready to serve requests; exits with code 5 if not
     #[command(after_help = ready::HELP)]
@@ -193,6 +195,7 @@ impl Command {
         matches!(
             self,
             Self::Serve(_)
+                | Self::Etcd(_)
                 | Self::Dev(_)
                 | Self::Cert(_)
                 | Self::Snapshot(

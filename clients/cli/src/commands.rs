@@ -5,6 +5,7 @@ pub(crate) mod bench;
 pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod dev;
+pub(crate) mod etcd;
 pub(crate) mod events;
 pub(crate) mod history;
 pub(crate) mod import_etcd;

@@ -23,7 +23,8 @@ use crate::support::connection::Connection;
 use crate::support::exit::Failure;
 
 fn main() -> ExitCode {
-    match supervisor::run_as_helper().unwrap_or_else(|| run(Args::parse_or_exit())) {
+    let result = supervisor::run_as_helper().or_else(commands::etcd::run_if_requested);
+    match result.unwrap_or_else(|| run(Args::parse_or_exit())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
@@ -99,13 +100,16 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::Hash => commands::cluster::maintenance::hash(connection).await,
         Command::Bench(bench) => commands::bench::run(connection, bench).await,
         Command::Version => commands::cluster::version(connection).await,
-        Command::Serve(_) | Command::Cert(_) | Command::Completion { .. } => unreachable!(),
+        Command::Serve(_) | Command::Etcd(_) | Command::Cert(_) | Command::Completion { .. } => {
+            unreachable!()
+        }
     }
 }
 
 fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(serve) => commands::serve::run(&serve),
+        Command::Etcd(_) => Err(Failure::Usage("`coracle etcd` takes no options before its name".into())),
         Command::Dev(dev) if dev.fixture => commands::dev::fixture::run(),
         Command::Cert(cert) => commands::cert::run(connection.output(), cert),
         Command::Completion { shell } => {

@@ -155,6 +155,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
         let is_by_name = ["cluster delete", "cluster promote", "cluster transfer"];
         let is_local = [
             "serve",
+            "etcd",
             "dev",
             "completion",
             "recover",
@@ -180,6 +181,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             }
             "completion" => Some("coracle completion bash".to_owned()),
             "serve" => Some("coracle serve --print-config".to_owned()),
+            "etcd" => Some("coracle etcd --print-config".to_owned()),
             "dev" => Some(format!("coracle dev --data '{}'", txn.display())),
             "recover" => Some(format!("coracle recover --from '{0}' --data '{0}'", txn.display())),
             "snapshot restore" => Some(format!("coracle snapshot restore '{0}' --data '{0}'", txn.display())),

@@ -38,13 +38,28 @@ pub struct Member {
     /// When the member announced these addresses. The later of two announcements wins.
     #[n(4)]
     pub since: Option<Timestamp>,
+    /// Set on a reserved member that must not request promotion when it joins.
+    #[n(5)]
+    pub joins_as_learner: Option<bool>,
 }
 
 impl Member {
     /// Creates a member from its configured name and addresses, without a key.
     #[must_use]
     pub fn new(name: impl Into<String>, peer: impl Into<String>, client: impl Into<String>) -> Self {
-        Self { name: name.into(), peer: peer.into(), client: client.into(), key: None, since: None }
+        Self { name: name.into(), peer: peer.into(), client: client.into(), ..Self::default() }
+    }
+
+    /// Creates a member that is known only by its address, as etcd's tools add it. The address serves as its name until
+    /// a node joins in its place.
+    #[must_use]
+    pub fn reserved(peer: &str, joins_as_learner: bool) -> Self {
+        Self { joins_as_learner: joins_as_learner.then_some(true), ..Self::new(peer, peer, "") }
+    }
+
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.name == self.peer
     }
 }
 

@@ -5,6 +5,7 @@
 //! serializable read. A Coracle node may respond sooner. It therefore remembers the newest revision that it has
 //! returned, and such requests wait until it has applied that revision.
 
+pub mod calls;
 pub mod concurrency;
 pub mod dump;
 mod gap;
@@ -43,6 +44,7 @@ pub struct EtcdState {
     pub watches: ConcurrencyLimit,
     /// Watches that were canceled because their next revision was no longer in the history.
     pub compacted_watches: AtomicU64,
+    pub calls: calls::CallCounts,
 }
 
 impl EtcdState {
@@ -53,6 +55,12 @@ impl EtcdState {
     }
 }
 
+/// The revision at which the current epoch started, or 0 if the cluster was never restored.
+#[must_use]
+pub fn epoch_start(app: &App) -> Revision {
+    app.node.read(|store| store.view().epoch_start())
+}
+
 impl Default for EtcdState {
     fn default() -> Self {
         Self {
@@ -60,6 +68,7 @@ impl Default for EtcdState {
             has_had_leader: AtomicBool::new(false),
             watches: ConcurrencyLimit::new(MAX_WATCHES),
             compacted_watches: AtomicU64::new(0),
+            calls: calls::CallCounts::default(),
         }
     }
 }

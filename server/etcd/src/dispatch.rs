@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::auth::{self, EtcdCaller, EtcdEndpoint, MethodAccess};
 use crate::call::{EncodedRequests, EncodedResponses, EtcdCall, GrpcResult, MessageEncoding, OrStatus};
+use crate::counted_call::CountedCall;
 use crate::methods::{EtcdMethod, MethodHandler};
 use crate::request_body::{BodyReservation, REJECTED_BODY_TIMEOUT};
 use crate::services::watch;
@@ -74,17 +75,18 @@ impl IncomingCall {
     pub async fn serve(self, input: impl CallBody) -> GrpcResult<CallResponse> {
         let Self { method, needs_leader, deadline, .. } = self;
         let app = self.client.app.clone();
+        let counted = CountedCall::start(&app, method);
         let reword = move |status| {
             let status = if method.is_retryable() { errors::retry_overload(status) } else { status };
             let resumes = method.error_ends_stream() && !(needs_leader && etcd::has_lost_leader(&app));
             if resumes { errors::retry_no_leader(status) } else { status }
         };
-        match deadline::call(deadline, std::pin::pin!(self.admit(input))).await {
+        counted.finish(match deadline::call(deadline, std::pin::pin!(self.admit(input))).await {
             Ok(CallResponse::Stream(responses)) => {
                 Ok(CallResponse::Stream(deadline::stream(deadline, responses.map_err(reword).boxed())))
             }
             other => other.map_err(reword),
-        }
+        })
     }
 
     async fn admit(self, input: impl CallBody) -> GrpcResult<CallResponse> {
@@ -145,6 +147,7 @@ async fn run(
     input: impl CallBody,
     is_queued: bool,
 ) -> GrpcResult<CallResponse> {
+    let counts = method.counts(&call.app);
     let count_stream = || {
         let kind = if method.releases_or_renews() { UsageKind::Renewals } else { UsageKind::Stream };
         client.auth.count_usage(&client.app, kind).or_status()
@@ -152,6 +155,7 @@ async fn run(
     match method.run {
         MethodHandler::Unary(run) => {
             let request = receive(&mut call, input, is_queued).await?;
+            counts.received(request.len());
             let response = run(call, request);
             if !method.waits() {
                 return response.map_ok(CallResponse::Unary).await;
@@ -160,11 +164,13 @@ async fn run(
         }
         MethodHandler::ServerStreaming(run) => {
             let request = receive(&mut call, input, is_queued).await?;
+            counts.received(request.len());
             count_stream()?;
             run(call, request).await.map(CallResponse::Stream)
         }
         MethodHandler::Bidirectional(run) => {
-            count_stream().and_then(|()| run(call, input.message_stream())).map(CallResponse::Stream)
+            let requests = input.message_stream().inspect_ok(move |request| counts.received(request.len()));
+            count_stream().and_then(|()| run(call, requests.boxed())).map(CallResponse::Stream)
         }
     }
 }

@@ -4,6 +4,7 @@
 
 mod auth;
 mod call;
+mod counted_call;
 mod deadline;
 mod dispatch;
 mod errors;

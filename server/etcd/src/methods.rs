@@ -2,7 +2,11 @@
 //!
 //! A row that names no access requires an administrator.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use coracle_app::App;
+use coracle_app::etcd::calls::MethodCounts;
 use coracle_store::auth::Verb::{Configure, Read};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -121,6 +125,18 @@ methods! {
     "/etcdserverpb.Auth/RoleGrantPermission" "/v3/auth/role/grant" unary roles::grant;
     "/etcdserverpb.Auth/RoleRevokePermission" "/v3/auth/role/revoke" unary roles::revoke;
     "" "/v3/coracle/leap" unary kv::bump_revision;
+}
+
+impl EtcdMethod {
+    /// This node's counters for the method.
+    pub fn counts(&self, app: &App) -> Arc<MethodCounts> {
+        let kind = match self.run {
+            MethodHandler::Unary(_) => "unary",
+            MethodHandler::ServerStreaming(_) => "server_stream",
+            MethodHandler::Bidirectional(_) => "bidi_stream",
+        };
+        app.etcd.calls.of(self.grpc, kind)
+    }
 }
 
 pub fn by_grpc(path: &str) -> Option<&'static EtcdMethod> {

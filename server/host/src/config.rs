@@ -5,7 +5,9 @@
 //! setting needs only a row in the table below.
 
 mod address_syntax;
+mod client_port;
 pub mod dns;
+pub mod etcd;
 mod file;
 pub mod hosts;
 mod initial_cluster;
@@ -25,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 use coracle_api::{ByteSize, Limit, Ratio, Span};
 
+pub use client_port::ClientPort;
 pub use initial_cluster::{InitialMember, InitialMembers};
 use layers::Layers;
 use legacy::LegacySettings;
@@ -78,6 +81,8 @@ pub enum SettingOrigin {
     Flag,
     /// The value is implied by this other flag.
     Preset(&'static str),
+    /// The value is translated from this flag of etcd, or from its default.
+    Etcd(&'static str),
 }
 
 impl std::fmt::Display for SettingOrigin {
@@ -88,6 +93,7 @@ impl std::fmt::Display for SettingOrigin {
             Self::Environment(name) => write!(f, "environment {name}"),
             Self::Flag => f.write_str("flag"),
             Self::Preset(flag) => write!(f, "preset of {flag}"),
+            Self::Etcd(flag) => write!(f, "etcd's --{flag}"),
         }
     }
 }
@@ -105,6 +111,9 @@ pub enum ConfigError {
     Bad { name: &'static str, value: String, origin: SettingOrigin, reason: String },
     #[error("{0}")]
     Contradiction(String),
+    /// etcd's configuration cannot be translated.
+    #[error("{0}")]
+    Etcd(String),
 }
 
 /// A setting is parsed by the function after its `=>`, or by default with [`SettingValue::read`].
@@ -174,7 +183,7 @@ settings! {
     "Addresses" {
         listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
         peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Listen address for traffic between nodes. The syntax, and the behavior when joining, are those of --listen";
-        metrics_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional port that serves only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen [default: none]";
+        metrics_listen: Vec<SocketAddr> = "" "ADDR,..." "Listen addresses of additional ports that serve only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen [default: none]";
         advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => validation::base_url;
         advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => validation::peer;
         allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
@@ -185,6 +194,7 @@ settings! {
         initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => LegacySettings::initial_members;
         cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
         join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => validation::urls;
+        join_peer: Vec<String> = "" "HOST:PORT,..." "Peer addresses of members of an existing cluster. A node with an empty data directory joins that cluster in the place that `etcdctl member add` has reserved for its peer address, and needs no access token [default: none]" => validation::peers;
         learner: bool = "false" "" "Join as a permanent learner, which replicates the log but never votes. Requires --join";
         join_token_file: Option<PathBuf> = "" "FILE" "File with the access token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if that file exists]";
         join_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the servers in --join when it uses HTTPS [default: the system's CAs and those in this node's other TLS files]";
@@ -198,6 +208,7 @@ settings! {
         tls_client_auth: ClientAuth = "none" "MODE" "Whether clients must present a certificate (mTLS): none, optional or required";
         tls_client_cn: bool = "false" "" "Accept the common name (CN) of a client certificate as a user name, in addition to its subject alternative names";
         tls_client_crl: Option<PathBuf> = "" "FILE" "Certificate revocation lists (PEM) for client certificates, issued by the CAs in --tls-client-ca [default: none]";
+        tls12_ciphers: Option<Vec<String>> = "" "SUITE,..." "IANA names of the cipher suites that clients may use with TLS 1.2, or none to require TLS 1.3 [default: ECDHE with AES-GCM or ChaCha20-Poly1305]" => validation::ciphers;
     }
     "Authentication" {
         admin_token_file: Option<PathBuf> = "" "FILE" "File with the first admin token. If set, a new cluster is bootstrapped with authentication enabled. If the file does not exist, the initial member whose name sorts first generates the token and writes it. An existing cluster is not changed [default: none]";
@@ -250,7 +261,7 @@ settings! {
         shutdown_grace: Span = "10s" "DURATION" "Time that running requests get to finish during shutdown";
     }
     "etcd compatibility" {
-        etcd_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional client port, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen [default: none]";
+        etcd_listen: Vec<ClientPort> = "" "ADDR,..." "Listen addresses of additional client ports, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen, or a URL. A port whose URL begins with http:// has neither TLS nor client certificates [default: none]";
         etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This sets --history-age, --history-count and --history-bytes to unlimited, except for those that you set yourself. History still gives way when a disk runs low on space";
         etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => validation::positive;
     }
@@ -285,7 +296,7 @@ impl LogFormat {
     ) -> Self {
         let flags = flag.map(|text| ("log_format".to_owned(), text));
         let (layers, _) =
-            Layers::merge_lenient(flags.into_iter().collect(), variables.into_iter().collect(), file);
+            Layers::merge_lenient(layers::from_flags(flags), variables.into_iter().collect(), file);
         layers.read("log_format", Self::read).unwrap_or_default()
     }
 }
@@ -310,7 +321,10 @@ impl Config {
         variables: impl IntoIterator<Item = (OsString, OsString)>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let layers = Layers::merge(flags.into_iter().collect(), variables.into_iter().collect(), file)?;
+        Self::from_layers(Layers::merge(layers::from_flags(flags), variables.into_iter().collect(), file)?)
+    }
+
+    fn from_layers(layers: Layers) -> Result<Self, ConfigError> {
         let mut config = Self::read(&layers, &LegacySettings::of(&layers))?;
         if let Some(url) = config.advertise_url.as_mut().filter(|url| !url.contains("://")) {
             url.insert_str(0, if config.tls_cert.is_some() { "https://" } else { "http://" });
@@ -340,6 +354,25 @@ impl Config {
             setting.name == name && (*origin != SettingOrigin::Default || text != setting.default)
         };
         self.values().into_iter().any(given)
+    }
+
+    /// Whether a node with an empty data directory joins a cluster instead of bootstrapping one.
+    #[must_use]
+    pub fn joins(&self) -> bool {
+        !self.join.is_empty() || !self.join_peer.is_empty()
+    }
+
+    /// The first address that overlaps with an earlier port, with its setting.
+    fn overlapping_port(&self) -> Option<(&'static str, SocketAddr)> {
+        let mut used = vec![self.listen, self.peer_listen];
+        let metrics = self.metrics_listen.iter().map(|address| ("metrics_listen", *address));
+        metrics.chain(self.etcd_listen.iter().map(|port| ("etcd_listen", port.address))).find(
+            |(_, address)| {
+                let overlaps = used.iter().any(|other| address_syntax::overlap(*address, *other));
+                used.push(*address);
+                overlaps
+            },
+        )
     }
 
     /// Checks for settings that contradict each other.
@@ -375,24 +408,17 @@ impl Config {
             self.join.iter().find(|url| !matches!(url.split_once("://"), None | Some(("http" | "https", _))))
         {
             format!("join takes URLs that begin with http:// or https:// url={url}")
-        } else if let Some(metrics) = self.metrics_listen
-            && [self.listen, self.peer_listen].iter().any(|other| address_syntax::overlap(metrics, *other))
-        {
+        } else if !self.join_peer.is_empty() && (!self.join.is_empty() || !initial_members.is_empty()) {
+            "join_peer cannot be combined with join or initial_cluster".to_owned()
+        } else if let Some((name, address)) = self.overlapping_port() {
             format!(
-                "metrics_listen needs its own port: this one is used by listen or peer_listen address={metrics}"
+                "{name} needs its own port: another setting uses this one, and listen already serves all protocols and metrics address={address}"
             )
-        } else if let Some(etcd) = self.etcd_listen
-            && [self.listen, self.peer_listen]
-                .iter()
-                .chain(&self.metrics_listen)
-                .any(|it| address_syntax::overlap(etcd, *it))
-        {
-            format!(
-                "etcd_listen needs its own port, or leave it unset: the port of listen already serves etcd's protocols address={etcd}"
-            )
+        } else if self.tls_cert.is_none() && self.etcd_listen.iter().any(|port| port.is_tls == Some(true)) {
+            "an https URL in etcd_listen needs tls_cert and tls_key".to_owned()
         } else if let Some(folder) = self.console_dir.as_ref().filter(|it| !it.join("index.html").is_file()) {
             format!("console_dir must be a directory that contains index.html path={}", folder.display())
-        } else if self.learner && self.join.is_empty() {
+        } else if self.learner && !self.joins() {
             "--learner requires --join: the initial members of a cluster are always voters".to_owned()
         } else if !initial_members.is_empty()
             && !knows_itself

@@ -9,7 +9,7 @@ use crate::config::Config;
 /// Descriptors reserved for the log, the checkpoint, snapshots and peer connections. The peer listener accepts at most
 /// 256.
 const RESERVED: u64 = 320;
-/// Maximum concurrent connections on the metrics port, if there is one.
+/// Maximum concurrent connections on each metrics port.
 pub const MAX_METRICS_CONNECTIONS: usize = 32;
 /// The limit that macOS grants. It reports the hard limit as unlimited, but rejects that value.
 const OPEN_MAX: u64 = 10240;
@@ -17,9 +17,8 @@ const OPEN_MAX: u64 = 10240;
 /// Raises the open file limit as far as the system allows, and lowers the connection limits to fit within it.
 pub fn raise_and_cap_connections(mut config: Config) -> Config {
     let files = raise();
-    let mut capacity = for_clients(
-        files.saturating_sub(config.metrics_listen.map_or(0, |_| MAX_METRICS_CONNECTIONS as u64)),
-    );
+    let mut capacity =
+        for_clients(files.saturating_sub((config.metrics_listen.len() * MAX_METRICS_CONNECTIONS) as u64));
     if config.dns_listen.is_some() {
         if capacity / 2 < config.dns_max_connections {
             tracing::warn!(
@@ -44,6 +43,17 @@ pub fn raise_and_cap_connections(mut config: Config) -> Config {
         tracing::info!(files, "open file limit");
     }
     config
+}
+
+/// The number of open file descriptors. Linux only.
+#[must_use]
+pub fn open_files() -> Option<u64> {
+    const DIRECTORY: &str = "/proc/self/fd";
+    // From Linux 6.2, the size of the directory is that number.
+    match std::fs::metadata(DIRECTORY).ok()?.len() {
+        0 => Some(std::fs::read_dir(DIRECTORY).ok()?.count() as u64),
+        count => Some(count),
+    }
 }
 
 /// Raises the soft limit, and returns the limit that is now in effect.

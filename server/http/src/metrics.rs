@@ -1,9 +1,10 @@
-//! Collects and renders a node's Prometheus metrics. Names start with `coracle_` and use base units. Every metric must
-//! be listed in the manual.
+//! Collects and renders a node's Prometheus metrics. Names start with `coracle_`, except for those that etcd has too, and
+//! use base units. Every metric must be listed in the manual.
 
 mod collector;
 mod contents;
 mod dns;
+mod etcd;
 mod node;
 mod process;
 mod prometheus_text;
@@ -193,10 +194,12 @@ impl HttpMetrics {
     pub async fn render(&self, app: &App, read_filter: &ReadFilter) -> String {
         let mut node = Registry::with_prefix(PREFIX);
         node.register_collector(Box::new(NodeCollector::new(app, &self.object_counts, read_filter).await));
-        let mut text = String::with_capacity(32 * 1024);
+        let mut of_etcd = Registry::default();
+        of_etcd.register_collector(Box::new(etcd::EtcdCollector(app.clone())));
+        let mut text = String::with_capacity(48 * 1024);
         // `encode` ends with the `# EOF` of the exposition format.
-        if let Err(error) = encode_registry(&mut text, &node).and_then(|()| encode(&mut text, &self.registry))
-        {
+        let collected = [node, of_etcd].iter().try_for_each(|registry| encode_registry(&mut text, registry));
+        if let Err(error) = collected.and_then(|()| encode(&mut text, &self.registry)) {
             tracing::error!(%error, "failed to encode metrics");
         }
         text

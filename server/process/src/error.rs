@@ -23,6 +23,11 @@ pub enum RunError {
     Tls(#[from] coracle_raft::transport::tls::TlsError),
     #[error("{0}")]
     Start(#[from] StartError),
+    #[error(
+        "the data directory belongs to etcd, and was not changed. Move it aside, start with an empty directory, and copy the data with `coracle import-etcd MOVED-DIRECTORY`; see /docs/migration/import-from-etcd path={}",
+        .0.display()
+    )]
+    EtcdData(std::path::PathBuf),
     #[error("cannot join the cluster: {0}")]
     Join(String),
     #[error("cannot bootstrap a cluster with authentication: {0}")]

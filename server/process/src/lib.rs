@@ -7,6 +7,7 @@ mod bootstrap;
 mod error;
 mod fixture;
 mod lifecycle;
+mod ports;
 mod runtime;
 mod signals;
 mod systemd;
@@ -19,6 +20,7 @@ pub use bootstrap::restore::{
     Replacement, RestoreParameters, RestoreReport, RestoreSummary, recover, restore,
 };
 pub use coracle_app::dns::IP_META_KEY as DNS_IP_META_KEY;
+pub use coracle_app::etcd::VERSION as ETCD_VERSION;
 pub use coracle_host::{Config, config, logging};
 pub use coracle_http::{JsonBody, document as openapi};
 pub use error::RunError;

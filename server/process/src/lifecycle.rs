@@ -25,8 +25,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth;
-use crate::bootstrap::data_dir::DataDirState;
+use crate::bootstrap::data_dir::{DataDirState, reject_etcd_data};
 use crate::error::RunError;
+use crate::ports;
 use crate::signals::Signals;
 use crate::systemd::Systemd;
 use crate::tls::certificates::PortKind;
@@ -113,8 +114,8 @@ pub struct Server {
     reload: CredentialReloader,
     /// Background tasks. They keep the data directory locked until they end.
     tasks: JoinSet<()>,
-    /// The metrics port, which stays open until the node is closed.
-    _probes: Option<ProbeListener>,
+    /// The metrics ports, which stay open until the node is closed.
+    _probes: Vec<ProbeListener>,
     dns: Option<DnsListener>,
 }
 
@@ -126,6 +127,7 @@ impl Server {
     /// See [`RunError`]; nothing is left running.
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
+        reject_etcd_data(&config.data)?;
         let data_dir = DataDirState::inspect(&config);
         auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
         let (clients, peers) = (
@@ -133,8 +135,8 @@ impl Server {
             CredentialFiles::read(PortKind::Peers, &config)?,
         );
         let acceptor = Acceptor::new(clients.keyring.clone());
-        let probes = probes(&config).await?;
-        let mut dns = dns_listener(&config).await?;
+        let probes = ports::probes(&config).await?;
+        let mut dns = ports::dns(&config).await?;
         let collector = OtlpCollector::from_config(&config)?;
         let audit = config.audit_log.clone();
         let audit = audit
@@ -147,12 +149,15 @@ impl Server {
         let address =
             listener.local_addr().map_err(|reason| RunError::Listen { address: config.listen, reason })?;
         config.listen = address;
-        let listeners = [listener].into_iter().chain(etcd_listener(&config).await?).collect();
+        let listeners = [(listener, acceptor.clone())]
+            .into_iter()
+            .chain(ports::further_clients(&config, &acceptor).await?)
+            .collect();
         let advertised_addresses = AdvertisedAddresses::new(&config, Some(own));
         let (peer, client) =
             (advertised_addresses.peer.unwrap_or_default(), advertised_addresses.client.unwrap_or_default());
         let (peer, is_advertised) = (data_dir.peer_address(&config, peer), config.advertise_peer.is_some());
-        let start = data_dir.bootstrap_or_join(&mut config, &peer, &client).await?;
+        let start = data_dir.bootstrap_or_join(&mut config, &peer, &client, &peers.keyring).await?;
         let member = Member::new(config.name.clone(), peer, client.clone());
         let options =
             Options { is_advertised, keyring: peers.keyring.clone(), ..options(&config, member, start) };
@@ -188,8 +193,8 @@ impl Server {
         tasks.spawn(schedule::fire_due_schedules(edge.app.clone()));
         tokio::spawn(edge.app.clone().discover_own_address());
         crate::backup::start(&edge.app);
-        let listening = coracle_http::listen(listeners, acceptor, edge.clone());
-        if let Some(probes) = &probes {
+        let listening = coracle_http::listen(listeners, edge.clone());
+        for probes in &probes {
             probes.attach(edge.clone());
         }
         if let Some(dns) = &mut dns {
@@ -291,32 +296,6 @@ async fn hand_over(node: &Node, within: Duration) {
     }
 }
 
-/// Opens the port for health checks and metrics, if `--metrics-listen` is set.
-async fn probes(config: &Config) -> Result<Option<ProbeListener>, RunError> {
-    let Some(address) = config.metrics_listen else { return Ok(None) };
-    let failed = |reason| RunError::MetricsListen { address, reason };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    let listen = listener.local_addr().map_err(failed)?;
-    tracing::info!(%listen, "serving health and metrics");
-    Ok(Some(ProbeListener::listen(listener)))
-}
-
-async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError> {
-    let Some(address) = config.etcd_listen else { return Ok(None) };
-    let failed = |reason| RunError::EtcdListen { address, reason };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    tracing::info!(listen = %listener.local_addr().map_err(failed)?, "serving an additional client port for etcd clients");
-    Ok(Some(listener))
-}
-
-async fn dns_listener(config: &Config) -> Result<Option<DnsListener>, RunError> {
-    let Some(address) = config.dns_listen else { return Ok(None) };
-    let listener =
-        DnsListener::bind(address, config).await.map_err(|reason| RunError::DnsListen { address, reason })?;
-    tracing::info!(listen = %listener.address(), domain = config.dns_domain, "serving DNS");
-    Ok(Some(listener))
-}
-
 /// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
 fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
     let route = coracle_etcd::route(request)?;
@@ -373,7 +352,7 @@ fn check_quota(config: &Config, node: &Node) {
 
 /// Logs how to add members, if this is a single-node cluster that was started without `--join` or `--initial-cluster`.
 fn log_how_to_add_members(config: &Config, node: &Node, client: &str) {
-    let is_told_of_others = !config.join.is_empty() || !config.initial_cluster.0.is_empty();
+    let is_told_of_others = config.joins() || !config.initial_cluster.0.is_empty();
     if node.members().len() > 1 || is_told_of_others {
         return;
     }

@@ -5,6 +5,7 @@ mod edge_cases;
 mod faults;
 mod history;
 mod limits;
+mod metrics;
 mod migration;
 mod protocol;
 mod shared_state;

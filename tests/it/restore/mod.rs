@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod guarantees;
+mod numbers;
 mod recover;
 mod repeated;
 mod succession;

@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 
 /// The headings of `coracle --help` and of the CLI reference, each with its commands.
 pub(super) const HEADINGS: &[(&str, &[&str])] = &[
-    ("Server", &["serve", "dev"]),
+    ("Server", &["serve", "etcd", "dev"]),
     ("Keys and sessions", &["kv", "txn", "events", "history", "session"]),
     (
         "Recipes",
@@ -59,7 +59,7 @@ pub(super) fn arrange(root: Command) -> Command {
     let hidden: Vec<Arg> =
         root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().hide(true)).collect();
     root.help_template(template).mut_subcommands(|command| {
-        if command.get_name() == "serve" { command.args(&hidden) } else { command }
+        if matches!(command.get_name(), "serve" | "etcd") { command.args(&hidden) } else { command }
     })
 }
 

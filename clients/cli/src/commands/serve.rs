@@ -5,8 +5,9 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, value_parser};
-use coracle_server::config::{LogFormat, SETTINGS};
+use coracle_server::config::{LogFormat, SETTINGS, etcd};
 use coracle_server::{Config, RunError, logging};
 
 use crate::support::exit::{ERROR, Failure, USAGE};
@@ -86,7 +87,10 @@ impl FromArgMatches for ServeArgs {
 /// Prints a clap error or the help, and exits. If `serve` is set to log JSON, its errors are printed as a JSON log
 /// line.
 pub fn exit_with_usage_error(words: &[OsString], error: &clap::Error) -> ! {
-    if error.use_stderr() && words.get(1).is_some_and(|word| word == "serve") {
+    let is_serve = words.get(1).is_some_and(|word| word == "serve");
+    let of_etcd = etcd_flag_error(error).filter(|_| is_serve);
+    let error = of_etcd.as_ref().unwrap_or(error);
+    if error.use_stderr() && is_serve {
         let (flag, file) = (value_of("--log-format", words), value_of("--config", words));
         let format = LogFormat::from_settings(flag, std::env::vars_os(), file.as_deref().map(Path::new));
         if format == LogFormat::Json {
@@ -95,6 +99,14 @@ pub fn exit_with_usage_error(words: &[OsString], error: &clap::Error) -> ! {
         }
     }
     error.exit()
+}
+
+/// Replaces the error for an unknown flag if it is one of etcd's, because the most similar name is rarely its counterpart.
+fn etcd_flag_error(error: &clap::Error) -> Option<clap::Error> {
+    let flag = error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+    let flag = flag.to_string();
+    let advice = etcd::advice(flag.trim_start_matches('-'), |it| format!("--{}", it.replace('_', "-")))?;
+    Some(clap::Error::raw(ErrorKind::UnknownArgument, format!("{flag} is a flag of etcd: {advice}\n")))
 }
 
 /// Returns an error if `serve` was given a global client flag, which would appear to secure the node but do nothing.
@@ -121,7 +133,7 @@ pub fn client_flag_error(words: &[OsString]) -> Option<clap::Error> {
     let own = &words[words.iter().position(|word| word == "serve")?..];
     let (flag, instead) = instead.into_iter().find(|(flag, _)| value_of(flag, own).is_some())?;
     let message = format!("{flag} applies only to client commands: {instead}\n");
-    Some(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message))
+    Some(clap::Error::raw(ErrorKind::ArgumentConflict, message))
 }
 
 fn value_of(flag: &str, words: &[OsString]) -> Option<String> {
@@ -137,8 +149,13 @@ pub fn run(serve: &ServeArgs) -> Result<(), Failure> {
         logging::log_fatal(LogFormat::from_settings(flag, std::env::vars_os(), file), &error.to_string());
         Failure::Exit(USAGE)
     })?;
+    start(config, serve.print_config)
+}
+
+/// Runs a node, or only prints its settings.
+pub fn start(config: Config, print_config: bool) -> Result<(), Failure> {
     let format = config.log_format;
-    if serve.print_config {
+    if print_config {
         for warning in config.warnings() {
             report!("{}", logging::format::warning(format, warning));
         }

@@ -191,12 +191,13 @@ impl NodeInner {
             && !known.voter
             && known.matched.is_none()
             && !self.peer_tracker.has_acknowledged(id);
-        // etcd's tools add a member by address only. The address serves as its name until the member joins.
-        let is_meant = old.name == member.name || (old.name == old.peer && old.peer == member.peer);
+        let is_meant = old.name == member.name || (old.is_reserved() && old.peer == member.peer);
         if !is_same && (member.key.is_none() || !is_unused || !is_meant) {
             let was_here = member.key.is_some() && old.name == member.name;
             return Err(if was_here { MemberError::Replaced(id) } else { MemberError::Exists(id) });
         }
+        // A node that repeats its request must still learn how it was meant to join.
+        let member = Member { joins_as_learner: old.joins_as_learner, ..member };
         if *old != member {
             self.write_members(&ChangeMembers::SetNodes(BTreeMap::from([(id, member)])), deadline).await?;
         }

@@ -7,6 +7,7 @@ pub mod gossip;
 pub mod no_leader;
 mod promotion;
 pub mod rejoin;
+mod reserved;
 pub(crate) mod round_trip;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -66,8 +66,7 @@ impl AddressNotice {
     /// Returns the member with this notice applied, or `None` if the notice is outdated or changes nothing.
     pub fn updated_member(&self, member: &Member) -> Option<Member> {
         let (peer, client) = (self.peer.clone(), self.client.clone());
-        let now =
-            Member { peer, client, key: Some(self.key), since: Some(self.since), name: member.name.clone() };
+        let now = Member { peer, client, key: Some(self.key), since: Some(self.since), ..member.clone() };
         let says_the_same = (&now.peer, &now.client, &now.key) == (&member.peer, &member.client, &member.key);
         (!says_the_same && member.since < now.since).then_some(now)
     }

@@ -50,6 +50,7 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
         if server.current_leader != known {
             known = server.current_leader;
             node.leader_changes.fetch_add(1, Ordering::Relaxed);
+            node.leaders_seen.fetch_add(u64::from(known.is_some()), Ordering::Relaxed);
             node.shared.baseline.leader_changed();
             tracing::info!(leader = known, term = server.vote.leader_id.term, "leader changed");
         }

@@ -115,6 +115,7 @@ impl NodeInner {
             completed: Arc::default(),
             failed: AtomicU64::default(),
             leader_changes: AtomicU64::default(),
+            leaders_seen: AtomicU64::default(),
             majority_lost: AtomicBool::default(),
             sessions_expired: AtomicU64::default(),
             checkpoint_metrics: Arc::default(),

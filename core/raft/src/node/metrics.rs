@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use crate::state::inner::NodeInner;
 use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
+use crate::transport::PeerServer;
 
 impl NodeInner {
     pub fn metrics(&self) -> NodeMetrics {
         let status = self.status();
         let level = self.shared.read().store.level();
+        let inbound_traffic =
+            self.server.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(PeerServer::traffic);
         NodeMetrics {
             uptime: self.shared.baseline.start.elapsed(),
             now: self.shared.clock.stamp(),
@@ -31,11 +34,14 @@ impl NodeInner {
             committed: status.committed.max(status.applied).saturating_sub(self.shared.baseline.index),
             applied: status.applied.saturating_sub(self.shared.baseline.index),
             leader_changes: self.leader_changes.load(Ordering::Relaxed),
+            leaders_seen: self.leaders_seen.load(Ordering::Relaxed),
             leader_age: self.shared.baseline.leader.lock().unwrap_or_else(PoisonError::into_inner).elapsed(),
             restore_conflicts: self.peer_tracker.succession.conflicts(),
             sessions_expired: self.sessions_expired.load(Ordering::Relaxed),
             watchers: self.shared.hub.watchers(),
             traffic: self.peers.traffic(),
+            inbound_traffic: inbound_traffic.unwrap_or_default(),
+            ping_micros: self.peers.ping_micros(),
             members: self.member_metrics((status.leader == Some(self.id)).then_some(status.last_log)),
             clocks: self.clocks().clone(),
         }

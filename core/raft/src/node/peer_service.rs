@@ -19,8 +19,9 @@ use crate::state::committed_log::CommittedLog;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
+use crate::transport::join::JoinResponse;
 use crate::transport::{AppendResponse, BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
-use crate::types::{NodeId, RaftTypes, SnapshotMeta, Vote};
+use crate::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 
 /// How long this node may take to handle a forwarded query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -147,6 +148,15 @@ impl PeerService for PeerHandler {
     fn incoming(&self, _meta: &SnapshotMeta, bytes: u64) -> std::io::Result<SnapshotReceiver> {
         let node = self.node.upgrade().ok_or_else(|| std::io::Error::other("the node has shut down"))?;
         node.disk.incoming(bytes)
+    }
+
+    fn join(&self, member: Member) -> BoxFuture<JoinResponse> {
+        let node = self.node.upgrade();
+        Box::pin(async move {
+            let Some(node) = node else { return JoinResponse::Unavailable("the node has shut down".into()) };
+            let deadline = Instant::now() + node.timing.with_round_trips(QUERY_TIMEOUT, 8);
+            node.admit_reserved(member, deadline).await
+        })
     }
 
     fn forward(&self, from: NodeId, request: Bytes, reply: ReplySender) {

@@ -80,6 +80,7 @@ pub struct NodeInner {
     pub completed: Arc<CompletedProposals>,
     pub failed: AtomicU64,
     pub leader_changes: AtomicU64,
+    pub leaders_seen: AtomicU64,
     /// This node is the leader, but has not heard from a majority for longer than a brief disruption would explain.
     pub majority_lost: AtomicBool,
     pub sessions_expired: AtomicU64,

@@ -35,6 +35,8 @@ pub struct NodeMetrics {
     pub committed: u64,
     pub applied: u64,
     pub leader_changes: u64,
+    /// The leader changes in which this node found a leader.
+    pub leaders_seen: u64,
     /// Time since the last leader change.
     pub leader_age: Duration,
     /// Connection attempts between this node and a cluster that replaces its own, or that its own replaces.
@@ -42,6 +44,10 @@ pub struct NodeMetrics {
     pub sessions_expired: u64,
     pub watchers: u64,
     pub traffic: Vec<(NodeId, ConnectionClass, PeerTraffic)>,
+    /// The total of the connections that other members have opened.
+    pub inbound_traffic: PeerTraffic,
+    /// The round trips of pings on the control connection to each member.
+    pub ping_micros: Vec<(NodeId, Arc<Histogram>)>,
     pub members: Vec<MemberMetrics>,
     /// How far the wall clocks of the voters are ahead of log time, in milliseconds. Known on the leader only.
     pub clocks: BTreeMap<NodeId, i64>,

@@ -23,6 +23,7 @@ use super::service::LocalNode;
 use super::tls::keyring::Keyring;
 use super::wire::{FrameKind, FrameReader};
 use crate::runtime::Connection;
+use crate::storage::wal::Histogram;
 use crate::types::{Member, NodeId};
 
 /// A silent connection is closed sooner; this only bounds the wait on a busy one.
@@ -231,7 +232,9 @@ impl PeerClient {
     /// also gets its other connections opened.
     pub fn ping(&self, id: NodeId, open_all: bool) {
         let Some(links) = read(&self.0.known).members.get(&id).map(|peer| peer.links.clone()) else { return };
-        let open_all = open_all && links.iter().any(|link| link.is_connected() == Some(true));
+        if !links.iter().any(|link| link.is_connected() == Some(true)) {
+            return links[0].counters.missed_ping();
+        }
         let sent = Instant::now();
         for link in links {
             let (is_open, counters) = (link.is_connected() == Some(true), link.counters.clone());
@@ -316,6 +319,14 @@ impl PeerClient {
             lasting.into_iter().chain([(*id, ConnectionClass::Snapshot, peer.snapshots.traffic())])
         };
         known.members.iter().flat_map(of_peer).collect()
+    }
+
+    /// Returns the round trips of the pings on each member's control connection, in microseconds.
+    #[must_use]
+    pub fn ping_micros(&self) -> Vec<(NodeId, Arc<Histogram>)> {
+        let known = read(&self.0.known);
+        let pings = |peer: &PeerLinks| peer.link(ConnectionClass::Control).counters.ping_micros.clone();
+        known.members.iter().map(|(id, peer)| (*id, pings(peer))).collect()
     }
 
     /// Fails all pending requests and closes all connections. Later calls fail with [`CallError::Unreachable`].

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::write_buffer::lock;
+use crate::storage::wal::Histogram;
 
 /// The counters of one outgoing connection, or of all connections that a listener has accepted.
 #[derive(Debug, Default)]
@@ -20,8 +21,10 @@ pub struct ConnectionCounters {
     frames_in: AtomicU64,
     connects: AtomicU64,
     timeouts: AtomicU64,
+    missed_pings: AtomicU64,
     /// How long the last three pings took, oldest first.
     pings: Mutex<Option<[Duration; 3]>>,
+    pub ping_micros: Arc<Histogram>,
 }
 
 /// Totals since the process started.
@@ -35,6 +38,8 @@ pub struct PeerTraffic {
     pub connects: u64,
     /// Requests that timed out.
     pub timeouts: u64,
+    /// Pings that were not sent, because no connection to the member was open.
+    pub missed_pings: u64,
     /// The median of the last three pings; zero if the connection is closed or has not been measured yet.
     pub round_trip: Duration,
 }
@@ -56,11 +61,16 @@ impl ConnectionCounters {
         self.timeouts.fetch_add(requests as u64, Relaxed);
     }
 
+    pub fn missed_ping(&self) {
+        self.missed_pings.fetch_add(1, Relaxed);
+    }
+
     pub fn disconnected(&self) {
         *lock(&self.pings) = None;
     }
 
     pub fn pinged(&self, took: Duration) {
+        self.ping_micros.time(took);
         let mut pings = lock(&self.pings);
         *pings = Some(pings.map_or([took; 3], |[_, older, newer]| [older, newer, took]));
     }
@@ -84,6 +94,7 @@ impl ConnectionCounters {
             frames_in: self.frames_in.load(Relaxed),
             connects: self.connects.load(Relaxed),
             timeouts: self.timeouts.load(Relaxed),
+            missed_pings: self.missed_pings.load(Relaxed),
             round_trip: self.round_trip().unwrap_or_default(),
         }
     }

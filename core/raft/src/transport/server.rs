@@ -15,13 +15,14 @@ use futures::future::Either;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout, timeout_at};
 
 use super::client::PeerClient;
 use super::counters::{ConnectionCounters, PeerTraffic};
 use super::handshake::hello::{ConnectionClass, Hello};
 use super::handshake::inbound::InboundHandshake;
 use super::handshake::reject::RejectReason;
+use super::join;
 use super::log_throttle::KeyedLogThrottle;
 use super::raft::messages as m;
 use super::raft::snapshot;
@@ -170,8 +171,14 @@ impl Drop for CloseOnDrop {
 
 impl<S: PeerService> PeerServerShared<S> {
     async fn serve(&self, socket: Socket, address: SocketAddr) -> io::Result<()> {
-        let greeted = timeout(self.limits.handshake, self.handshake.accept(socket, address)).await;
-        let Some((reader, hello)) = greeted.map_err(|_| io::ErrorKind::TimedOut)?? else { return Ok(()) };
+        let (deadline, late) = (Instant::now() + self.limits.handshake, |_| io::ErrorKind::TimedOut);
+        let opened = timeout_at(deadline, self.handshake.open(socket)).await;
+        let Some((reader, first)) = opened.map_err(late)?? else { return Ok(()) };
+        if first.kind == FrameKind::Join {
+            return join::serve(reader, &first, &*self.service).await;
+        }
+        let greeted = timeout_at(deadline, self.handshake.accept(reader, first, address)).await;
+        let Some((reader, hello)) = greeted.map_err(late)?? else { return Ok(()) };
         self.counters.connected();
         let out = CloseOnDrop(ResponseBuffer::new(self.counters.clone()));
         let (mut reader, mut writer) = reader.split(&self.counters);

@@ -13,11 +13,12 @@ use openraft::raft::{
 use super::handshake::hello::{Hello, LocalInfo};
 use super::handshake::reject::RejectReason;
 use super::handshake::restored::RestoredCluster;
+use super::join::JoinResponse;
 use super::raft::messages::AppendResponse;
 use super::raft::snapshot::SnapshotSink;
 use super::write_buffer::ReplySender;
 use crate::timing::Timing;
-use crate::types::{NodeId, RaftTypes, SnapshotMeta, Vote};
+use crate::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -122,4 +123,9 @@ pub trait PeerService: Send + Sync + 'static {
     /// Handles a request that another node has forwarded, which is opaque to the transport. Called on the connection's
     /// task in order of arrival, so it must not block. `reply` may be used from any thread, at any time.
     fn forward(&self, from: NodeId, request: Bytes, reply: ReplySender);
+
+    /// Handles the request of a node to take the place that is reserved for its address.
+    fn join(&self, _member: Member) -> BoxFuture<JoinResponse> {
+        Box::pin(std::future::ready(JoinResponse::Rejected("this node admits no members".into())))
+    }
 }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 pub use coracle_tls::TlsError;
 use coracle_tls::{Identity, Refusal, Role, Secret, Trust, provider};
+use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ServerConfig, SupportedProtocolVersion};
 
 pub use super::tls::keyring::{Keyring, Revocation, TlsCredentials};
 pub use super::tls::negotiation::{Acceptor, Connector};
@@ -52,15 +52,30 @@ pub struct ClientPortTls {
     /// The certificate revocation lists of those CAs.
     pub client_crl: Option<PathBuf>,
     pub client_auth: ClientAuth,
+    /// The IANA names of the TLS 1.2 cipher suites to allow. `None` allows all of [`tls12_cipher_suites`].
+    pub tls12_ciphers: Option<Vec<String>>,
+}
+
+/// The IANA names of the supported TLS 1.2 cipher suites.
+#[must_use]
+pub fn tls12_cipher_suites() -> Vec<&'static str> {
+    let all = provider().cipher_suites.clone();
+    all.iter().filter(|suite| suite.version() == &TLS12).filter_map(|suite| suite.suite().as_str()).collect()
 }
 
 /// Builds a server configuration. `clients` has the CAs for client certificates, and whether one is required.
+/// `allows_tls12` selects TLS 1.2 cipher suites by name.
 fn server(
     own: &Identity,
     clients: Option<(&Trust, bool)>,
-    versions: &[&'static SupportedProtocolVersion],
+    allows_tls12: impl Fn(&str) -> bool,
 ) -> Result<ServerConfig, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions)?;
+    let mut provider = Arc::unwrap_or_clone(provider());
+    let suites = &mut provider.cipher_suites;
+    suites.retain(|suite| suite.version() == &TLS13 || suite.suite().as_str().is_some_and(&allows_tls12));
+    let has_tls12 = suites.iter().any(|suite| suite.version() == &TLS12);
+    let versions: &[_] = if has_tls12 { &[&TLS13, &TLS12] } else { &[&TLS13] };
+    let builder = ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(versions)?;
     let Some((trust, is_required)) = clients else {
         return Ok(builder.with_no_client_auth().with_cert_resolver(own.shown()));
     };
@@ -87,7 +102,9 @@ impl ClientPortTls {
         };
         let own = Identity::read(&self.certificate, &self.key, Role::Server)?;
         let clients = trust.as_ref().map(|trust| (trust, self.client_auth == ClientAuth::Required));
-        let mut config = server(&own, clients, &[&TLS13, &TLS12])?;
+        let mut config = server(&own, clients, |suite| {
+            self.tls12_ciphers.as_ref().is_none_or(|allowed| allowed.iter().any(|it| it == suite))
+        })?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(TlsCredentials {
             servers: vec![Arc::new(config)],
@@ -128,7 +145,7 @@ impl TlsCredentials {
         let mut all = Self::default();
         if let Some(tls) = tls {
             let (own, trust) = (tls.own(Role::Server)?, tls.trust(Role::Client)?);
-            let mut config = server(&own, Some((&trust, true)), &[&TLS13])?;
+            let mut config = server(&own, Some((&trust, true)), |_| false)?;
             // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its
             // certificate.
             config.alpn_protocols = vec![b"coracle-peer".to_vec()];

@@ -46,9 +46,11 @@ pub enum FrameKind {
     Reply,
     /// The request with the same ID failed. The body is the reason, as text.
     Failed,
+    /// Sent instead of a hello, by a node that is not a member yet.
+    Join,
 }
 
-const KINDS: [(u8, FrameKind); 16] = [
+const KINDS: [(u8, FrameKind); 17] = [
     (1, FrameKind::Hello),
     (2, FrameKind::Reject),
     (3, FrameKind::RepeatHello),
@@ -65,6 +67,7 @@ const KINDS: [(u8, FrameKind); 16] = [
     (23, FrameKind::SnapshotEnd),
     (32, FrameKind::Reply),
     (33, FrameKind::Failed),
+    (6, FrameKind::Join),
 ];
 
 impl FrameKind {

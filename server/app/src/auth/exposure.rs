@@ -57,12 +57,15 @@ fn peer_port(config: &Config) -> PortExposure {
 fn client_port(config: &Config, is_auth_enabled: bool) -> PortExposure {
     // A proxy makes even a loopback port reachable from other machines.
     let is_proxied = !config.trusted_proxy.is_empty();
+    let is_open = |address, is_plain: bool| {
+        (is_proxied || is_reachable(address)) && (is_plain || config.tls_client_auth != ClientAuth::Required)
+    };
+    let has_open_port = is_open(config.listen, false)
+        || config.etcd_listen.iter().any(|port| is_open(port.address, port.is_tls == Some(false)));
     PortExposure {
         name: "clients",
         depends_on_state: true,
-        is_exposed: (is_proxied || [config.listen].into_iter().chain(config.etcd_listen).any(is_reachable))
-            && config.tls_client_auth != ClientAuth::Required
-            && !is_auth_enabled,
+        is_exposed: has_open_port && !is_auth_enabled,
         danger: "Anyone who can reach the client port can read and change all data",
         remedy: "Run `coracle init` to enable authentication without a restart; if clients already use the cluster, see /docs/operations/authentication",
     }
@@ -90,6 +93,8 @@ mod tests {
             (&[("metrics_listen", "10.0.0.1:2")], false),
             (&tls("optional"), true),
             (&tls("required"), false),
+            (&[&tls("required")[..], &[("etcd_listen", "10.0.0.1:2,http://127.0.0.1:3")]].concat(), false),
+            (&[&tls("required")[..], &[("etcd_listen", "http://10.0.0.1:2")]].concat(), true),
         ] {
             let all = flags.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
             let config = Config::load(all, [], None).unwrap();

@@ -26,7 +26,7 @@ pub fn to_etcd_member(to: &EtcdCaller, MemberStatus { id, member, voter, .. }: M
             .then(|| format!("{scheme}://{}", member.peer))
             .into_iter()
             .collect(),
-        name: if member.name == member.peer { String::new() } else { member.name },
+        name: if member.is_reserved() { String::new() } else { member.name },
         client_urls: Some(member.client).into_iter().filter(|url| !url.is_empty()).collect(),
         is_learner: !voter,
     }
@@ -56,7 +56,7 @@ pub async fn add(call: EtcdCall, request: MemberAddRequest) -> GrpcResult<Member
     let peer = url.as_ref().and_then(http::Uri::authority).filter(|_| request.peer_urls.len() == 1);
     let peer = peer.ok_or_else(|| errors::invalid("given member URLs are invalid"))?.as_str();
     call.audit_detail(|| format!("peer={:?}", peer.rsplit('@').next().unwrap_or_default()));
-    let id = member::admit(&call.app, call.caller(), types::Member::new(peer, peer, ""), None)
+    let id = member::admit(&call.app, call.caller(), types::Member::reserved(peer, request.is_learner), None)
         .await
         .or_status()?
         .outcome;

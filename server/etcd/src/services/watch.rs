@@ -125,6 +125,11 @@ impl EtcdWatchStream {
         let refused = |why: &str| Ok(WatchResponse { cancel_reason: why.to_owned(), ..rejection });
         let keys = kv::keys(if create.key.is_empty() { &[0] } else { &create.key }, &create.range_end)?;
         let Ok(from) = u64::try_from(create.start_revision) else { return refused(errors::COMPACTED) };
+        let from = if create.float_start_revision > 0.0 {
+            before_rounding(from, coracle_app::etcd::epoch_start(&self.call.app))
+        } else {
+            from
+        };
         let auth = match self.authorize_watch(&keys).await {
             Ok(auth) => auth,
             Err(error) => return refused(&self.cancel_reason(&error)?),
@@ -219,5 +224,16 @@ fn event(
             .as_ref()
             .filter(|_| with_previous && !is_new)
             .map(|record| kv::key_value(key, record)),
+    }
+}
+
+/// The lowest revision of this epoch that a client may have meant by `sent`, if it prints numbers with 14 significant
+/// digits, as Lua does. A watch from there may repeat events, but misses none.
+fn before_rounding(sent: u64, epoch_start: Revision) -> u64 {
+    let unit = 10_u64.pow(sent.checked_ilog10().unwrap_or(0).saturating_sub(13));
+    match sent - unit / 2 {
+        _ if unit == 1 || !sent.is_multiple_of(unit) => sent,
+        lowest if sent < epoch_start.0 => lowest,
+        lowest => lowest.max(epoch_start.0 + 1),
     }
 }

@@ -17,6 +17,7 @@ messages! {
     }
     MemberAddRequest {
         1 peer_urls "peerURLs": Vec<String> = [string, repeated];
+        2 is_learner "isLearner": bool = [bool];
     }
     MemberAddResponse {
         1 header: Option<Header> = [message, optional];

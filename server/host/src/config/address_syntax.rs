@@ -7,6 +7,9 @@ pub fn listen(text: &str) -> Result<SocketAddr, String> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
+    if text.contains(',') {
+        return Err("expected one address; --etcd-listen adds further client ports".to_owned());
+    }
     without_scheme(text)?;
     let wrong = "not an address with a port up to 65535, such as 127.0.0.1:7070, 0.0.0.0:7070 or [::]:7070";
     let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));

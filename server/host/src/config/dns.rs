@@ -34,8 +34,11 @@ pub(super) fn domain(_: &LegacySettings, text: &str) -> Result<String, String> {
 /// Checks that the DNS port does not conflict with another port of the node.
 pub(super) fn check(config: &Config) -> Result<(), String> {
     let Some(dns) = config.dns_listen else { return Ok(()) };
-    let others = [Some(config.listen), Some(config.peer_listen), config.metrics_listen, config.etcd_listen];
-    if others.into_iter().flatten().any(|other| address_syntax::overlap(dns, other)) {
+    let mut others = [config.listen, config.peer_listen]
+        .into_iter()
+        .chain(config.metrics_listen.clone())
+        .chain(config.etcd_listen.iter().map(|port| port.address));
+    if others.any(|other| address_syntax::overlap(dns, other)) {
         return Err(format!("dns_listen needs its own port, such as 8600 address={dns}"));
     }
     Ok(())

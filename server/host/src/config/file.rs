@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::layers::truncate;
-use super::{ConfigError, SETTINGS};
+use super::{ConfigError, SETTINGS, etcd};
 
 const EXPECTED_TYPES: &str = "a setting must be a string, a number, a boolean or a list of strings";
 
@@ -19,8 +19,14 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
 fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
     let text = coracle_api::text::decode(bytes).map_err(|error| error.to_string())?;
     let text = if text.contains('\n') { text } else { text.replace('\r', "\n").into() };
-    let table: toml::Table =
-        text.parse().map_err(|error| format!("expected TOML lines such as quota = \"2GiB\". {error}"))?;
+    let table: toml::Table = text.parse().map_err(|error| {
+        if etcd::looks_like_yaml(&text) {
+            "expected TOML, but this is YAML. If it is etcd's file, run `coracle etcd --config-file FILE`"
+                .to_owned()
+        } else {
+            format!("expected TOML lines such as quota = \"2GiB\". {error}")
+        }
+    })?;
     let mut values = BTreeMap::new();
     for (key, value) in table {
         let name = key.replace('-', "_");

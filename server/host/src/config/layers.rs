@@ -18,6 +18,14 @@ pub struct RawSetting {
     pub origin: SettingOrigin,
 }
 
+/// Settings by name that override the variables and the file.
+pub type GivenSettings = Vec<(String, RawSetting)>;
+
+pub fn from_flags(flags: impl IntoIterator<Item = (String, String)>) -> GivenSettings {
+    let given = |text: String| RawSetting { text: text.into(), origin: SettingOrigin::Flag };
+    flags.into_iter().map(|(name, text)| (name, given(text))).collect()
+}
+
 pub struct Layers {
     /// In the order of [`SETTINGS`].
     given: Vec<RawSetting>,
@@ -32,7 +40,7 @@ impl Layers {
     }
 
     pub fn merge(
-        flags: Vec<(String, String)>,
+        flags: GivenSettings,
         variables: Vec<(OsString, OsString)>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
@@ -42,7 +50,7 @@ impl Layers {
 
     /// Merges everything that is valid, and returns the errors for the rest.
     pub fn merge_lenient(
-        flags: Vec<(String, String)>,
+        flags: GivenSettings,
         variables: Vec<(OsString, OsString)>,
         file: Option<&Path>,
     ) -> (Self, Vec<ConfigError>) {
@@ -60,10 +68,8 @@ impl Layers {
                 None => layers.warnings.extend(suggestions::variable(&name, &text)),
             }
         }
-        for (name, text) in flags {
-            errors.extend(
-                layers.set(name, RawSetting { text: text.into(), origin: SettingOrigin::Flag }).err(),
-            );
+        for (name, given) in flags {
+            errors.extend(layers.set(name, given).err());
         }
         if layers.read("etcd_history", bool::read) == Ok(true) {
             for name in ETCD_HISTORY {

@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 
-use super::SETTINGS;
+use super::{SETTINGS, etcd};
 
 /// Variables that the command line reads, or sets for its child processes. A trailing `_` marks a prefix.
 const CLI_VARIABLES: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
@@ -31,23 +31,35 @@ fn advice(nearest: Option<String>) -> String {
 
 /// The advice for an unknown key in the file.
 pub fn key(name: &str) -> String {
+    if let Some(advice) = etcd::advice(&name.replace('_', "-"), str::to_owned) {
+        return format!("this is a setting of etcd: {advice}");
+    }
     let name = name.strip_prefix("CORACLE_").unwrap_or(name);
     advice(nearest(name, SETTINGS.iter().map(|setting| setting.name)).map(str::to_owned))
 }
 
-/// The warning for an unknown variable, if it looks like a misspelled setting.
+/// The warning for an unknown variable, if it is one of etcd's or looks like a misspelled setting.
 pub fn variable(name: &str, value: &OsStr) -> Option<String> {
     let upper = name.to_uppercase();
+    if is_service_link(&upper, value) {
+        return None;
+    }
+    if let Some(warning) = etcd::variable_warning(name) {
+        return (!value.is_empty()).then_some(warning);
+    }
     let (program, rest) = upper.split_once(['_', '-'])?;
     let is_ours = program != "ORACLE" && strsim::osa_distance(program, "CORACLE") <= 1;
     let is_of_commands = CLI_VARIABLES.split(' ').any(|word| rest.split_inclusive('_').next() == Some(word));
-    // Kubernetes sets these for each Service whose name begins with `coracle`.
-    let is_link = upper.contains("_SERVICE_")
-        || upper.contains("_PORT_")
-        || upper.ends_with("_PORT") && value.to_string_lossy().contains("://");
-    (is_ours && !is_of_commands && !is_link).then(|| {
+    (is_ours && !is_of_commands).then(|| {
         let nearest = nearest(rest, SETTINGS.iter().map(|setting| setting.name).chain(["config"]));
         let advice = advice(nearest.map(|name| format!("CORACLE_{}", name.to_uppercase())));
         format!("the variable {} is not a setting and is ignored: {advice}", name.escape_debug())
     })
+}
+
+/// Whether Kubernetes sets this variable for a Service, such as one whose name begins with `coracle` or `etcd`.
+pub fn is_service_link(name: &str, value: &OsStr) -> bool {
+    name.contains("_SERVICE_")
+        || name.contains("_PORT_")
+        || name.ends_with("_PORT") && value.to_string_lossy().contains("://")
 }

@@ -1,6 +1,7 @@
 //! Validates individual settings beyond their type, and warns about accepted settings that are probably mistakes.
 
 use coracle_api::{ByteSize, Limit, Span};
+use coracle_raft::transport::tls::tls12_cipher_suites;
 
 use super::legacy::LegacySettings;
 use super::value::SettingValue;
@@ -30,6 +31,23 @@ pub fn segment(_: &LegacySettings, text: &str) -> Result<Option<ByteSize>, Strin
 
 pub fn peer(_: &LegacySettings, text: &str) -> Result<Option<String>, String> {
     Option::<String>::read(text)?.map(|peer| address_syntax::peer(&peer).map(|()| peer)).transpose()
+}
+
+pub fn peers(_: &LegacySettings, text: &str) -> Result<Vec<String>, String> {
+    let peers = Vec::<String>::read(text)?;
+    peers.iter().try_for_each(|peer| address_syntax::peer(peer)).map(|()| peers)
+}
+
+pub fn ciphers(_: &LegacySettings, text: &str) -> Result<Option<Vec<String>>, String> {
+    let (listed, known) = (Option::<Vec<String>>::read(text)?, tls12_cipher_suites());
+    match &listed {
+        Some(listed)
+            if listed != &["none"] && !listed.iter().all(|suite| known.contains(&suite.as_str())) =>
+        {
+            Err(format!("expected none, or some of {}", known.join(", ")))
+        }
+        _ => Ok(listed),
+    }
 }
 
 pub fn base_url(_: &LegacySettings, text: &str) -> Result<Option<String>, String> {

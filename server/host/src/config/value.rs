@@ -112,21 +112,13 @@ impl<T: SettingValue> SettingValue for Limit<T> {
     }
 }
 
-impl SettingValue for Vec<String> {
+impl<T: SettingValue> SettingValue for Vec<T> {
     fn parse(text: &str) -> Result<Self, String> {
-        Ok(text.split(',').map(unquote).filter(|t| !t.is_empty()).map(str::to_owned).collect())
+        text.split(',').map(unquote).filter(|item| !item.is_empty()).map(T::parse).collect()
     }
-    fn show(&self) -> String {
-        self.join(",")
-    }
-}
 
-impl SettingValue for Vec<u64> {
-    fn parse(text: &str) -> Result<Self, String> {
-        Vec::<String>::parse(text)?.iter().map(|number| u64::parse(number)).collect()
-    }
     fn show(&self) -> String {
-        self.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
+        self.iter().map(T::show).collect::<Vec<_>>().join(",")
     }
 }
 

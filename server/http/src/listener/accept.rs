@@ -48,12 +48,12 @@ pub struct ClientListener {
 
 /// Starts accepting connections. All ports serve the same API and share one connection limit.
 #[must_use]
-pub fn listen(listeners: Vec<TcpListener>, acceptor: Acceptor, state: HttpState) -> ClientListener {
+pub fn listen(listeners: Vec<(TcpListener, Acceptor)>, state: HttpState) -> ClientListener {
     let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
     let monitor = ConnectionMonitor::new(&state.config);
     let sweeping = tokio::spawn(monitor.clone().run());
     let accepting =
-        tokio::spawn(accept(listeners, acceptor, state, monitor.clone(), stop.clone(), connections.clone()));
+        tokio::spawn(accept(listeners, state, monitor.clone(), stop.clone(), connections.clone()));
     ClientListener { stop, connections, monitor, accepting, sweeping }
 }
 
@@ -79,8 +79,7 @@ impl ClientListener {
 }
 
 async fn accept(
-    mut listeners: Vec<TcpListener>,
-    acceptor: Acceptor,
+    mut listeners: Vec<(TcpListener, Acceptor)>,
     state: HttpState,
     monitor: Arc<ConnectionMonitor>,
     stop: CancellationToken,
@@ -88,16 +87,16 @@ async fn accept(
 ) {
     let service = HttpService::new(state.clone());
     loop {
-        // Alternate the polling order, so that a busy port does not starve the other.
-        listeners.reverse();
+        // Rotate the polling order, so that a busy port does not starve the others.
+        listeners.rotate_left(1);
         let next = poll_fn(|context| {
             listeners
                 .iter()
-                .map(|port| port.poll_accept(context))
+                .map(|(port, acceptor)| port.poll_accept(context).map(|accepted| (accepted, acceptor)))
                 .find(Poll::is_ready)
                 .unwrap_or(Poll::Pending)
         });
-        let accepted = tokio::select! {
+        let (accepted, acceptor) = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             accepted = next => accepted,

@@ -9,7 +9,7 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 
-/// The metrics of one scrape. Names are given without `coracle_`, counters without `_total`, and help texts without
+/// The metrics of one scrape. Names are given without the registry's prefix, counters without `_total`, and help texts without
 /// their final period.
 pub struct Samples<'a>(pub DescriptorEncoder<'a>);
 
@@ -63,12 +63,20 @@ impl Samples<'_> {
 
     /// Writes a histogram of microseconds, converted to seconds.
     pub fn histogram(&mut self, name: &str, help: &str, micros: &Histogram) -> fmt::Result {
-        let in_seconds = |bound| if bound == u64::MAX { f64::INFINITY } else { seconds(bound) };
-        let buckets: Vec<_> = micros.buckets().map(|(bound, count)| (in_seconds(bound), count)).collect();
-        // Summed from the copy, so that it equals the `+Inf` bucket even while the histogram is updated.
-        let count = buckets.iter().map(|(_, count)| count).sum();
+        encode_histogram(&mut self.describe(name, help, MetricType::Histogram)?, micros)
+    }
+
+    /// Writes one histogram of microseconds per label set, converted to seconds.
+    pub fn histograms<'h>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (impl EncodeLabelSet, &'h Histogram)>,
+    ) -> fmt::Result {
         let mut metric = self.describe(name, help, MetricType::Histogram)?;
-        metric.encode_histogram::<NoLabelSet>(seconds(micros.sum()), count, &buckets, None)
+        values
+            .into_iter()
+            .try_for_each(|(labels, micros)| encode_histogram(&mut metric.encode_family(&labels)?, micros))
     }
 
     fn describe<'s>(
@@ -80,6 +88,14 @@ impl Samples<'_> {
         // A registry adds the period to the help texts of its own metrics, but not to those of a collector.
         self.0.encode_descriptor(name, &format!("{help}."), None, kind)
     }
+}
+
+fn encode_histogram(metric: &mut MetricEncoder<'_>, micros: &Histogram) -> fmt::Result {
+    let in_seconds = |bound| if bound == u64::MAX { f64::INFINITY } else { seconds(bound) };
+    let buckets: Vec<_> = micros.buckets().map(|(bound, count)| (in_seconds(bound), count)).collect();
+    // Summed from the copy, so that it equals the `+Inf` bucket even while the histogram is updated.
+    let count = buckets.iter().map(|(_, count)| count).sum();
+    metric.encode_histogram::<NoLabelSet>(seconds(micros.sum()), count, &buckets, None)
 }
 
 pub fn seconds(micros: u64) -> f64 {

@@ -19,7 +19,7 @@ fn token_generator(config: &Config) -> &str {
 }
 
 fn is_bootstrapping(data_dir: &DataDirState, config: &Config) -> bool {
-    matches!(data_dir, DataDirState::New) && config.join.is_empty()
+    matches!(data_dir, DataDirState::New) && !config.joins()
 }
 
 /// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new

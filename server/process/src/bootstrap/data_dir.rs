@@ -3,12 +3,14 @@
 //! The directory also supplies the node's name and addresses where the settings do not.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
 
 use coracle_host::addresses;
 use coracle_host::config::{self, Config};
 use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::is_ignorable_file;
+use coracle_raft::transport::tls::Keyring;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
 
@@ -46,7 +48,7 @@ impl DataDirState {
         let alone =
             if config.listen.is_ipv6() { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
         let own = match self {
-            Self::New if !config.join.is_empty() => join::own_address(config).await,
+            Self::New if config.joins() => join::own_address(config).await,
             Self::Initialized(identity) => {
                 let own = identity.members.iter().find(|(id, _)| *id == identity.node);
                 if let Some((_, own)) = own.filter(|_| !config.is_given("name")) {
@@ -80,7 +82,7 @@ impl DataDirState {
     /// Warns that a cluster was bootstrapped. An unmounted volume looks like a first start, and only an operator can
     /// tell.
     pub fn warn_if_bootstrapped(&self, config: &Config) {
-        if matches!(self, Self::New) && config.join.is_empty() {
+        if matches!(self, Self::New) && !config.joins() {
             let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
             tracing::warn!(
                 "a new cluster was bootstrapped in {}, which held no data. If this is not the first start, stop the node, and check --data and that its volume is mounted",
@@ -96,7 +98,12 @@ impl DataDirState {
         config: &mut Config,
         peer: &str,
         client: &str,
+        peer_keyring: &Keyring,
     ) -> Result<StartMode, RunError> {
+        if matches!(self, Self::New) && !config.join_peer.is_empty() {
+            let own = Member::new(config.name.clone(), peer, client);
+            return join::reserved::join(config, own, peer_keyring).await.map_err(RunError::Join);
+        }
         if !config.join.is_empty() {
             match self {
                 Self::New => {
@@ -122,6 +129,16 @@ impl DataDirState {
         let members =
             if members.is_empty() { vec![Member::new(config.name.clone(), peer, client)] } else { members };
         Ok(StartMode::Bootstrap { members, token: config.cluster_token.clone() })
+    }
+}
+
+/// Fails if `data` is a data directory of etcd. Call it before anything is written there.
+pub fn reject_etcd_data(data: &Path) -> Result<(), RunError> {
+    let is_of_etcd = ["member/snap", "member/wal"].iter().any(|folder| data.join(folder).is_dir());
+    if is_of_etcd && !data.join("IDENTITY").exists() {
+        Err(RunError::EtcdData(data.to_owned()))
+    } else {
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 //! permanently.
 
 mod request;
+pub mod reserved;
 mod tls;
 
 use std::net::IpAddr;
@@ -51,7 +52,8 @@ async fn warn_and_pause(cause: &str, reminder: &LogReminder) {
 
 /// The local address from which this machine reaches the cluster to join. Retries until there is a route.
 pub async fn own_address(config: &Config) -> IpAddr {
-    let nodes: Vec<String> = config.join.iter().map(|url| request::address(url)).collect();
+    let nodes: Vec<String> =
+        config.join.iter().map(|url| request::address(url)).chain(config.join_peer.clone()).collect();
     let reminder = LogReminder::default();
     loop {
         match addresses::local_address_towards(&nodes).await {

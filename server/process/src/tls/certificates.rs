@@ -104,6 +104,7 @@ fn client_port_tls(config: &Config) -> Option<ClientPortTls> {
         key: config.tls_key.clone()?,
         client_ca: config.tls_client_ca.clone(),
         client_crl: config.tls_client_crl.clone(),
+        tls12_ciphers: config.tls12_ciphers.clone(),
         client_auth: match config.tls_client_auth {
             config::ClientAuth::None => ClientAuth::None,
             config::ClientAuth::Optional => ClientAuth::Optional,

@@ -1,4 +1,4 @@
-//! Generates the reference pages for configuration, limits and HTTP permissions.
+//! Generates the reference pages for configuration, etcd's flags, limits and HTTP permissions.
 
 mod page;
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 use coracle_api::ByteSize;
 use coracle_server::Config;
 use coracle_server::config::SETTINGS;
+use coracle_server::config::etcd::{self, Effect};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -37,6 +38,23 @@ fn the_configuration_page_matches_the_settings() {
         }
     }
     assert_section("configuration.md", "settings", &text);
+}
+
+#[test]
+fn the_page_of_etcd_flags_matches_the_table() {
+    let mut text = "| Flags of etcd | With `coracle etcd` | Notes |\n|---|---|---|\n".to_owned();
+    let code = |name: &str| format!("`--{}`", name.replace('_', "-"));
+    for row in etcd::FLAGS {
+        let effect = match row.effect {
+            Effect::Sets(settings) => settings.iter().map(|it| code(it)).collect::<Vec<_>>().join(", "),
+            Effect::Ignored => "Ignored".to_owned(),
+            Effect::Rejected { unless: [] } => "Stops the start".to_owned(),
+            Effect::Rejected { unless } => format!("Stops the start, unless `{}`", unless.join("` or `")),
+        };
+        let flags = row.names().map(code).collect::<Vec<_>>().join(", ");
+        writeln!(text, "| {flags} | {effect} | {} |", row.note).unwrap();
+    }
+    assert_section("etcd-flags.md", "flags", &text);
 }
 
 /// The settings that change limits: the name, a value other than the default, and the limits that it changes.

@@ -131,7 +131,7 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
     let config = Config::load(flags, std::env::vars_os(), config.as_deref());
     let config = config.map_err(|error| Failure::Usage(error.to_string()))?;
-    if !alone && !config.join.is_empty() && config.initial_cluster.0.len() < 2 {
+    if !alone && config.joins() && config.initial_cluster.0.len() < 2 {
         let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
         return Err(abort("restored", reason));
     }

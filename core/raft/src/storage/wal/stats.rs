@@ -24,7 +24,7 @@ impl Histogram {
     }
 
     /// Records a duration, in microseconds.
-    pub(crate) fn time(&self, took: Duration) {
+    pub fn time(&self, took: Duration) {
         self.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
 

@@ -17,7 +17,7 @@ use crate::transport::client::PeerClient;
 use crate::transport::log_throttle::KeyedLogThrottle;
 use crate::transport::service::LocalNode;
 use crate::transport::tls::Acceptor;
-use crate::transport::wire::{FrameKind, FrameReader, put_frame};
+use crate::transport::wire::{FrameKind, FrameReader, PeerFrame, put_frame};
 use crate::types::NodeId;
 
 pub struct InboundHandshake {
@@ -32,17 +32,22 @@ impl InboundHandshake {
         &self.peers.dial().local
     }
 
-    /// Runs the handshake on an accepted socket. Returns `None` if either side rejected the other or closed it.
-    pub async fn accept(
-        &self,
-        socket: Socket,
-        address: SocketAddr,
-    ) -> io::Result<Option<(FrameReader<Connection>, Hello)>> {
+    /// Authenticates an accepted socket, and reads its first frame. Returns `None` if the peer closed it.
+    pub async fn open(&self, socket: Socket) -> io::Result<Option<(FrameReader<Connection>, PeerFrame)>> {
         let keyring = &self.peers.dial().keyring;
         let stream =
             socket.secure(|tcp| async { Ok(keyring.watch(self.acceptor.accept(tcp).await?)) }).await?;
         let mut reader = FrameReader::new(stream);
-        let Some(frame) = reader.next().await? else { return Ok(None) };
+        Ok(reader.next().await?.map(|frame| (reader, frame)))
+    }
+
+    /// Runs the handshake that begins with `frame`. Returns `None` if either side rejected the other.
+    pub async fn accept(
+        &self,
+        mut reader: FrameReader<Connection>,
+        frame: PeerFrame,
+        address: SocketAddr,
+    ) -> io::Result<Option<(FrameReader<Connection>, Hello)>> {
         let (verdict, from) = match FirstFrame::read(&frame)? {
             FirstFrame::Rejected(_) => return Ok(None),
             FirstFrame::Reject(reject) => (Err(reject), None),

@@ -122,6 +122,7 @@ async fn it_is_nothing_without_its_key() {
     client.alpn_protocols = vec![b"h2".to_vec()];
     let chain = certificates(&tls.certificate, Role::Client).unwrap();
     let server = ClientPortTls {
+        tls12_ciphers: None,
         certificate: tls.certificate,
         key: tls.key,
         client_ca: Some(tls.ca),

@@ -187,6 +187,7 @@ async fn the_edge_knows_its_clients() {
     let server = ca.certify("server", "127.0.0.1");
     let (ann, eve) = (ca.certify("ann", "ann.example"), foreign.certify("eve", "eve.example"));
     let edge_tls = |client_auth| ClientPortTls {
+        tls12_ciphers: None,
         certificate: server.certificate.clone(),
         key: server.key.clone(),
         client_ca: Some(ca.path("ca.pem")),
@@ -244,6 +245,7 @@ fn unusable_files_are_named() {
         "does not match the private key",
     );
     let edge = ClientPortTls {
+        tls12_ciphers: None,
         certificate: one.certificate.clone(),
         key: one.key.clone(),
         client_ca: None,

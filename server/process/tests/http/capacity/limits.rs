@@ -369,7 +369,8 @@ async fn metrics_are_valid_prometheus_text() {
             assert!(types.insert(name.to_owned()), "{name} is described twice");
         } else if !line.starts_with('#') {
             let (name, value) = line.rsplit_once(' ').unwrap();
-            assert!(name.starts_with("coracle_") && value.parse::<f64>().is_ok(), "{line}");
+            let has_prefix = ["coracle_", "etcd_", "grpc_", "process_"].iter().any(|it| name.starts_with(it));
+            assert!(has_prefix && value.parse::<f64>().is_ok(), "{line}");
         }
     }
     for line in [

@@ -1,0 +1,224 @@
+//! Translates etcd's URLs to addresses, TLS settings and the initial cluster.
+//!
+//! As in etcd, only a URL's scheme decides whether its port uses TLS.
+
+use std::collections::BTreeMap;
+
+use coracle_raft::transport::tls::tls12_cipher_suites;
+
+use super::translate::Translation;
+use crate::config::address_syntax;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Url {
+    is_tls: bool,
+    /// `host:port`, as written.
+    address: String,
+}
+
+impl Url {
+    fn parse(flag: &str, text: &str) -> Result<Self, String> {
+        let wrong = || {
+            format!(
+                "--{flag} takes URLs such as http://10.0.0.1:2379, with http or https and a port value={text:?}"
+            )
+        };
+        let (scheme, address) = text.trim().trim_end_matches('/').split_once("://").ok_or_else(wrong)?;
+        let (address, scheme) = (address.to_owned(), scheme.to_ascii_lowercase());
+        // An empty host stands for all interfaces.
+        let named = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address };
+        if !matches!(scheme.as_str(), "http" | "https") || address_syntax::peer(&named).is_err() {
+            return Err(wrong());
+        }
+        Ok(Self { is_tls: scheme == "https", address: named })
+    }
+
+    fn port(&self) -> Option<&str> {
+        self.address.rsplit(':').next()
+    }
+
+    fn is_loopback(&self) -> bool {
+        ["localhost:", "127.", "[::1]:"].iter().any(|start| self.address.starts_with(start))
+    }
+}
+
+impl std::fmt::Display for Url {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
+    }
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// The distinct URLs in a flag, or in `default` if it has none.
+fn urls(out: &Translation, flag: &str, default: &str) -> Result<Vec<Url>, String> {
+    let mut urls = Vec::new();
+    for item in items(out.input.get(flag).filter(|list| items(list).next().is_some()).unwrap_or(default)) {
+        urls.extend(Some(Url::parse(flag, item)?).filter(|url| !urls.contains(url)));
+    }
+    Ok(urls)
+}
+
+fn require(out: &Translation, cause: &str, flags: &[&str]) -> Result<(), String> {
+    let missing = flags.iter().find(|flag| out.input.get(flag).is_none());
+    missing.map_or(Ok(()), |flag| Err(format!("{cause} needs --{flag}")))
+}
+
+pub fn clients(out: &mut Translation) -> Result<(), String> {
+    const LISTEN: &str = "listen-client-urls";
+    let mut ports =
+        [urls(out, LISTEN, "http://localhost:2379")?, urls(out, "listen-client-http-urls", "")?].concat();
+    // The first port is --listen, which uses TLS if any port does, and from which a missing advertised URL is derived.
+    ports.sort_by_key(|url| (!url.is_tls, url.is_loopback()));
+    out.set(LISTEN, &ports[0].address);
+    out.set_other(LISTEN, "etcd_listen", ports[1..].iter().map(Url::to_string).collect::<Vec<_>>().join(","));
+    let advertised = urls(out, "advertise-client-urls", "")?;
+    if let Some(url) = advertised.iter().min_by_key(|url| url.is_loopback()) {
+        out.set("advertise-client-urls", url.to_string());
+        if advertised.len() > 1 {
+            out.warn(format!("only one of --advertise-client-urls is advertised url={url}"));
+        }
+    }
+    let hosts = out.input.get("host-whitelist").unwrap_or("*").to_owned();
+    out.set("host-whitelist", hosts);
+    if out.input.get("cert-file").is_some() || out.input.is_true("client-cert-auth") {
+        for url in ports.iter().filter(|url| !url.is_tls) {
+            out.warn(format!("this client port has neither TLS nor client certificates, because its URL begins with http url={url}"));
+        }
+    }
+    if ports[0].is_tls { client_tls(out) } else { Ok(()) }
+}
+
+fn client_tls(out: &mut Translation) -> Result<(), String> {
+    require(out, "an https URL in --listen-client-urls", &["cert-file", "key-file"])?;
+    for flag in ["cert-file", "key-file", "trusted-ca-file"] {
+        out.copy(flag);
+    }
+    if out.input.is_true("client-cert-auth") {
+        require(out, "--client-cert-auth", &["trusted-ca-file"])?;
+        out.set("client-cert-auth", "true");
+    }
+    if out.input.get("trusted-ca-file").is_some() {
+        out.set_other("trusted-ca-file", "tls_client_auth", "required");
+    }
+    if out.input.get("client-crl-file").is_some() {
+        require(out, "--client-crl-file", &["trusted-ca-file"])?;
+        out.copy("client-crl-file");
+    }
+    match (out.input.get("tls-min-version"), out.input.get("cipher-suites")) {
+        (Some("TLS1.3"), _) => out.set("tls-min-version", "none"),
+        (None | Some("TLS1.2"), None) => {}
+        (None | Some("TLS1.2"), Some(list)) => {
+            // Go also has names without the hash for the ChaCha20 suites.
+            let is_listed =
+                |suite: &&str| items(list).any(|it| it == *suite || format!("{it}_SHA256") == *suite);
+            let allowed: Vec<_> = tls12_cipher_suites().into_iter().filter(is_listed).collect();
+            if allowed.is_empty() {
+                out.warn("clients need TLS 1.3, because --cipher-suites has no supported suite of TLS 1.2");
+            }
+            out.set("cipher-suites", if allowed.is_empty() { "none".to_owned() } else { allowed.join(",") });
+        }
+        (Some(other), _) => {
+            return Err(format!("--tls-min-version must be TLS1.2 or TLS1.3 value={other:?}"));
+        }
+    }
+    Ok(())
+}
+
+pub fn metrics(out: &mut Translation) -> Result<(), String> {
+    let ports = urls(out, "listen-metrics-urls", "")?;
+    if let Some(url) = ports.iter().find(|url| url.is_tls) {
+        return Err(format!(
+            "--listen-metrics-urls cannot use TLS: scrape /metrics on an https client port instead url={url}"
+        ));
+    }
+    if !ports.is_empty() {
+        out.set(
+            "listen-metrics-urls",
+            ports.into_iter().map(|url| url.address).collect::<Vec<_>>().join(","),
+        );
+    }
+    Ok(())
+}
+
+pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<(), String> {
+    let members = initial_cluster(out)?;
+    let advertised = urls(out, "initial-advertise-peer-urls", "")?;
+    let listed = members
+        .get(name)
+        .filter(|listed| advertised.contains(listed) || advertised.is_empty() && is_first_start);
+    let own = listed.or(advertised.iter().min_by_key(|url| url.is_loopback()));
+    let ports = urls(out, "listen-peer-urls", "http://localhost:2380")?;
+    let mismatch =
+        |url: &&Url| (Some(*url) != own, own.is_some_and(|own| own.port() != url.port()), url.is_loopback());
+    let port = ports.iter().min_by_key(mismatch).expect("there is a default");
+    out.set("listen-peer-urls", &port.address);
+    if ports.len() > 1 {
+        out.warn(format!("only one of --listen-peer-urls is used url={port}"));
+    }
+    if let Some(own) = own {
+        out.set("initial-advertise-peer-urls", &own.address);
+    }
+    let in_use = members.values().filter(|_| is_first_start);
+    if let Some(other) = in_use.chain(own).find(|url| url.is_tls != port.is_tls) {
+        return Err(format!("all peer URLs must use the same scheme listen={port} other={other}"));
+    }
+    if port.is_tls {
+        require(
+            out,
+            "an https URL in --listen-peer-urls",
+            &["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
+        )?;
+        for flag in ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"] {
+            out.copy(flag);
+        }
+    } else if out.input.get("peer-cert-file").is_some() || out.input.is_true("peer-client-cert-auth") {
+        out.warn(format!(
+            "the peer port has neither TLS nor certificates, because its URL begins with http url={port}"
+        ));
+    }
+    if !is_first_start {
+        return Ok(());
+    }
+    if !members.is_empty() && listed.is_none() {
+        return Err(format!(
+            "--initial-cluster must list this member's --name with its --initial-advertise-peer-urls name={name}"
+        ));
+    }
+    first_start(out, name, &members)
+}
+
+/// One URL for each name in `--initial-cluster`. Every member chooses the same one.
+fn initial_cluster(out: &Translation) -> Result<BTreeMap<String, Url>, String> {
+    let mut all = Vec::new();
+    for item in items(out.input.get("initial-cluster").unwrap_or_default()) {
+        let wrong = || format!("--initial-cluster takes items such as a=http://10.0.0.1:2380 value={item:?}");
+        let (name, url) = item.split_once('=').ok_or_else(wrong)?;
+        all.push((name.trim().to_owned(), Url::parse("initial-cluster", url)?));
+    }
+    // The last URL of a name stays in the map.
+    all.sort_by_key(|(_, url)| std::cmp::Reverse((url.is_loopback(), url.address.clone())));
+    Ok(all.into_iter().collect())
+}
+
+fn first_start(out: &mut Translation, name: &str, members: &BTreeMap<String, Url>) -> Result<(), String> {
+    let others: Vec<_> =
+        members.iter().filter(|(it, _)| *it != name).map(|(_, url)| url.address.as_str()).collect();
+    match out.input.get("initial-cluster-state").unwrap_or("new") {
+        "new" if others.is_empty() => {}
+        "new" => {
+            let list: Vec<_> = members.iter().map(|(name, url)| format!("{name}={}", url.address)).collect();
+            let token = out.input.get("initial-cluster-token").unwrap_or("etcd-cluster").to_owned();
+            out.set("initial-cluster", list.join(","));
+            out.set("initial-cluster-token", token);
+        }
+        "existing" if others.is_empty() => {
+            return Err("--initial-cluster-state is existing, but the data directory is empty and --initial-cluster lists no other member".into());
+        }
+        "existing" => out.set("initial-cluster-state", others.join(",")),
+        other => return Err(format!("--initial-cluster-state must be new or existing value={other:?}")),
+    }
+    Ok(())
+}
