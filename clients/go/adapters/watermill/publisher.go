@@ -59,8 +59,10 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 }
 
 // Publish returns when the messages are stored, in order. Up to 1,000 messages and 512 KiB are stored atomically. More
-// are split into batches, and an error then reports how many messages were stored before it. A batch is canceled if the
-// context of any of its messages is.
+// are split into batches, and an error then reports how many messages were stored before it.
+//
+// The client's timeout limits each batch, and a message's context does not. Watermill's Timeout middleware and a closing
+// router cancel that context before a handler's output is published.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -71,10 +73,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	}
 	for stored := 0; stored < len(messages); {
 		batch := firstBatch(messages[stored:])
-		ctx, cancel := jointContext(messages[stored:][:len(batch)])
-		_, err := p.client.Topic(topic).PublishAll(ctx, batch)
-		cancel()
-		if err != nil {
+		ctx := context.WithoutCancel(messages[stored].Context())
+		if _, err := p.client.Topic(topic).PublishAll(ctx, batch); err != nil {
 			return fmt.Errorf("publishing to %q failed after %d of %d messages: %w", topic, stored, len(messages), err)
 		}
 		stored += len(batch)
@@ -96,7 +96,7 @@ func firstBatch(messages []*message.Message) (batch []coracle.Message) {
 	size := 0
 	for _, msg := range messages[:min(len(messages), maxBatchMessages)] {
 		item := coracle.Message{Value: coracle.Value{Bytes: msg.Payload}}
-		for name, value := range encodeHeaders(msg) {
+		for name, value := range fittedHeaders(msg) {
 			item.Options = append(item.Options, coracle.Header(name, value))
 			size += len(name) + len(value) + headerOverhead
 		}
@@ -106,23 +106,4 @@ func firstBatch(messages []*message.Message) (batch []coracle.Message) {
 		batch = append(batch, item)
 	}
 	return batch
-}
-
-// jointContext has the values of the first message's context, and is done as soon as that of any message is.
-func jointContext(messages []*message.Message) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(messages[0].Context())
-	var stops []func() bool
-	for _, msg := range messages[1:] {
-		other := msg.Context()
-		if other.Err() != nil {
-			cancel(context.Cause(other))
-		}
-		stops = append(stops, context.AfterFunc(other, func() { cancel(context.Cause(other)) }))
-	}
-	return ctx, func() {
-		for _, stop := range stops {
-			stop()
-		}
-		cancel(nil)
-	}
 }

@@ -1,7 +1,6 @@
 package coraclewatermill_test
 
 import (
-	"context"
 	"strconv"
 	"strings"
 	"testing"
@@ -53,9 +52,6 @@ func TestAFailedPublishReportsWhatWasStored(t *testing.T) {
 	require.ErrorIs(t, err, coracle.ErrTooLarge)
 	require.ErrorContains(t, err, "after 1 of 3 messages")
 
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
-	require.ErrorIs(t, publisher.Publish(topic, small, message.NewMessageWithContext(canceled, "late", nil)), context.Canceled)
 	require.ErrorIs(t, publisher.Publish(topic, small, nil), coracle.ErrInvalid)
 	require.ErrorContains(t, publisher.Publish("orders.*", small), "orders.*")
 	require.NoError(t, publisher.Publish(topic))
