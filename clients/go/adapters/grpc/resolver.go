@@ -38,14 +38,18 @@ var logger = grpclog.Component(Scheme)
 
 // NewBuilder returns a builder for grpc.WithResolvers or [resolver.Register]. Any number of connections can share it.
 // Close them before the client.
-func NewBuilder(client *coracle.Client) resolver.Builder { return builder{client} }
+func NewBuilder(client *coracle.Client) resolver.Builder { return builder{client, time.After} }
 
-type builder struct{ client *coracle.Client }
+type builder struct {
+	client *coracle.Client
+	// after is [time.After], except in tests.
+	after func(time.Duration) <-chan time.Time
+}
 
 func (builder) Scheme() string { return Scheme }
 
 func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
-	f := &follower{client: b.client, conn: conn, target: target.URL.Redacted(), stopped: make(chan struct{})}
+	f := &follower{builder: b, conn: conn, target: target.URL.Redacted(), stopped: make(chan struct{})}
 	var err error
 	if b.client == nil {
 		return nil, f.failure(errors.New("the client that was passed to NewBuilder is nil"))
@@ -61,7 +65,7 @@ func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resol
 // follower passes each change of a service to one gRPC connection.
 type follower struct {
 	selection
-	client  *coracle.Client
+	builder
 	conn    resolver.ClientConn
 	target  string
 	stop    context.CancelFunc
@@ -81,7 +85,11 @@ func (f *follower) Close() {
 func (f *follower) run(ctx context.Context) {
 	defer close(f.stopped)
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		err := f.follow(ctx)
+		local, err := f.client.Service(f.service).Resolver(ctx, f.filters...)
+		if err == nil {
+			delay = minRetryDelay
+			err = f.follow(ctx, local)
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -91,19 +99,15 @@ func (f *follower) run(ctx context.Context) {
 			return
 		}
 		select {
-		case <-time.After(delay/2 + rand.N(delay/2)):
+		case <-f.after(delay/2 + rand.N(delay/2)):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// follow returns why the updates have stopped. Once the instances are loaded, an outage does not stop them.
-func (f *follower) follow(ctx context.Context) error {
-	local, err := f.client.Service(f.service).Resolver(ctx, f.filters...)
-	if err != nil {
-		return err
-	}
+// follow returns why the updates have stopped. An outage does not stop them.
+func (f *follower) follow(ctx context.Context, local *coracle.Resolver) error {
 	defer local.Close()
 	for {
 		changed := local.Changed()

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	coracle "coracle.invalid/client"
+	coraclegrpc "coracle.invalid/client/adapters/grpc"
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/coracletest"
 	"coracle.invalid/client/internal/testnode"
@@ -94,21 +95,27 @@ func TestCallsContinueThroughAnOutageAndFollowChangesAfterIt(t *testing.T) {
 	must(call(late, grpc.WaitForReady(true)))
 }
 
-func TestResolutionResumesWhenAMissingOrRevokedPermissionIsGranted(t *testing.T) {
+// startWithoutPermission registers the instance a. The caller may not read it until allow replaces the caller's rule.
+func startWithoutPermission(t *testing.T) (admin, caller *coracle.Client, allow func(rule string)) {
 	tokenFile := filepath.Join(t.TempDir(), "token")
 	node := testnode.Start(t, "--admin-token-file", tokenFile)
-	admin := node.Connect(t, coracle.Config{TokenFile: tokenFile})
+	admin = node.Connect(t, coracle.Config{TokenFile: tokenFile})
 	testnode.Eventually(t, "authentication is enabled", func() bool {
 		_, err := admin.API().AuthMe(t.Context(), nil)
 		return err == nil
 	})
-	allow := func(rule string) {
+	allow = func(rule string) {
 		must(admin.API().AuthRolesPut(t.Context(), "caller", api.RoleConfig{Allow: []string{rule}}, nil))
 	}
 	allow("read services/other")
 	token := must(admin.API().AuthTokensPut(t.Context(), "caller", api.TokenConfig{Roles: []string{"caller"}}, nil))
 	register(t, admin, serve(t, "a"))
-	conn := dial(t, node.Connect(t, coracle.Config{Token: token.Token}), "coracle:///web", roundRobin)
+	return admin, node.Connect(t, coracle.Config{Token: token.Token}), allow
+}
+
+func TestResolutionResumesWhenAMissingOrRevokedPermissionIsGranted(t *testing.T) {
+	admin, caller, allow := startWithoutPermission(t)
+	conn := dial(t, caller, "coracle:///web", roundRobin)
 	awaitUnavailable(t, conn, "")
 	errorLog.await(t, "permission_denied")
 
@@ -122,6 +129,28 @@ func TestResolutionResumesWhenAMissingOrRevokedPermissionIsGranted(t *testing.T)
 	awaitServers(t, conn, "a")
 	allow("read services/web")
 	awaitServers(t, conn, "a", "b")
+}
+
+func TestTheRetryDelayStartsOverAfterASuccess(t *testing.T) {
+	_, caller, allow := startWithoutPermission(t)
+	delays, elapsed := make(chan time.Duration, 1), make(chan time.Time)
+	builder := coraclegrpc.NewBuilderWithTimer(caller, func(delay time.Duration) <-chan time.Time {
+		delays <- delay
+		return elapsed
+	})
+	// gRPC uses the first builder of a scheme.
+	conn := dial(t, caller, "coracle:///web", grpc.WithResolvers(builder))
+	conn.Connect()
+	for <-delays < 2*time.Second {
+		elapsed <- time.Time{}
+	}
+	allow("read services/web")
+	elapsed <- time.Time{}
+	must(call(conn, grpc.WaitForReady(true)))
+	allow("read services/other")
+	if delay := <-delays; delay > 250*time.Millisecond {
+		t.Fatalf("the first delay after a success is %v", delay)
+	}
 }
 
 func TestCallsKeepTheirInstancesWhenTheClientIsClosed(t *testing.T) {
