@@ -5,6 +5,7 @@ import static org.springframework.util.StringUtils.hasLength;
 import coracle.client.Config;
 import coracle.client.errors.InvalidException;
 import java.nio.file.Path;
+import java.util.Locale;
 
 /** Translates the properties into the client's settings. An empty value counts as unset, as it does for the CLI. */
 final class ClientConfig {
@@ -22,9 +23,11 @@ final class ClientConfig {
         }
         addCredentials(properties, config);
         if (hasLength(properties.cacert())) {
+            requireHttps("coracle.cacert", properties.url());
             config.caFile(Path.of(properties.cacert()));
         }
         if (hasLength(properties.cert())) {
+            requireHttps("coracle.cert", properties.url());
             String key = hasLength(properties.key()) ? properties.key() : properties.cert();
             config.clientCertificate(Path.of(properties.cert()), Path.of(key));
         } else if (hasLength(properties.key())) {
@@ -49,6 +52,17 @@ final class ClientConfig {
             config.tokenFile(Path.of(properties.tokenFile()));
         } else if (hasLength(properties.password())) {
             throw new InvalidException("coracle.password is set, so set coracle.user too");
+        } else if (hasLength(properties.passwordFile())) {
+            throw new InvalidException("coracle.password-file is set, so set coracle.user too");
+        }
+    }
+
+    /** The client would ignore the file and connect in plaintext, also to a URL without a scheme. */
+    private static void requireHttps(String property, String urls) {
+        for (String url : urls.split(",")) {
+            if (!url.isBlank() && !url.strip().toLowerCase(Locale.ROOT).startsWith("https://")) {
+                throw new InvalidException(property + " is set, so each URL in coracle.url must start with https://");
+            }
         }
     }
 

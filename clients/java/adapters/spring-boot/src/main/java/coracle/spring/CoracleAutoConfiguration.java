@@ -6,18 +6,17 @@ import java.net.UnknownHostException;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
 
 /** Creates the client that the other beans share, unless the application has its own. Spring closes it. */
 @AutoConfiguration
-@ConditionalOnProperty(name = "coracle.enabled", matchIfMissing = true)
+@ConditionalOnEnabled("coracle.enabled")
 @EnableConfigurationProperties(CoracleProperties.class)
 public final class CoracleAutoConfiguration {
     CoracleAutoConfiguration() {
-        // Spring Boot 3 would start, but without the health indicator and with LoadBalancer's cache.
+        // Spring Boot 3 would start, but without the health indicator.
         String version = SpringBootVersion.getVersion();
         if (version.startsWith("3.")) {
             throw new IllegalStateException("the Coracle starter needs Spring Boot 4, but this is " + version);
@@ -37,6 +36,12 @@ public final class CoracleAutoConfiguration {
                 + ProcessHandle.current().pid();
         var locks = properties.locks();
         return name -> coracle.lock(locks.prefix() + name).ttl(locks.ttl()).owner(owner);
+    }
+
+    /** The unused parameter makes Spring close this bean before the client that holds the locks. */
+    @Bean
+    OpenHolds coracleOpenHolds(LockHandles handles, CoracleProperties properties) {
+        return new OpenHolds(properties.locks().shutdownTimeout());
     }
 
     private static String hostName() {

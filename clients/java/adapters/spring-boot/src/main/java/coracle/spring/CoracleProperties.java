@@ -39,6 +39,7 @@ public record CoracleProperties(
         @Nullable String cert,
         @Nullable String key,
         @DurationUnit(SECONDS) @DefaultValue("5s") Duration healthTimeout,
+        @DefaultValue Discovery discovery,
         @DefaultValue Registration registration,
         @DefaultValue Locks locks) {
     public CoracleProperties {
@@ -48,8 +49,16 @@ public record CoracleProperties(
     }
 
     /**
+     * How the application finds services.
+     *
+     * @param enabled Whether the starter creates discovery clients, and turns off LoadBalancer's cache.
+     */
+    public record Discovery(@DefaultValue("true") boolean enabled) {}
+
+    /**
      * How the application registers itself.
      *
+     * @param enabled Whether the starter creates a service registry, and registers the application.
      * @param name Name of the service. The default is spring.application.name.
      * @param id ID of the instance. The default is its address and port.
      * @param address Address that callers use. The default is server.address, or else one that is not loopback.
@@ -60,6 +69,7 @@ public record CoracleProperties(
      * @param linger Time between deregistering and closing the port, in which callers learn of the change.
      */
     public record Registration(
+            @DefaultValue("true") boolean enabled,
             @Nullable String name,
             @Nullable String id,
             @Nullable String address,
@@ -78,10 +88,18 @@ public record CoracleProperties(
      *
      * @param prefix Text before each lock's name, which separates applications that share a cluster.
      * @param ttl Time for which a lock stays held after its holder crashes.
+     * @param shutdownTimeout Time for which closing the application context waits for locks that are in use.
      */
-    public record Locks(@DefaultValue("") String prefix, @DurationUnit(SECONDS) @DefaultValue("15s") Duration ttl) {
+    public record Locks(
+            @DefaultValue("") String prefix,
+            @DurationUnit(SECONDS) @DefaultValue("15s") Duration ttl,
+            @DurationUnit(SECONDS) @DefaultValue("10s") Duration shutdownTimeout) {
         public Locks {
             checkTtl("coracle.locks.ttl", ttl);
+            if (shutdownTimeout.isNegative()) {
+                throw new IllegalArgumentException(
+                        "coracle.locks.shutdown-timeout must not be negative, but is " + shutdownTimeout);
+            }
         }
     }
 

@@ -13,8 +13,6 @@ import java.util.Map;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
-import org.springframework.boot.WebApplicationType;
-import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
@@ -93,6 +91,7 @@ class AutoConfigurationTest {
     @Test
     void passesTheTlsFilesOnAndPrintsNoSecret(TestServer server) {
         starter(server)
+                .withPropertyValues("coracle.url=" + server.url().replace("http:", "https:"))
                 .withPropertyValues(
                         "coracle.cacert=ca.pem", "coracle.cert=me.pem", "coracle.key=me.key", "coracle.token=hunter2")
                 .run(context -> assertThat(
@@ -126,6 +125,7 @@ class AutoConfigurationTest {
                         "coracle.user=ann", "coracle.password-file",
                         "coracle.password=secret", "set coracle.user too",
                         "coracle.key=key.pem", "set coracle.cert too",
+                        "coracle.locks.shutdown-timeout=-1", "coracle.locks.shutdown-timeout must not be negative",
                         "coracle.locks.ttl=10ms", "coracle.locks.ttl must be 1s to 24h")
                 .forEach((setting, message) -> starter(server)
                         .withPropertyValues(setting)
@@ -133,17 +133,34 @@ class AutoConfigurationTest {
     }
 
     @Test
-    void turnsOffTheLoadBalancersCacheUnlessTheApplicationDecides() {
-        String cache = "spring.cloud.loadbalancer.cache.enabled";
-        var values = List.of("coracle.enabled=true", "coracle.enabled=false", cache + "=true").stream()
-                .map(setting -> {
-                    try (var context = new SpringApplicationBuilder(Object.class)
-                            .web(WebApplicationType.NONE)
-                            .properties(setting, "spring.main.banner-mode=off")
-                            .run()) {
-                        return context.getEnvironment().getProperty(cache, "unset");
-                    }
-                });
-        assertThat(values).containsExactly("false", "unset", "true");
+    void readsEverySpellingOfABoolean(TestServer server) {
+        starter(server).withPropertyValues("coracle.enabled=off").run(context -> assertThat(context)
+                .doesNotHaveBean(Coracle.class));
+        starter(server).withPropertyValues("coracle.enabled=on").run(context -> assertThat(context)
+                .hasSingleBean(Coracle.class));
+        starter(server)
+                .withPropertyValues("coracle.enabled=maybe")
+                .run(context -> assertThat(context).getFailure().hasStackTraceContaining("coracle.enabled"));
+    }
+
+    @Test
+    void rejectsAPasswordFileWithoutAUser(TestServer server) {
+        starter(server).withPropertyValues("coracle.password-file=secret").run(context -> assertThat(context)
+                .getFailure()
+                .hasStackTraceContaining("coracle.password-file is set, so set coracle.user too"));
+    }
+
+    @Test
+    void rejectsTlsFilesWithAPlaintextUrl(TestServer server) {
+        String secure = server.url().replace("http:", "https:");
+        for (String url : List.of(server.url(), server.url().replace("http://", ""), secure + "," + server.url())) {
+            for (String file : List.of("coracle.cacert", "coracle.cert")) {
+                starter(server)
+                        .withPropertyValues("coracle.url=" + url, file + "=a.pem")
+                        .run(context -> assertThat(context)
+                                .getFailure()
+                                .hasStackTraceContaining(file + " is set, so each URL in coracle.url must start"));
+            }
+        }
     }
 }

@@ -11,6 +11,7 @@ import coracle.client.Coracle;
 import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
+import coracle.spring.integration.CoracleLockRegistry;
 import coracle.spring.shedlock.CoracleLockProvider;
 import java.time.Duration;
 import java.time.Instant;
@@ -29,7 +30,7 @@ class LockProviderTest {
     @BeforeEach
     void connect(Coracle client) {
         coracle = client;
-        provider = new CoracleLockProvider(client::lock);
+        provider = new CoracleLockProvider(client::lock, new OpenHolds(Duration.ZERO));
     }
 
     private static LockConfiguration report(Duration atMost, Duration atLeast) {
@@ -43,6 +44,13 @@ class LockProviderTest {
                         .isPresent());
         assertThat(holders(coracle, "report")).isEmpty();
         assertThat(provider.lock(report(ofHours(2), ZERO))).isEmpty();
+    }
+
+    @Test
+    void aMinimumAlsoAppliesToTheRegistrysLockOfThatName() {
+        provider.lock(report(ofHours(2), ofHours(1))).orElseThrow().unlock();
+        var registry = new CoracleLockRegistry(coracle::lock, new OpenHolds(ZERO));
+        assertThat(registry.obtain("report").tryLock()).isFalse();
     }
 
     @Test

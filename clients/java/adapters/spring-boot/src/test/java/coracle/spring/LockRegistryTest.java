@@ -38,7 +38,7 @@ class LockRegistryTest {
     @BeforeEach
     void connect(Coracle client) {
         coracle = client;
-        registry = new CoracleLockRegistry(client::lock);
+        registry = new CoracleLockRegistry(client::lock, new OpenHolds(Duration.ZERO));
     }
 
     @AfterEach
@@ -69,7 +69,7 @@ class LockRegistryTest {
     void preventsLostUpdatesAcrossThreadsAndClients(TestServer server) throws Exception {
         coracle.kv().put("count", "0");
         try (var other = server.newClient()) {
-            var second = new CoracleLockRegistry(other::lock);
+            var second = new CoracleLockRegistry(other::lock, new OpenHolds(Duration.ZERO));
             var tasks = Stream.of(registry, registry, second, second).<Callable<Void>>map(locks -> () -> {
                 for (int round = 0; round < 10; round++) {
                     locks.executeLocked("count", () -> {
@@ -91,7 +91,7 @@ class LockRegistryTest {
     void anInterruptEndsAnInterruptibleWaitAndLeavesTheQueue() throws Exception {
         registry.obtain("a").lock();
         var waiter = Thread.currentThread();
-        var other = new CoracleLockRegistry(coracle::lock).obtain("a");
+        var other = new CoracleLockRegistry(coracle::lock, new OpenHolds(Duration.ZERO)).obtain("a");
         threads.submit(() -> {
             eventually(() -> assertThat(waiters(coracle, "a")).hasSize(1));
             waiter.interrupt();
@@ -148,7 +148,8 @@ class LockRegistryTest {
 
     @Test
     void anOutageIsAnErrorAndNotAHeldLock(TestServer server) {
-        var impatient = new CoracleLockRegistry(coracle.withTimeout(Duration.ofMillis(200))::lock);
+        var impatient = new CoracleLockRegistry(
+                coracle.withTimeout(Duration.ofMillis(200))::lock, new OpenHolds(Duration.ZERO));
         server.close();
         assertThatThrownBy(impatient.obtain("a")::tryLock).isInstanceOf(CannotAcquireLockException.class);
     }

@@ -26,7 +26,7 @@ class ShedLockSuiteTest extends AbstractExtensibleLockProviderIntegrationTest {
 
     @Override
     protected ExtensibleLockProvider getLockProvider() {
-        return new CoracleLockProvider(coracle::lock);
+        return new CoracleLockProvider(coracle::lock, new OpenHolds(Duration.ZERO));
     }
 
     /** The release at lockAtMostFor is a request, for which the suite allows as little as 50 ms. So this waits for it. */

@@ -1,6 +1,7 @@
 package coracle.spring.discovery;
 
 import coracle.client.Coracle;
+import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
@@ -11,6 +12,7 @@ import org.springframework.cloud.client.ConditionalOnReactiveDiscoveryEnabled;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
 import reactor.core.publisher.Flux;
 
 /** Creates the discovery clients, which Spring Cloud combines with any others. */
@@ -18,11 +20,14 @@ import reactor.core.publisher.Flux;
         after = CoracleAutoConfiguration.class,
         beforeName = {
             "org.springframework.cloud.client.CommonsClientAutoConfiguration",
-            "org.springframework.cloud.client.ReactiveCommonsClientAutoConfiguration"
+            "org.springframework.cloud.client.ReactiveCommonsClientAutoConfiguration",
+            "org.springframework.cloud.loadbalancer.config.LoadBalancerCacheAutoConfiguration"
         })
 @ConditionalOnClass(DiscoveryClient.class)
 @ConditionalOnBean(CoracleAutoConfiguration.class)
 @ConditionalOnDiscoveryEnabled
+@ConditionalOnEnabled("coracle.discovery.enabled")
+@Import(LoadBalancerCacheDefault.class)
 public final class CoracleDiscoveryAutoConfiguration {
     CoracleDiscoveryAutoConfiguration() {}
 

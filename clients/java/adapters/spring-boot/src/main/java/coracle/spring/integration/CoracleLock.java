@@ -7,6 +7,7 @@ import coracle.client.errors.ClaimLostException;
 import coracle.client.errors.CoracleException;
 import coracle.client.errors.InterruptedCallException;
 import coracle.client.errors.NotAcquiredException;
+import coracle.spring.OpenHolds;
 import java.time.Duration;
 import java.util.ConcurrentModificationException;
 import java.util.concurrent.CompletionException;
@@ -26,11 +27,13 @@ public final class CoracleLock implements java.util.concurrent.locks.Lock {
     private final String key;
     private final Lock handle;
     private final ThreadHolds holds;
+    private final OpenHolds open;
 
-    CoracleLock(String key, Lock handle, ThreadHolds holds) {
+    CoracleLock(String key, Lock handle, ThreadHolds holds, OpenHolds open) {
         this.key = key;
         this.handle = handle;
         this.holds = holds;
+        this.open = open;
     }
 
     /** Returns the calling thread's claim, for its fencing token and to check for a loss. Do not close it. */
@@ -72,6 +75,8 @@ public final class CoracleLock implements java.util.concurrent.locks.Lock {
         } catch (CoracleException error) {
             throw new DataAccessResourceFailureException(
                     "cannot release the lock " + key + ", so it expires with its TTL: " + error.getMessage(), error);
+        } finally {
+            open.remove(hold.claim());
         }
     }
 
@@ -89,7 +94,12 @@ public final class CoracleLock implements java.util.concurrent.locks.Lock {
         var hold = holds.find(key);
         try {
             if (hold == null) {
-                holds.set(key, acquire.get(), 1);
+                Claim claim = acquire.get();
+                if (!open.add(claim)) {
+                    throw new CannotAcquireLockException(
+                            "cannot acquire the lock " + key + ": the application is shutting down");
+                }
+                holds.set(key, claim, 1);
             } else {
                 hold.claim().check();
                 holds.set(key, hold.claim(), hold.count() + 1);

@@ -2,6 +2,7 @@ package coracle.spring.integration;
 
 import coracle.spring.CoracleAutoConfiguration;
 import coracle.spring.LockHandles;
+import coracle.spring.OpenHolds;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -18,7 +19,7 @@ public final class CoracleLockRegistryAutoConfiguration {
 
     @Bean
     @ConditionalOnMissingBean(LockRegistry.class)
-    CoracleLockRegistry coracleLockRegistry(LockHandles handles) {
-        return new CoracleLockRegistry(handles);
+    CoracleLockRegistry coracleLockRegistry(LockHandles handles, OpenHolds open) {
+        return new CoracleLockRegistry(handles, open);
     }
 }

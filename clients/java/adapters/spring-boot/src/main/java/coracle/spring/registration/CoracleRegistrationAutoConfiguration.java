@@ -5,6 +5,7 @@ import static java.util.Objects.requireNonNullElseGet;
 import static org.springframework.util.StringUtils.hasLength;
 
 import coracle.client.Coracle;
+import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
 import coracle.spring.CoracleProperties;
 import java.net.InetAddress;
@@ -34,6 +35,7 @@ import org.springframework.core.env.Environment;
 @ConditionalOnClass(ServiceRegistry.class)
 @ConditionalOnBean(CoracleAutoConfiguration.class)
 @ConditionalOnDiscoveryEnabled
+@ConditionalOnEnabled("coracle.registration.enabled")
 @ConditionalOnProperty(name = "spring.cloud.service-registry.enabled", matchIfMissing = true)
 public final class CoracleRegistrationAutoConfiguration {
     private static final String AUTOMATIC = "spring.cloud.service-registry.auto-registration.enabled";

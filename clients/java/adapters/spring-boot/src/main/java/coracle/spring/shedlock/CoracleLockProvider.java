@@ -4,6 +4,7 @@ import coracle.client.Claim;
 import coracle.client.Lock;
 import coracle.client.errors.NotAcquiredException;
 import coracle.spring.LockHandles;
+import coracle.spring.OpenHolds;
 import java.time.Duration;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
@@ -16,13 +17,19 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  */
 public final class CoracleLockProvider implements ExtensibleLockProvider {
     private final LockHandles handles;
+    private final OpenHolds open;
 
-    public CoracleLockProvider(LockHandles handles) {
+    public CoracleLockProvider(LockHandles handles, OpenHolds open) {
         this.handles = handles;
+        this.open = open;
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
+        // A grant that is released at once would still start the min_hold of an earlier run.
+        if (!open.isAccepting()) {
+            return Optional.empty();
+        }
         Lock handle = handles.lock(configuration.getName());
         long requested = System.nanoTime();
         Claim claim;
@@ -31,6 +38,9 @@ public final class CoracleLockProvider implements ExtensibleLockProvider {
         } catch (NotAcquiredException held) {
             return Optional.empty();
         }
-        return new TaskClaim(configuration.getName(), handle, claim, requested).start(configuration);
+        if (!open.add(claim)) {
+            return Optional.empty();
+        }
+        return new TaskClaim(configuration.getName(), handle, claim, requested, open).start(configuration);
     }
 }

@@ -2,6 +2,7 @@ package coracle.spring.shedlock;
 
 import coracle.spring.CoracleAutoConfiguration;
 import coracle.spring.LockHandles;
+import coracle.spring.OpenHolds;
 import net.javacrumbs.shedlock.core.LockProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
@@ -18,7 +19,7 @@ public final class CoracleShedLockAutoConfiguration {
 
     @Bean
     @ConditionalOnMissingBean(LockProvider.class)
-    CoracleLockProvider coracleLockProvider(LockHandles handles) {
-        return new CoracleLockProvider(handles);
+    CoracleLockProvider coracleLockProvider(LockHandles handles, OpenHolds open) {
+        return new CoracleLockProvider(handles, open);
     }
 }

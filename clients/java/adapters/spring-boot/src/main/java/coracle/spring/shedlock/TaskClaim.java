@@ -7,6 +7,7 @@ import coracle.client.Lock;
 import coracle.client.errors.CoracleException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
+import coracle.spring.OpenHolds;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -25,14 +26,16 @@ final class TaskClaim {
     private final String name;
     private final Lock handle;
     private final Claim claim;
+    private final OpenHolds open;
     /** A {@link System#nanoTime} from before the grant. */
     private final long requested;
 
-    TaskClaim(String name, Lock handle, Claim claim, long requested) {
+    TaskClaim(String name, Lock handle, Claim claim, long requested, OpenHolds open) {
         this.name = name;
         this.handle = handle;
         this.claim = claim;
         this.requested = requested;
+        this.open = open;
     }
 
     /** Starts the first term, or else releases the claim. */
@@ -79,6 +82,8 @@ final class TaskClaim {
             claim.close();
         } catch (CoracleException error) {
             LOG.warn("the lock " + name + " was not released normally: " + error.getMessage());
+        } finally {
+            open.remove(claim);
         }
     }
 
@@ -95,6 +100,7 @@ final class TaskClaim {
             expired.thenAccept(isExpired -> {
                 if (isExpired) {
                     claim.closeAsync();
+                    open.remove(claim);
                     LOG.warn("releasing the lock " + name + " while its task is still running, after lockAtMostFor="
                             + configuration.getLockAtMostFor());
                 }
