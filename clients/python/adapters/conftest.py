@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from cluster import DEADLINE, Cluster, wait_for
+from kombu import Connection
 from workload import make_app
 
 VISIBILITY = 6
@@ -112,6 +113,12 @@ def deployment(tmp_path):
 @pytest.fixture
 def broker_url(coracle_server):
     return coracle_server.url.replace("http", "coracle", 1)
+
+
+@pytest.fixture
+def connect(broker_url):
+    with contextlib.ExitStack() as stack:
+        yield lambda path="": stack.enter_context(Connection(broker_url + path))
 
 
 @pytest.fixture

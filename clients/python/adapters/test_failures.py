@@ -90,3 +90,27 @@ def test_a_worker_forgets_the_tasks_that_it_could_not_renew(site, coracle_server
     assert site.app.control.ping(["w1@test"], timeout=DEADLINE)
     worker.stop()
     assert site.journal() == ["due in the outage"]
+
+
+@pytest.mark.parametrize(
+    ("pool", "repeated"), [("prefork", ""), ("solo", ""), ("threads", "abc"), ("gevent", "a")]
+)
+def test_which_pools_forget_reserved_tasks(site, coracle_server, coracle, pool, repeated):
+    queue, worker = coracle.queue("celery.celery"), site.worker("--pool", pool, "-c", "1")
+    site.send("hold", "long")
+    site.wait_for_lines("start long")
+    for name in "abc":
+        site.send("note", name)
+    reserved = {"solo": 1, "gevent": 2}.get(pool, 4)  # These two pools block the consumer.
+    wait_for(lambda: queue.show().in_flight == 4 and worker.log().count("] received") == reserved)
+    os.kill(coracle_server.pid, signal.SIGSTOP)
+    try:
+        wait_for(lambda: worker.log().count("no renewal succeeded") >= 4)
+    finally:
+        os.kill(coracle_server.pid, signal.SIGCONT)
+    if reserved == 4:
+        wait_for(lambda: "Connection to broker lost" in worker.log())
+    site.finish("long")
+    wait_for(lambda: queue.show().length == 0)
+    worker.stop()
+    assert sorted(it for it in site.journal() if "long" not in it) == sorted("abc" + repeated)

@@ -1,7 +1,6 @@
 """The transport's routing and consuming, through kombu's own interface."""
 
 import os
-from contextlib import ExitStack
 
 import pytest
 from cluster import DEADLINE, wait_for
@@ -9,12 +8,6 @@ from kombu import Connection, Exchange, Queue
 
 import coracle_client.celery  # noqa: F401  It registers the scheme `coracle`.
 from coracle_client import InvalidError, ProblemError
-
-
-@pytest.fixture
-def connect(broker_url):
-    with ExitStack() as stack:
-        yield lambda path="": stack.enter_context(Connection(broker_url + path))
 
 
 def bodies(queue):
@@ -130,6 +123,26 @@ def test_messages_expire_by_the_queues_ttl_and_replies_by_reply_ttl(broker_url, 
     wait_for(lambda: coracle.queue("celery.brief").show().dropped == 2)
     wait_for(lambda: coracle.queue("celery.reply").show().dropped == 1)
     assert coracle.queue("celery.kept").show().ready == 1
+
+
+def test_messages_expire_by_their_own_expiration(connect, coracle):
+    connection = connect()
+    producer, exchange = connection.Producer(), Exchange("e")
+    Queue("long", exchange, "k", message_ttl=3600)(connection).declare()
+    Queue("short", exchange, "short", message_ttl=0.1)(connection).declare()
+    private = Queue("private", exchange, "k", exclusive=True)(connection)
+    private.declare()
+    producer.publish("kept", exchange="e", routing_key="k", expiration=10**9)
+    producer.publish("x", exchange="e", routing_key="short", expiration=3600)
+    producer.publish("x", exchange="e", routing_key="k", expiration=0.1)
+    producer.publish("x", routing_key="long", expiration=0)
+    producer.publish("x", routing_key="reply", delivery_mode=1, expiration=0.1)
+    for name, dropped in {"long": 2, "short": 1, "reply": 1}.items():
+        wait_for(
+            lambda it=name, count=dropped: coracle.queue(f"celery.{it}").show().dropped == count
+        )
+    wait_for(lambda: len(coracle.topic("celery.e").read(start="first").items) == 2)
+    assert bodies(Queue("long")(connection)) == bodies(private) == ["kept"]
 
 
 def test_namespaces_are_separate_and_undeclared_queues_have_priorities(connect):

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import threading
 import time
 
 import pytest
@@ -131,6 +132,30 @@ def test_children_that_are_forked_while_the_worker_holds_tasks(site, coracle):
     site.finish("long")
     wait_for(lambda: coracle.queue("celery.celery").show().length == 0)
     assert sorted(site.journal()) == ["end long", *names, "start long"]
+
+
+def test_a_finished_thread_leaves_later_results_alone(site):
+    site.worker()
+    results, backends = [], []
+
+    def request(number):
+        # The operating system usually reuses the thread's ID, and Celery then the queue's name.
+        site.app._local.oid = "reused"
+        backends.append(site.app.backend)  # Garbage collection must not be needed.
+        results.append(site.send("echo", number).get(DEADLINE / 3))
+
+    for number in range(4):
+        thread = threading.Thread(target=request, args=(number,))
+        thread.start()
+        thread.join()
+        assert results == list(range(number + 1))
+
+
+def test_an_expired_task_is_reported_as_revoked(site):
+    result = site.send("echo", "late", expires=0.01)
+    site.worker()
+    with pytest.raises(exceptions.TaskRevokedError):
+        result.get(DEADLINE)
 
 
 def test_a_result_can_be_polled_after_a_timeout(site):

@@ -23,6 +23,7 @@ from .settings import Settings
 
 _LISTENERS = Binding("fanout", "", None)
 _BROADCAST_RETENTION = "5m"
+_MIN_TOPIC_TTL = 1.0
 _RESERVED = re.compile(r"[%*>/]|^\.|\.(?=\.|$)")
 """What would make an exchange's name a topic pattern, an invalid topic or another key prefix."""
 
@@ -36,6 +37,10 @@ def outages_as_connection_errors() -> Iterator[None]:
         if is_transient(error) or isinstance(error, ClosedError):
             raise RecoverableConnectionError(str(error)) from error
         raise
+
+
+def shortest(*ttls: float | None) -> float | None:
+    return min((it for it in ttls if it is not None), default=None)
 
 
 def _escape(exchange: str) -> str:
@@ -93,15 +98,19 @@ class Broker:
                 raise
             self.queue(queue).send(value, priority=priority, ttl=ttl)
 
-    def publish(self, exchange: str, routing_key: str, value: Value, priority: int) -> None:
+    def publish(
+        self, exchange: str, routing_key: str, value: Value, priority: int, ttl: float | None
+    ) -> None:
         """Reads the bindings each time, so that those of other processes apply at once."""
         entries = self.client.kv.list(self._prefix(exchange))
         bindings = [Binding(**it.value.json()) for it in entries]
-        for queue, ttl in {it.queue: it.ttl for it in bindings if it.matches(routing_key)}.items():
+        queues = {it.queue: it.ttl for it in bindings if it.matches(routing_key)}
+        for queue, queue_ttl in queues.items():
             if queue is None:
-                self.topic(exchange).publish(value, headers={"routing-key": routing_key})
+                headers, topic_ttl = {"routing-key": routing_key}, ttl and max(ttl, _MIN_TOPIC_TTL)
+                self.topic(exchange).publish(value, headers=headers, ttl=topic_ttl)
             else:
-                self.send(queue, value, priority, ttl)
+                self.send(queue, value, priority, shortest(ttl, queue_ttl))
 
     def bindings(self) -> list[tuple[str, Binding]]:
         """Returns all stored bindings, each with its exchange."""

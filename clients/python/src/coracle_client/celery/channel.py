@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -19,14 +20,30 @@ from .topology import Topology
 
 
 class Channel(Topology):
-    _prefetch: Prefetch | None = None
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._prefetch: Prefetch | None = None
+        self._callbacks: dict[Consumer, Callable[[Any], object]] = {}
+        self._failure: Exception | None = None
 
     @property
     def prefetch(self) -> Prefetch:
         """A forked child starts with an empty one, and so leaves its parent's messages alone."""
         if self._prefetch is None or self._prefetch.engine.pid != os.getpid():
-            self._prefetch = Prefetch(self.broker.client._core.engine, self.connection.wakeup)
+            engine, reference = self.broker.client._core.engine, weakref.ref(self)
+
+            def on_failure(error: Exception) -> None:
+                if channel := reference():
+                    channel._failure = channel._failure or error
+
+            self._callbacks, self._failure = {}, None
+            self._prefetch = Prefetch(engine, self.connection.wakeup, on_failure)
         return self._prefetch
+
+    @property
+    def failure(self) -> Exception | None:
+        """What has ended this process's consuming. Once raised, it refers to the channel."""
+        return self._failure if self._prefetch and not self._prefetch.engine.is_orphaned else None
 
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
@@ -42,16 +59,20 @@ class Channel(Topology):
         consumer_tag: str,
         **options: Any,
     ) -> str:
-        prefetch, consumer = self.prefetch, Consumer(queue, bool(no_ack), callback)
-        prefetch.consumers[consumer_tag] = consumer
+        prefetch, consumer = self.prefetch, self._consumer(queue, no_ack)
+        prefetch.consumers[consumer_tag], self._callbacks[consumer] = consumer, callback
         if listeners := self._declaration(queue).listeners:
             for exchange in listeners:
                 self._listen(consumer, exchange)
         else:
-            inbox = self._inbox(queue)
+            inbox, consumer.is_checking = self._inbox(queue), True
             receivers.start(
                 prefetch, consumer, lambda: receivers.from_queue(prefetch, consumer, inbox)
             )
+            if no_ack:
+                receivers.start(
+                    prefetch, consumer, lambda: receivers.requeue_unread(prefetch, consumer, inbox)
+                )
         return consumer_tag
 
     def on_new_listener(self, queue: str, exchange: str) -> None:
@@ -62,12 +83,11 @@ class Channel(Topology):
     def basic_cancel(self, consumer_tag: str) -> None:
         if not self.closed and (consumer := self.prefetch.consumers.pop(consumer_tag, None)):
             self.prefetch.cancel([consumer])
-            for listener in self._declaration(consumer.queue).listeners.values():
-                listener.after = None
+            self._forget(consumer)
 
     @outages_as_connection_errors()
     def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
-        while received := self._get_one(Consumer(queue, bool(no_ack))):
+        while received := self._get_one(self._consumer(queue, no_ack)):
             self.prefetch.track(received)
             if message := self._open(received):
                 return message
@@ -75,9 +95,12 @@ class Channel(Topology):
 
     def deliver(self) -> bool:
         """Passes one prefetched message to its consumer, and returns whether there was one."""
+        if failure := self.failure:
+            raise failure
         while received := self.prefetch.take():
-            if (message := self._open(received)) and received.consumer.callback:
-                received.consumer.callback(message)
+            callback = self._callbacks[received.consumer]
+            if message := self._open(received):
+                callback(message)
                 return True
         return False
 
@@ -108,6 +131,8 @@ class Channel(Topology):
     def close(self) -> None:
         if not self.closed and self._prefetch and not self._prefetch.engine.is_orphaned:
             self._prefetch.close()
+            for consumer in list(self._callbacks):
+                self._forget(consumer)
         super().close()
 
     def _check_open(self) -> None:
@@ -116,6 +141,15 @@ class Channel(Topology):
 
     def _declaration(self, queue: str) -> Declaration:
         return self.declared.get(queue, Declaration())
+
+    def _consumer(self, queue: str, no_ack: bool) -> Consumer:
+        return Consumer(queue, bool(no_ack), self._declaration(queue).backlog)
+
+    def _forget(self, consumer: Consumer) -> None:
+        del self._callbacks[consumer]
+        others = (it for channel in self.connection.channels for it in channel._callbacks)
+        if all(it.queue != consumer.queue for it in others):
+            self._declaration(consumer.queue).on_last_consumer_gone()
 
     def _inbox(self, queue: str) -> Inbox:
         source = self.broker.queue(queue)._source
@@ -131,6 +165,8 @@ class Channel(Topology):
         )
 
     def _get_one(self, consumer: Consumer) -> Received | None:
+        if consumer.backlog:
+            return Received(consumer, consumer.backlog.popleft())
         listeners = self._declaration(consumer.queue).listeners
         for exchange, listener in listeners.items():
             if listener.after is None:

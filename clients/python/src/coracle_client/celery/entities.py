@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from ..errors import InvalidError
+from ..value import Value
 
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
 
@@ -44,7 +46,7 @@ class Listener:
     """What a private queue has bound on one exchange. The cluster stores nothing for it."""
 
     after: int | None = None
-    """Its position in the exchange's topic. It is `None` once its consumer has been cancelled."""
+    """The last message that was read from the exchange's topic. `None` starts at new messages."""
     bindings: frozenset[Binding] = frozenset()
 
     def matches(self, headers: Mapping[str, str] | None) -> bool:
@@ -56,16 +58,21 @@ class Declaration:
     """A queue as one connection has declared it."""
 
     auto_delete: bool = False
+    ends_with_consumers: bool = False
+    """AMQP's own `auto-delete` flag, which `exclusive` does not imply."""
     is_private: bool = False
     """Whether it belongs to one process, like the queues for control replies and for events."""
     ttl: float | None = None
     listeners: dict[str, Listener] = field(default_factory=dict)
     """By exchange. A queue that has any is read from topics instead of a Coracle queue."""
+    backlog: deque[Value] = field(default_factory=deque)
+    """The messages that were read from those topics and then requeued."""
 
     def update(self, queue: str, options: Mapping[str, Any]) -> None:
         """Applies the arguments of `queue_declare`."""
         arguments, exclusive = options.get("arguments") or {}, bool(options.get("exclusive"))
-        self.auto_delete = exclusive or bool(options.get("auto_delete"))
+        self.ends_with_consumers = bool(options.get("auto_delete"))
+        self.auto_delete = exclusive or self.ends_with_consumers
         # Every queue has priorities and is replicated.
         supported = {"x-max-priority", "x-message-ttl", "x-queue-type"}
         if self.auto_delete:
@@ -79,6 +86,12 @@ class Declaration:
         self.is_private = exclusive or is_short_lived
         ttl = arguments.get("x-message-ttl")
         self.ttl = None if ttl is None else ttl / 1000
+
+    def on_last_consumer_gone(self) -> None:
+        if self.ends_with_consumers:
+            self.backlog = deque()
+            for listener in self.listeners.values():
+                listener.after = None
 
     def listens_to(self, exchange_type: str) -> bool:
         return self.is_private or (self.auto_delete and exchange_type == "fanout")

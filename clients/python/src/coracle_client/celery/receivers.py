@@ -10,7 +10,7 @@ from typing import Any
 from ..errors import CoracleError, ProblemError
 from ..queue.inbox import RECEIVE_STEP, Delivery, Inbox
 from ..runtime.background import log
-from ..runtime.signal import wait_async
+from ..runtime.signal import OnAny, wait_async
 from ..stream import Reader
 from ..topic import Topic, TopicFrames
 from ..transport.retry import Backoff
@@ -30,7 +30,8 @@ def start(
 
     async def receive_and_report() -> None:
         try:
-            await receiver()
+            with OnAny((prefetch.engine.closed,), lambda: consumer.stop.set()):
+                await receiver()
         except Exception as error:
             if not consumer.stop.is_set:
                 prefetch.fail(error)
@@ -54,7 +55,9 @@ async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> No
     while not consumer.stop.is_set:
         try:
             if not await _take_turn(prefetch, consumer, inbox) and not consumer.stop.is_set:
+                prefetch.set_checking(consumer, False)
                 deliveries = await receive(consumer, inbox, 1, RECEIVE_STEP)
+                prefetch.set_checking(consumer, True)
                 await inbox.give_back(prefetch.offer(consumer, deliveries))
             backoff = Backoff()
         except CoracleError as error:
@@ -63,6 +66,18 @@ async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> No
                 raise
             log.warning("receiving from the %s failed, and is retried: %s", inbox.source, error)
             await wait_async((consumer.stop,), backoff.next(error))
+
+
+async def requeue_unread(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> None:
+    """Requeues a `no_ack` consumer's messages when the application stops calling `drain_events`."""
+    while not consumer.stop.is_set:
+        changed = prefetch.changed.signal
+        unread, pause = prefetch.take_unread(consumer)
+        if unread:
+            await inbox.give_back(unread)
+            consumer.is_requeueing = False
+            prefetch.changed.notify()
+        await wait_async((changed, consumer.stop), pause)
 
 
 async def _take_turn(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> bool:
@@ -88,16 +103,21 @@ async def from_topic(
     prefetch: Prefetch, consumer: Consumer, topic: Topic, listener: Listener
 ) -> None:
     """Streams an exchange's topic through any outage, and keeps the messages that are bound."""
-    engine, frames = prefetch.engine, TopicFrames(None, listener.after)
-    target = f"{topic._path}/messages"
+    engine, position = prefetch.engine, listener.after
+    target, frames = f"{topic._path}/messages", TopicFrames(None, position)
     reader = Reader(engine, engine.keepalive, target, frames, _HEARTBEAT, has_worked=True)
     consumer.stop.subscribe(reader.stopped.set)
     try:
-        while (update := await reader.next()) is not None:
+        while (update := await reader.next()) is not None and not consumer.stop.is_set:
             if isinstance(update, Gap):
                 log.warning("the queue %r has missed messages of %r", consumer.queue, topic.name)
-            elif listener.matches(update.headers):
-                prefetch.add(Received(consumer, update.value))
+            else:
+                # Another consumer of the queue may have read the message already.
+                if listener.after == position or update.seq > (listener.after or 0):
+                    listener.after = update.seq
+                    if listener.matches(update.headers):
+                        prefetch.add(Received(consumer, update.value))
+                position = update.seq
             while not consumer.stop.is_set:
                 changed = prefetch.changed.signal
                 if prefetch.room(consumer, is_shared=False):

@@ -13,11 +13,21 @@ from kombu.utils.json import dumps
 
 from ..errors import InvalidError
 from ..value import JSON, Value
-from .broker import Broker, outages_as_connection_errors
+from .broker import Broker, outages_as_connection_errors, shortest
 from .entities import EXCHANGE_TYPES, Binding, Declaration, Listener
 
 _TRANSIENT = 1
 """The `delivery_mode` of a message that need not be kept."""
+_MAX_TTL = 366 * 86400.0
+
+
+def _expiration(message: dict[str, Any]) -> float | None:
+    """Returns the message's own TTL in seconds."""
+    expiration, headers = message["properties"].get("expiration"), message.get("headers") or {}
+    # Only a worker that receives an expired task can report it as revoked.
+    if expiration is None or (headers.get("task") and headers.get("expires")):
+        return None
+    return min(max(int(expiration), 1) / 1000, _MAX_TTL)
 
 
 class Topology(virtual.Channel):  # type: ignore[misc]
@@ -116,12 +126,13 @@ class Topology(virtual.Channel):  # type: ignore[misc]
     ) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         value, priority = Value(dumps(message).encode(), JSON), self._get_message_priority(message)
+        ttl = _expiration(message)
         if exchange:
-            self.broker.publish(exchange, routing_key or "", value, priority)
+            self.broker.publish(exchange, routing_key or "", value, priority, ttl)
         elif declaration := self.declared.get(routing_key):
-            self.broker.send(routing_key, value, priority, declaration.ttl)
+            self.broker.send(routing_key, value, priority, shortest(ttl, declaration.ttl))
         else:
             # This is how `rpc://` sends a result, to a caller that may be gone.
             is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
-            ttl = self.broker.settings.reply_ttl if is_transient else None
-            self.broker.send(routing_key, value, priority, ttl)
+            reply_ttl = self.broker.settings.reply_ttl if is_transient else None
+            self.broker.send(routing_key, value, priority, shortest(ttl, reply_ttl))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import weakref
 from typing import Any, Self
 
 from amqp.exceptions import RecoverableConnectionError
@@ -16,6 +17,9 @@ from .channel import Channel
 from .entities import EXCHANGE_TYPES, Declaration
 from .settings import load_settings
 from .wakeup import Wakeup
+
+_CHECK_TIMEOUT = 1.0
+"""How many seconds a shorter `drain_events` waits for a `no_ack` consumer to check its queue."""
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]
@@ -60,6 +64,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         except BaseException:
             self.broker.client.close()
             raise
+        # `rpc://` never closes the connection of a thread that has ended.
+        self._finalizer = weakref.finalize(self, self.broker.client._core.abandon)
+        self._finalizer.atexit = False
         return self
 
     def close_connection(self, connection: object) -> None:
@@ -68,6 +75,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         finally:
             self.wakeup.detach()
             self.broker.client.close()
+            self._finalizer.detach()
 
     def register_with_event_loop(self, connection: object, loop: Any) -> None:
         self.wakeup.attach(loop, self._on_wakeup, self._check_connection)
@@ -77,19 +85,21 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     def drain_events(self, connection: object, timeout: float | None = None) -> None:
         """Passes one message to its consumer, or raises `socket.timeout`."""
-        end = now() + (math.inf if timeout is None else timeout)
+        start, timeout = now(), math.inf if timeout is None else timeout
         self._set_drained(True)
-        while True:
-            changed = self.wakeup.signal
-            if self._deliver_one():
-                return
-            if now() >= end:
-                break
-            wait_blocking((changed,), end - now())
-        # A caller that polls without waiting depends on what arrives between its calls.
-        self._set_drained(not timeout)
-        if not self._deliver_one():
-            raise TimeoutError
+        try:
+            while True:
+                changed = self.wakeup.signal
+                # A `no_ack` consumer receives nothing between calls, so polling would starve it.
+                is_checking = any(it.prefetch.is_checking for it in list(self.channels))
+                if self._deliver_one():
+                    return
+                end = start + max(timeout, _CHECK_TIMEOUT if is_checking else 0)
+                if now() >= end:
+                    raise TimeoutError
+                wait_blocking((changed,), end - now())
+        finally:
+            self._set_drained(False)
 
     def _on_wakeup(self) -> None:
         # One message at a time, so that the loop also serves its timers and its pool.
@@ -100,8 +110,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         # A worker's heartbeat blocks its loop throughout an outage, and overdue timers run first
         # after it. This one must precede those of the countdown tasks that went to other workers.
         for channel in self.channels:
-            if isinstance(channel.prefetch.failure, RecoverableConnectionError):
-                raise channel.prefetch.failure
+            if isinstance(channel.failure, RecoverableConnectionError):
+                raise channel.failure
 
     def _set_drained(self, is_drained: bool) -> None:
         for channel in list(self.channels):

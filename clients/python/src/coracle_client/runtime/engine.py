@@ -20,6 +20,7 @@ from ..transport.routes import Routes
 from ..transport.socket_wire import BackgroundWire
 from ..transport.wire import Wire
 from .background import Background, Task
+from .blocking import run
 from .signal import Signal
 
 T = TypeVar("T")
@@ -133,6 +134,13 @@ class Core:
             fresh.inherit(engine)
             engine = self._latest = engine.successors.setdefault(pid, fresh)
         return engine
+
+    def abandon(self) -> None:
+        """Starts closing a sync client without waiting, so it is safe in a finalizer."""
+        if not (engine := self._latest).is_orphaned:
+            engine.closed.set()
+            engine.background.stop(CLOSE_TIMEOUT)
+            run(engine.caller.wire.close())
 
     async def send(self, request: Request) -> Response:
         return await self.engine.caller.send(request)
