@@ -91,8 +91,8 @@ struct EtcdImportSummary {
     users: usize,
     roles: usize,
     v2_keys: usize,
-    /// Whether `left_behind` is empty.
-    complete: bool,
+    /// Whether nothing is left behind. `None` if that is unknown.
+    complete: Option<bool>,
     left_behind: LeftBehind,
 }
 
@@ -171,7 +171,7 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         users,
         roles,
         v2_keys,
-        complete: left_behind.is_empty(),
+        complete: left_behind.is_complete(),
         left_behind,
     };
     connection.output().item(&summary, &summary.fields())
@@ -193,7 +193,12 @@ impl EtcdImportSummary {
             ("users", self.users.to_string()),
             ("roles", self.roles.to_string()),
             ("v2 keys", self.v2_keys.to_string()),
-            ("complete", if self.complete { "yes" } else { "no: see the warnings" }.to_owned()),
+            (
+                "complete",
+                self.complete
+                    .map_or("unknown: see the notes", |it| if it { "yes" } else { "no: see the warnings" })
+                    .to_owned(),
+            ),
         ]
     }
 }

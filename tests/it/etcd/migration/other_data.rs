@@ -20,7 +20,7 @@ async fn left_behind(url: &str, source: &str, options: &[&str]) -> Value {
         code == 0 && summary["complete"] == false && output.contains("the import is incomplete"),
         "{summary} {output}"
     );
-    let omissions = summary["left_behind"].as_array().unwrap().iter();
+    let omissions = summary["left_behind"].as_array().unwrap().iter().filter(|it| it["certain"] == true);
     omissions.map(|it| (it["what"].as_str().unwrap(), it["names"].clone())).collect()
 }
 
@@ -29,7 +29,8 @@ async fn users_roles_and_v2_keys_are_named_or_imported() {
     let (from, to) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let (source, url) = (&from.nodes[0].url(), &to.nodes[0].url());
     let (old, new) = (from.nodes[0].http(), to.nodes[0].http());
-    imports(url, source, &[], json!({"complete": true, "left_behind": []})).await;
+    imports(url, source, &[], json!({"complete": null})).await;
+    imports(url, OF_ETCD, &["--dry-run"], json!({"complete": null})).await;
 
     let permission = json!({"permType": "READWRITE", "key": "L2Ev", "range_end": "L2Ew"});
     ask(old, "/v3/auth/role/add", json!({"name": "team"})).await;
@@ -45,7 +46,7 @@ async fn users_roles_and_v2_keys_are_named_or_imported() {
         .await;
     assert_eq!(ask(new, "/v3/auth/user/list", json!({})).await["users"], Value::Null);
     for _ in 0..2 {
-        let expected = json!({"passwords": ["ann"], "hidden v2 keys": []});
+        let expected = json!({"passwords": ["ann"]});
         assert_eq!(left_behind(url, source, &["--users", "--v2"]).await, expected);
     }
     assert_eq!(ask(new, "/v3/auth/user/get", json!({"name": "ann"})).await["roles"], json!(["team"]));
@@ -53,6 +54,11 @@ async fn users_roles_and_v2_keys_are_named_or_imported() {
     let directory = &new.get("/v2/keys/d").expect(200).await.json()["node"];
     assert!(directory["ttl"].is_u64() && directory["nodes"][0]["value"] == "a&b=+", "{directory}");
     assert_eq!(directory["nodes"][0]["key"], "/d/é? %");
+
+    let narrower = json!({"permType": "READ", "key": "L2Ev", "range_end": "L2Ew"});
+    ask(old, "/v3/auth/role/grant", json!({"name": "team", "perm": narrower})).await;
+    imports(url, source, &["--users"], json!({"roles": 1})).await;
+    assert_eq!(ask(new, "/v3/auth/role/get", json!({"role": "team"})).await["perm"], json!([permission]));
 
     put_v2(new, "/d/%C3%A9%3F%20%25", "value=changed").await;
     refuses(url, source, &["--v2"], 4, "already exists in the v2 API").await;

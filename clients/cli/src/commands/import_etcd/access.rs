@@ -13,6 +13,7 @@ use crate::support::exit::Failure;
 
 /// The role that may do everything, whatever permissions it has.
 const ROOT: &str = "root";
+const READ_AND_WRITE: i32 = 2;
 
 /// Returns the users and roles to import. `in_file` has those of a source that is a file.
 pub async fn read(
@@ -65,9 +66,17 @@ pub async fn write(
 ) -> Result<(usize, usize), Failure> {
     let (mut users, mut roles) = (0, 0);
     for (name, permissions) in &access.roles {
+        let existing = here.try_call("/v3/auth/role/get", &json!({"role": name})).await?;
+        let existing: Vec<_> =
+            existing.into_iter().flat_map(|role| role.perm).map(Permission::from).collect();
         let grants = permissions.iter().filter(|_| name != ROOT).map(|it| {
+            // A grant replaces the permission on the same range.
+            let differs = |old: &Permission| {
+                (&old.key, &old.range_end) == (&it.key, &it.range_end) && old.kind != it.kind
+            };
+            let kind = if existing.iter().any(differs) { READ_AND_WRITE } else { it.kind };
             let permission =
-                json!({"permType": it.kind, "key": base64(&it.key), "range_end": base64(&it.range_end)});
+                json!({"permType": kind, "key": base64(&it.key), "range_end": base64(&it.range_end)});
             json!({"name": name, "perm": permission})
         });
         match create(here, "role", &json!({"name": name}), grants).await? {

@@ -14,6 +14,8 @@ struct Omission {
     reason: String,
     /// Empty if the names are unknown.
     names: Vec<String>,
+    /// `false` if the import cannot tell whether the source has any such data.
+    certain: bool,
 }
 
 impl LeftBehind {
@@ -23,23 +25,38 @@ impl LeftBehind {
         match self.0.iter_mut().find(|it| it.what == what && it.reason == reason) {
             Some(same) => same.names.extend(names),
             None if names.peek().is_some() => {
-                self.0.push(Omission { what, reason: reason.to_owned(), names: names.collect() });
+                self.0.push(Omission {
+                    what,
+                    reason: reason.to_owned(),
+                    names: names.collect(),
+                    certain: true,
+                });
             }
             None => {}
         }
     }
 
     pub fn add_unnamed(&mut self, what: &'static str, reason: String) {
-        self.0.push(Omission { what, reason, names: Vec::new() });
+        self.0.push(Omission { what, reason, names: Vec::new(), certain: true });
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Adds a kind of data that the source may or may not have.
+    pub fn add_possible(&mut self, what: &'static str, reason: &str) {
+        self.0.push(Omission { what, reason: reason.to_owned(), names: Vec::new(), certain: false });
+    }
+
+    /// Whether nothing is left behind, or `None` if that is unknown.
+    pub fn is_complete(&self) -> Option<bool> {
+        if self.0.iter().any(|it| it.certain) { Some(false) } else { self.0.is_empty().then_some(true) }
     }
 
     /// Prints one warning for each kind of data and reason.
     pub fn report(&self) {
-        for Omission { what, reason, names } in &self.0 {
+        for Omission { what, reason, names, certain } in &self.0 {
+            if !certain {
+                report!("coracle: note: any {what} are left behind, because {reason}");
+                continue;
+            }
             let listed = &names[..names.len().min(MAX_LISTED_KEYS)];
             let names = match names.len() - listed.len() {
                 _ if names.is_empty() => String::new(),

@@ -50,7 +50,10 @@ pub async fn read(
         if is_wanted {
             return Err(Failure::Usage(format!("--v2 needs the URL of a running etcd: {WHY}")));
         }
-        report!("coracle: note: {WHY}. If you use the v2 API, import from etcd's URL with --v2");
+        left_behind.add_possible(
+            "v2 keys",
+            &format!("{WHY}. If you use the v2 API, import from etcd's URL with --v2"),
+        );
         return Ok(Tree::new());
     };
     let mut found = match list(etcd).await? {
@@ -65,9 +68,8 @@ pub async fn read(
         }
     };
     found.retain(|path, _| path.as_bytes().starts_with(prefix));
+    left_behind.add_possible("hidden v2 keys", "etcd does not list names that begin with _");
     if is_wanted {
-        let reason = "names that begin with _ are not listed. Copy them by name if you have any";
-        left_behind.add_unnamed("hidden v2 keys", reason.to_owned());
         return Ok(found);
     }
     left_behind.add("v2 keys", "--v2 is not set", found.into_keys());
