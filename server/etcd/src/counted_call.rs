@@ -11,12 +11,13 @@ use tonic::Code;
 
 use crate::call::GrpcResult;
 use crate::dispatch::CallResponse;
-use crate::methods::EtcdMethod;
+use crate::methods::{EtcdMethod, MethodHandler};
 
 /// A call in progress, which is counted as handled on drop.
 pub struct CountedCall {
     counts: Arc<MethodCounts>,
-    began: Instant,
+    /// `None` for a stream, and for a call that waits for a lock or an election.
+    began: Option<Instant>,
     /// `None` until the call has a result. A call that is dropped without one was canceled by its client.
     code: Option<Code>,
 }
@@ -25,7 +26,8 @@ impl CountedCall {
     pub fn start(app: &App, method: &EtcdMethod) -> Self {
         let counts = method.counts(app);
         counts.started.fetch_add(1, Relaxed);
-        Self { counts, began: Instant::now(), code: None }
+        let is_timed = matches!(method.run, MethodHandler::Unary(_)) && !method.waits();
+        Self { counts, began: is_timed.then(Instant::now), code: None }
     }
 
     /// Records the result. A stream takes this value along until it ends.
@@ -61,8 +63,8 @@ impl CountedCall {
 impl Drop for CountedCall {
     fn drop(&mut self) {
         self.counts.handled[self.code.unwrap_or(Code::Cancelled) as usize].fetch_add(1, Relaxed);
-        if self.counts.kind == "unary" {
-            self.counts.micros.time(self.began.elapsed());
+        if let Some(began) = self.began {
+            self.counts.micros.time(began.elapsed());
         }
     }
 }

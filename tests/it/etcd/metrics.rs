@@ -7,7 +7,7 @@ use coracle_tests::http::HttpClient;
 use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
-use super::{b64, put, refused, watch};
+use super::{b64, put, refused, v3, watch};
 
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
@@ -32,6 +32,8 @@ async fn calls_are_counted_by_status_code_and_a_stream_when_it_ends() {
     let http = cluster.nodes[0].http();
     put(http, "a", "1", 0).await;
     refused(http, "kv/put", json!({"key": b64("a"), "lease": 7}), 404).await;
+    v3(http, "lease/grant", json!({"ID": 8, "TTL": 600})).await;
+    v3(http, "lock/lock", json!({"name": b64("job"), "lease": 8})).await;
     let stream = watch(http, &[json!({"create_request": {"key": b64("a")}})]).await;
 
     let of_put = r#"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
@@ -50,6 +52,10 @@ async fn calls_are_counted_by_status_code_and_a_stream_when_it_ends() {
     until(http, &format!("grpc_server_handled_total{{grpc_code=\"Canceled\",{of_watch}"), exactly(1.0)).await;
 
     let text = http.get("/metrics").header("accept", "text/plain").expect(200).await.text();
+    assert!(
+        !text.contains(r#"grpc_server_handling_seconds_count{grpc_method="Lock""#),
+        "a wait is no latency"
+    );
     let served = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let served: BTreeSet<_> = served.filter(|name| !name.starts_with("coracle_")).collect();
     let (_, section) = PAGE.split_once("## Metrics with etcd's names").unwrap();

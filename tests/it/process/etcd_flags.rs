@@ -88,6 +88,12 @@ async fn an_added_member_joins_through_the_peer_port_and_a_learner_waits_for_pro
     learner.restart().await;
     call(&first, "promote", json!({"ID": id})).await;
     assert_eq!(learners(&first).await, [""; 0]);
+    wait::until("the joined members announce their client URLs", TIMEOUT, || async {
+        let members = call(&first, "list", json!({})).await.to_string();
+        anyhow::ensure!(members.contains(&learner.url()) && members.contains(&voter.url()), "{members}");
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,4 +165,24 @@ fn serve_names_the_counterpart_of_a_flag_of_etcd() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && error.contains(expected), "{flag}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_need_no_token_and_hide_names_when_authentication_is_enabled() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = etcd("a", &folder);
+    node.restart().await;
+    let http = node.http();
+    http.post("/v1/queues/secret/messages", "").timeout(TIMEOUT).expect(201).await;
+    assert!(http.get("/metrics").timeout(TIMEOUT).expect(200).await.text().contains("secret"));
+    for (path, body) in [
+        ("user/add", r#"{"name":"root","password":"a"}"#),
+        ("user/grant", r#"{"user":"root","role":"root"}"#),
+        ("enable", "{}"),
+    ] {
+        http.post(&format!("/v3/auth/{path}"), body).timeout(TIMEOUT).expect(200).await;
+    }
+    http.get("/v1/cluster").timeout(TIMEOUT).expect(401).await;
+    let text = http.get("/metrics").timeout(TIMEOUT).expect(200).await.text();
+    assert!(text.contains("etcd_server_has_leader 1") && !text.contains("secret"), "{text}");
 }

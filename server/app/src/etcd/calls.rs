@@ -18,7 +18,7 @@ pub struct MethodCounts {
     pub started: AtomicU64,
     /// The calls that have ended, by the number of their gRPC status code.
     pub handled: [AtomicU64; 17],
-    /// The durations of unary calls, in microseconds.
+    /// The durations of unary calls that do not wait for a lock or an election, in microseconds.
     pub micros: Histogram,
     pub received_bytes: AtomicU64,
     pub sent_bytes: AtomicU64,

@@ -179,7 +179,12 @@ pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Re
 /// `GET /metrics`
 pub async fn metrics(call: HttpCall) -> HandlerResult {
     // The query is ignored, as by etcd: scrape configurations add parameters of their own.
-    metrics_response(&call.state, &call.headers, &call.auth.read_filter()).await
+    let read_filter = if call.auth.is_anonymous() {
+        ReadFilter::for_anonymous(&call.state)
+    } else {
+        call.auth.read_filter()
+    };
+    metrics_response(&call.state, &call.headers, &read_filter).await
 }
 
 pub async fn metrics_response(

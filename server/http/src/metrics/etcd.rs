@@ -123,7 +123,7 @@ fn calls(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     });
     page.counters("grpc_server_handled", "Calls of the v3 API that have ended", handled)?;
     let unary =
-        methods().filter(|(_, counts)| counts.kind == "unary").map(|(labels, it)| (labels, &it.micros));
+        methods().filter(|(_, counts)| counts.micros.count() > 0).map(|(labels, it)| (labels, &it.micros));
     page.histograms("grpc_server_handling_seconds", "Duration of unary calls of the v3 API", unary)
 }
 

@@ -27,7 +27,10 @@ use crate::routes::router::MethodRoute;
 /// Most requests are authorized from cached state. For those, the result includes an [`AuthorizedRequest`], with which
 /// the caller must check the response. Otherwise the returned future does that itself.
 pub fn start(mut call: HttpCall, route: &'static MethodRoute) -> (HandlerFuture, Option<AuthorizedRequest>) {
-    if route.permission == RoutePermission::Public {
+    let is_public_scrape = call.state.config.public_metrics
+        && route.path == "/metrics"
+        && !call.headers.contains_key(header::AUTHORIZATION);
+    if route.permission == RoutePermission::Public || is_public_scrape {
         let (is_auth_enabled, handled) = (call.state.is_auth_enabled(), call.dispatch(&route.handler));
         if !is_auth_enabled {
             return (handled, None);

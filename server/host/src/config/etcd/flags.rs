@@ -52,11 +52,12 @@ pub static FLAGS: &[EtcdFlags] = &[
     row("config-file", Sets(&["config"]), "As in etcd, all other flags and `ETCD_*` variables are then ignored."),
     row("name", Sets(&["name"]), "The default is `default`. A member keeps the name of its first start."),
     row("data-dir", Sets(&["data"]), "The default is `NAME.etcd`."),
-    row("listen-client-urls listen-client-http-urls", Sets(&["listen", "etcd_listen"]), "The default is `http://localhost:2379`. Every port serves all protocols."),
+    row("listen-client-urls listen-client-http-urls", Sets(&["listen", "etcd_listen"]), "The default is `http://localhost:2379`. Every port serves all protocols. With an advertised URL, `0.0.0.0` includes IPv6, also for peers."),
     row("advertise-client-urls", Sets(&["advertise_url"]), "Only the first URL is advertised."),
     row("listen-peer-urls", Sets(&["peer_listen"]), "The default is `http://localhost:2380`. Only the URL that matches the advertised one is used."),
     row("initial-advertise-peer-urls", Sets(&["advertise_peer"]), "Only one URL is advertised. A member announces a changed address at its next start."),
     row("listen-metrics-urls", Sets(&["metrics_listen"]), "An `https` URL stops the start."),
+    row("metrics", Sets(&["public_metrics"]), "The value has no effect. As in etcd, `/metrics` needs no user or token."),
     row("initial-cluster", Sets(&["initial_cluster"]), ""),
     row("initial-cluster-token", Sets(&["cluster_token"]), "The default is `etcd-cluster`."),
     row("initial-cluster-state", Sets(&["join_peer"]), "With `existing`, the node joins through the other members in `--initial-cluster`."),
@@ -106,7 +107,7 @@ pub static FLAGS: &[EtcdFlags] = &[
         discovery-keepalive-timeout discovery-key discovery-password discovery-proxy discovery-request-timeout discovery-srv-name
         discovery-user downgrade-check-time enable-lease-checkpoint? enable-lease-checkpoint-persist? enable-pprof? feature-gates
         grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout initial-election-tick-advance? max-concurrent-streams
-        max-learners max-snapshots max-wals memory-mlock? metrics proxy-dial-timeout proxy-failure-wait proxy-read-timeout
+        max-learners max-snapshots max-wals memory-mlock? proxy-dial-timeout proxy-failure-wait proxy-read-timeout
         proxy-refresh-interval proxy-write-timeout raft-read-timeout raft-write-timeout self-signed-cert-validity
         set-member-localaddr? snapshot-catchup-entries snapshot-count socket-reuse-address? socket-reuse-port?
         stop-grpc-service-on-defrag? txn-mode-write-with-shared-buffer? warning-apply-duration warning-unary-request-duration",

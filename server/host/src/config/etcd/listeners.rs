@@ -3,6 +3,7 @@
 //! As in etcd, only a URL's scheme decides whether its port uses TLS.
 
 use std::collections::BTreeMap;
+use std::net::{Ipv6Addr, UdpSocket};
 
 use coracle_raft::transport::tls::tls12_cipher_suites;
 
@@ -61,6 +62,24 @@ fn urls(out: &Translation, flag: &str, default: &str) -> Result<Vec<Url>, String
     Ok(urls)
 }
 
+/// Go listens on IPv6 too if the address is `0.0.0.0`. A port from which the advertised address must be derived stays
+/// as it is, because that address would change to IPv6.
+fn dual_stack(mut ports: Vec<Url>, is_advertised: bool) -> Vec<Url> {
+    for url in ports.iter_mut().filter(|_| is_advertised) {
+        if let Some(port) = url.address.strip_prefix("0.0.0.0:").filter(|_| has_dual_stack()) {
+            url.address = format!("[::]:{port}");
+        }
+    }
+    ports
+}
+
+/// Whether this machine has IPv6, and a socket on `[::]` accepts IPv4 too.
+fn has_dual_stack() -> bool {
+    let socket =
+        UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).and_then(|_| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)));
+    socket.is_ok_and(|socket| rustix::net::sockopt::ipv6_v6only(&socket) == Ok(false))
+}
+
 fn require(out: &Translation, cause: &str, flags: &[&str]) -> Result<(), String> {
     let missing = flags.iter().find(|flag| out.input.get(flag).is_none());
     missing.map_or(Ok(()), |flag| Err(format!("{cause} needs --{flag}")))
@@ -68,13 +87,13 @@ fn require(out: &Translation, cause: &str, flags: &[&str]) -> Result<(), String>
 
 pub fn clients(out: &mut Translation) -> Result<(), String> {
     const LISTEN: &str = "listen-client-urls";
-    let mut ports =
-        [urls(out, LISTEN, "http://localhost:2379")?, urls(out, "listen-client-http-urls", "")?].concat();
+    let advertised = urls(out, "advertise-client-urls", "")?;
+    let ports = [urls(out, LISTEN, "http://localhost:2379")?, urls(out, "listen-client-http-urls", "")?];
+    let mut ports = dual_stack(ports.concat(), !advertised.is_empty());
     // The first port is --listen, which uses TLS if any port does, and from which a missing advertised URL is derived.
     ports.sort_by_key(|url| (!url.is_tls, url.is_loopback()));
     out.set(LISTEN, &ports[0].address);
     out.set_other(LISTEN, "etcd_listen", ports[1..].iter().map(Url::to_string).collect::<Vec<_>>().join(","));
-    let advertised = urls(out, "advertise-client-urls", "")?;
     if let Some(url) = advertised.iter().min_by_key(|url| url.is_loopback()) {
         out.set("advertise-client-urls", url.to_string());
         if advertised.len() > 1 {
@@ -128,7 +147,8 @@ fn client_tls(out: &mut Translation) -> Result<(), String> {
 }
 
 pub fn metrics(out: &mut Translation) -> Result<(), String> {
-    let ports = urls(out, "listen-metrics-urls", "")?;
+    out.set("metrics", "true");
+    let ports = dual_stack(urls(out, "listen-metrics-urls", "")?, true);
     if let Some(url) = ports.iter().find(|url| url.is_tls) {
         return Err(format!(
             "--listen-metrics-urls cannot use TLS: scrape /metrics on an https client port instead url={url}"
@@ -146,11 +166,13 @@ pub fn metrics(out: &mut Translation) -> Result<(), String> {
 pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<(), String> {
     let members = initial_cluster(out)?;
     let advertised = urls(out, "initial-advertise-peer-urls", "")?;
-    let listed = members
-        .get(name)
-        .filter(|listed| advertised.contains(listed) || advertised.is_empty() && is_first_start);
+    // The list may have a host name where the flag has an address. At first, the others know only what is listed.
+    let listed = members.get(name).filter(|listed| is_first_start || advertised.contains(listed));
+    if let Some(listed) = listed.filter(|listed| !advertised.is_empty() && !advertised.contains(listed)) {
+        out.warn(format!("--initial-advertise-peer-urls differs from --initial-cluster, whose URL is used until the next start url={listed}"));
+    }
     let own = listed.or(advertised.iter().min_by_key(|url| url.is_loopback()));
-    let ports = urls(out, "listen-peer-urls", "http://localhost:2380")?;
+    let ports = dual_stack(urls(out, "listen-peer-urls", "http://localhost:2380")?, own.is_some());
     let mismatch =
         |url: &&Url| (Some(*url) != own, own.is_some_and(|own| own.port() != url.port()), url.is_loopback());
     let port = ports.iter().min_by_key(mismatch).expect("there is a default");
@@ -183,9 +205,7 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         return Ok(());
     }
     if !members.is_empty() && listed.is_none() {
-        return Err(format!(
-            "--initial-cluster must list this member's --name with its --initial-advertise-peer-urls name={name}"
-        ));
+        return Err(format!("--initial-cluster must list this member's --name name={name}"));
     }
     first_start(out, name, &members)
 }
@@ -215,7 +235,7 @@ fn first_start(out: &mut Translation, name: &str, members: &BTreeMap<String, Url
             out.set("initial-cluster-token", token);
         }
         "existing" if others.is_empty() => {
-            return Err("--initial-cluster-state is existing, but the data directory is empty and --initial-cluster lists no other member".into());
+            return Err("--initial-cluster-state is existing, but the data directory is empty and --initial-cluster lists no other member: use new to bootstrap a cluster".into());
         }
         "existing" => out.set("initial-cluster-state", others.join(",")),
         other => return Err(format!("--initial-cluster-state must be new or existing value={other:?}")),

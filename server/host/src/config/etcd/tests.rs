@@ -77,14 +77,15 @@ fn values_are_converted_from_etcds_units_and_syntax() {
         ("--heartbeat-interval 1 --election-timeout 5".into(), "heartbeat_interval=10ms election_timeout=50ms"),
         ("--quota-backend-bytes 8589934592".into(), "quota=8GiB"),
         ("--auto-compaction-retention 8".into(), "history_age=8h history_bytes=unlimited"),
-        ("--auto-compaction-retention 1h30m".into(), "history_age=90m"),
+        ("--auto-compaction-retention 1h30m".into(), "history_age=1h30m"),
         ("--auto-compaction-retention 0s".into(), "history_age=unlimited"),
         ("--auto-compaction-mode revision --auto-compaction-retention 1000".into(), "history_age=unlimited history_bytes=2GiB"),
         ("--auth-token-ttl 600".into(), "login_ttl=10m"),
         ("--auth-token jwt,pub-key=a,priv-key=b,sign-method=RS256,ttl=1h".into(), "login_ttl=1h"),
         ("--log-level fatal --log-format console".into(), "log_level=error log_format=pretty"),
         ("--listen-client-urls http://[::1]:1/,http://[::1]:1,http://0.0.0.0:2".into(), "listen=0.0.0.0:2 etcd_listen=http://[::1]:1"),
-        ("--listen-peer-urls http://0.0.0.0:7001,http://0.0.0.0:2380 --initial-advertise-peer-urls http://a:2380".into(), "peer_listen=0.0.0.0:2380"),
+        ("--listen-peer-urls http://10.0.0.1:7001,http://10.0.0.1:2380 --initial-advertise-peer-urls http://a:2380".into(), "peer_listen=10.0.0.1:2380"),
+        ("--name a --initial-advertise-peer-urls http://10.0.0.1:1 --initial-cluster a=http://etcd1:1".into(), "advertise_peer=etcd1:1"),
         ("--cert-file=s.crt --key-file=s.key".into(), "tls_cert="),
         (tls("--trusted-ca-file=ca.crt"), "tls_client_auth=required tls_client_cn=false"),
         (tls("--tls-min-version=TLS1.3"), "tls12_ciphers=none"),
@@ -169,7 +170,7 @@ fn a_restart_ignores_the_name_and_the_initial_cluster() {
 #[test]
 fn the_file_replaces_the_flags_in_any_encoding() {
     let yaml = "# A comment\nname: 'é'\ndata-dir:\nlisten-client-urls: https://127.0.0.1:1\nproxy: 'off'\nlog-outputs: [stderr]\n\
-        auto-compaction-retention: \"1\"\nwatch-progress-notify-interval: 5000000000\ncolour: red\n\
+        auto-compaction-retention: \"1\"\nwatch-progress-notify-interval: 5000000000\ncolour:\n  of: red\n\
         client-transport-security:\n  cert-file: s.crt\n  key-file: s.key\n  client-cert-auth: yes\n  trusted-ca-file: ca.crt\n  auto-tls: false\n\
         peer-transport-security:\n  cert-file:\n  allowed-cn:\n";
     let utf16: Vec<u8> =

@@ -42,6 +42,8 @@ fn flatten(section: &str, mapping: &Yaml, values: &mut Vec<(String, String)>) ->
                 continue;
             }
             _ if is_section.contains(&key.as_str()) => None,
+            // The caller warns about it, whatever its value is.
+            _ if flags::find(&flag_name(section, &key)).is_none() => Some(String::new()),
             Yaml::Array(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|it| it.join(",")),
             _ => scalar(value),
         };

@@ -40,6 +40,7 @@ pub async fn join(config: &Config, own: Member, keyring: &Keyring) -> Result<Sta
                 }
             }
         }
-        warn_and_pause(&causes.join("; "), &reminder).await;
+        let advice = "If no member has data, bootstrap the cluster instead: with etcd's flags, set --initial-cluster-state=new";
+        warn_and_pause(&format!("{}. {advice}", causes.join("; ")), &reminder).await;
     }
 }
