@@ -9,8 +9,8 @@ use coracle_store::{Action, Attach, FeatureLevel, Revision, SessionId};
 use crate::driver::{Driver, message};
 
 const QUEUE: &str = "b";
-/// A smaller stack than any thread of a node has.
-const STACK: usize = 256 * 1024;
+/// A smaller stack than any thread of a node has. A debug build needs about half of it to decode one operation.
+const STACK: usize = 512 * 1024;
 
 fn run(driver: &mut Driver, operation: Operation) -> Outcome {
     match driver.run(&coracle_recipes::Operation::Queue(operation)) {
