@@ -89,8 +89,8 @@ pub struct RestoreReport {
     pub index: u64,
     /// Log time of that state.
     pub time: Timestamp,
-    /// The names of the old cluster's members.
-    pub old_members: Vec<String>,
+    /// The old cluster's members.
+    pub old_members: Vec<Member>,
     /// The new cluster begins this epoch, or a later one if it starts later.
     pub epoch: Epoch,
     pub ended: EndedSessions,
@@ -172,7 +172,7 @@ async fn write_restored_member(
     identity.write(data).map_err(|error| data_error(data, &error))?;
 
     let previous_members =
-        position.membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
+        position.membership.membership().nodes().map(|(_, member)| member.clone()).collect();
     let (term, index) = position.applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
     Ok(RestoreReport {
         name: own.name,

@@ -261,6 +261,7 @@ fn startup_failure(node: &DevNode, status: ExitStatus) -> Failure {
     Failure::Other(format!("{} exited: {status} log={}\n  {tail}", node.name, node.log.display()))
 }
 
+/// The suggested locks differ from each other and from those that the demo holds, so that no command waits.
 fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return };
     for node in nodes {
@@ -273,9 +274,9 @@ fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
          {curl} $C/v1/kv/app/color -X PUT -d blue\n  \
          {curl} {last}/v1/kv/app/color\n  \
          {curl} -N \"$C/v1/kv?prefix=app/&watch=true\"\n  \
-         {curl} -X POST \"$C/v1/locks/deploy/acquire?ttl=30s&wait=1m\"\n  \
+         {curl} -X POST \"$C/v1/locks/report/acquire?ttl=30s&wait=1m\"\n  \
          {curl} $C/v1/cluster\n  \
-         coracle lock deploy -- sleep 10\n  \
+         coracle lock backup -- sleep 10\n  \
          coracle cluster health\n\nCtrl-C stops all.",
         first = first.url,
         last = last.url,

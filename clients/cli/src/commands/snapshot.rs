@@ -3,6 +3,7 @@
 mod owner;
 pub(crate) mod restore;
 mod save;
+mod start_command;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};

@@ -114,19 +114,20 @@ pub fn join_command(connection: &Connection, members: &[Member]) -> String {
 /// Builds the `serve --join` command for `new`, including its name and addresses.
 pub fn join_command_for(connection: &Connection, members: &[Member], new: &MemberAdd) -> String {
     let others: Vec<Member> = members.iter().filter(|member| member.name != new.name).cloned().collect();
-    let client = new.client_url.split("://").last().unwrap_or_default().trim_end_matches('/');
-    let listen = |at: &str, flag: &str, advertise: &str, as_told: &str| match at.rsplit_once(':') {
+    let addresses = address_flags(&new.peer, &new.client_url);
+    format!("{} --name {}{addresses}", join_command(connection, &others), quote(&new.name))
+}
+
+/// Returns the flags of `serve` for a member with these addresses, each with a space before it.
+pub fn address_flags(peer: &str, client_url: &str) -> String {
+    let client = client_url.split("://").last().unwrap_or_default().trim_end_matches('/');
+    let listen = |at: &str, flag: &str, advertise: &str, advertised: &str| match at.rsplit_once(':') {
         Some((host, _)) if parse_ip(host).is_some() => format!(" --{flag} {}", quote(at)),
-        Some((_, port)) => format!(" --{flag} 0.0.0.0:{} --{advertise} {}", quote(port), quote(as_told)),
-        None => format!(" --{advertise} {}", quote(as_told)),
+        Some((_, port)) => format!(" --{flag} 0.0.0.0:{} --{advertise} {}", quote(port), quote(advertised)),
+        None => format!(" --{advertise} {}", quote(advertised)),
     };
-    format!(
-        "{} --name {}{}{}",
-        join_command(connection, &others),
-        quote(&new.name),
-        listen(client, "listen", "advertise-url", &new.client_url),
-        listen(&new.peer, "peer-listen", "advertise-peer", &new.peer)
-    )
+    listen(client, "listen", "advertise-url", client_url)
+        + &listen(peer, "peer-listen", "advertise-peer", peer)
 }
 
 fn parse_ip(host: &str) -> Option<IpAddr> {

@@ -140,9 +140,10 @@ async fn wait_for_new_voter(
                 Some(new) => {
                     let change = describe_change(new, &members);
                     let how_far = match change.as_str() {
-                        "" if since.elapsed() > PROMOTION_TIMEOUT => {
-                            "is still a learner: run `coracle cluster promote` to make it a voter"
-                        }
+                        "" if since.elapsed() > PROMOTION_TIMEOUT => &format!(
+                            "is still a learner: run `coracle cluster promote {}` to make it a voter",
+                            new.id
+                        ),
                         "" => "has caught up",
                         change => change,
                     };

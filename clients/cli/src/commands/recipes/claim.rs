@@ -154,7 +154,7 @@ async fn wait_for_grant(
 ) -> Result<Option<ClaimGuard>, Failure> {
     let acquire = acquire.on_waiting(|waiting| {
         if let Some(until) = waiting.closed_until {
-            report!("coracle: the lock cannot be acquired until {until}; `coracle lock break` makes it available now");
+            report!("coracle: the lock cannot be acquired until {until}; `coracle lock break NAME` makes it available now");
         }
         let blockers: Vec<String> =
             waiting.blockers.iter().map(|b| readable(b.owner.as_deref().unwrap_or("?").as_bytes())).collect();

@@ -145,7 +145,8 @@ fn warn_if_unavailable(lock: &coracle_client::api::Lock) {
     if let Some(until) = lock.closed_until {
         let name = readable(lock.name.as_bytes());
         report!(
-            "coracle: {name} cannot be acquired until {until}; `coracle lock break` makes it available now"
+            "coracle: {name} cannot be acquired until {until}; `coracle lock break {}` makes it available now",
+            coracle_client::curl::quote(&name)
         );
     }
 }

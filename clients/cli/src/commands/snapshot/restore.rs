@@ -11,6 +11,7 @@ use coracle_server::{Config, Replacement, RestoreParameters, RestoreReport, Rest
 use serde_json::json;
 
 use super::owner::DirectoryOwner;
+use super::start_command::StartCommand;
 use crate::support::connection::Connection;
 use crate::support::exit::{ERROR, Failure};
 
@@ -129,7 +130,8 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
         ("cluster_token", cluster_token),
     ];
     let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
-    let config = Config::load(flags, std::env::vars_os(), config.as_deref());
+    let config_file = config;
+    let config = Config::load(flags, std::env::vars_os(), config_file.as_deref());
     let config = config.map_err(|error| Failure::Usage(error.to_string()))?;
     if !alone && config.joins() && config.initial_cluster.0.len() < 2 {
         let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
@@ -143,7 +145,13 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     owner.hand_over();
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
-    print_summary(connection, &restored, &config.data, others.len() + 1)?;
+    let mut start = StartCommand::new(&restored.cluster.name, &config.data);
+    if let Some(file) = &config_file {
+        start = start.with_path("config", file);
+    } else if !others.is_empty() {
+        start.0 += " (add its address flags)";
+    }
+    print_summary(connection, &restored, &config.data, others.len() + 1, start)?;
     report!(
         "coracle: the restored data does not include writes after {}",
         last_write_time(&restored.cluster)
@@ -168,9 +176,20 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
     let restored = coracle_server::recover(&recover.from, &recover.data, beginning).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
     owner.hand_over();
-    print_summary(connection, &restored, &recover.data, 1)?;
     let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
-    let others: Vec<_> = old_members.iter().filter(|other| *other != name).map(String::as_str).collect();
+    let mut start = StartCommand::new(name, &recover.data);
+    let replaced = old_members.iter().find(|it| it.name == *name && replacement != Replacement::Trial);
+    if let Some(old) = replaced {
+        start = start.in_place_of(&old.peer, &old.client, &recover.from);
+    }
+    print_summary(connection, &restored, &recover.data, 1, start)?;
+    if replaced.is_some() {
+        report!(
+            "coracle: the data does not record the old member's other settings. Add any that the start command lacks, above all its peer secret and certificates"
+        );
+    }
+    let others: Vec<_> =
+        old_members.iter().map(|it| it.name.as_str()).filter(|other| other != name).collect();
     if !others.is_empty() {
         report!(
             "coracle: warning: writes acknowledged only by {} may be lost. The recovered data is from {name} and ends at revision {revision}, written at {}. Its last writes may never have been acknowledged",
@@ -224,6 +243,7 @@ fn print_summary(
     restored: &RestoreSummary,
     data: &Path,
     initial_members: usize,
+    start: StartCommand,
 ) -> Result<(), Failure> {
     let RestoreReport { name, revision, term, index, epoch, ended, .. } = &restored.cluster;
     let (data, written) = (data.display().to_string(), last_write_time(&restored.cluster));
@@ -231,9 +251,8 @@ fn print_summary(
         restored.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
     let summary = json!({
         "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
-        "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced,
+        "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced, "start_command": start.0,
     });
-    let start = format!("coracle serve --name {} --data {}", quote(name), quote(&data));
     let mut fields = vec![
         ("data directory", data),
         ("initial members", initial_members.to_string()),
@@ -250,10 +269,7 @@ fn print_summary(
             .iter()
             .map(|(name, before, now)| ("counter", format!("{name:?} from {before} to {now}"))),
     );
-    fields.push((
-        "start command",
-        if initial_members == 1 { start } else { format!("{start} (add its address flags)") },
-    ));
+    fields.push(("start command", start.0));
     connection.output().item(&summary, &fields)
 }
 
