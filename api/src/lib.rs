@@ -89,8 +89,8 @@ pub use session::{
 pub use size::{ByteSize, InvalidByteSize};
 pub use span::{InvalidSpan, Span};
 pub use summary::{
-    ActivitySample, AttentionItem, FamilyCount, MemberSummary, RejectedDeadlock, Severity, StorageUsage,
-    Summary, SummaryFrame, TokenExpiry,
+    ActivitySample, AttentionItem, AttentionList, FamilyCount, MemberSummary, RejectedDeadlock, Severity,
+    StorageUsage, Summary, SummaryFrame, TokenExpiry,
 };
 pub use txn::{
     Compare, Comparison, Condition, Holding, Operation, OperationResult, Outgoing, Txn, TxnResult,

@@ -38,7 +38,7 @@ pub struct Summary {
     /// When the oldest of the counts was taken. Absent while a resource type is missing from `counts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counted_at: Option<Instant>,
-    /// What needs attention, the most severe first. Only objects that the caller may read are named.
+    /// What needs attention, ranked by harm and then by age. Only objects that the caller may read are named.
     pub attention: Vec<AttentionItem>,
     /// The last deadlocks that the responding node has rejected, the newest first.
     pub deadlocks: Vec<RejectedDeadlock>,
@@ -182,9 +182,9 @@ pub enum Severity {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct AttentionItem {
-    /// What it is about: `no_leader`, `member_down`, `member_lagging`, `member_unhealthy`, `quota`, `disk`,
-    /// `certificate`, `exposed_port`, `token`, `waiters`, `dead_letters`, `no_healthy_instance`, or `objects` for any
-    /// other objects that a list returns with `attention=true`. Newer servers may add kinds.
+    /// What it is about, such as `no_leader`, `member_down`, `quota`, `rejected_requests`, `no_healthy_instance`,
+    /// `no_consumer`, `waiters` or `dead_letters`. The manual's page `reference/attention` lists all kinds. Newer
+    /// servers may add some.
     pub kind: String,
     /// How urgent it is.
     pub severity: Severity,
@@ -196,14 +196,34 @@ pub struct AttentionItem {
     /// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Instant>,
 }
 
 impl AttentionItem {
     /// Creates an item without a resource type or a name.
     #[must_use]
     pub fn new(kind: &str, severity: Severity, message: String) -> Self {
-        Self { kind: kind.to_owned(), severity, message, family: None, name: None }
+        Self { kind: kind.to_owned(), severity, message, family: None, name: None, since: None }
     }
+}
+
+/// Response of `GET /v1/attention`: the problems of one object, or of the objects under a prefix.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct AttentionList {
+    /// The 100 worst problems, ranked by harm and then by age.
+    pub items: Vec<AttentionItem>,
+    /// The number of all problems that were found.
+    pub total: u64,
+    /// The number of objects that were examined.
+    pub scanned: u64,
+    /// Whether all objects were examined. If not, use a longer prefix, or the summary, which examines all.
+    pub complete: bool,
+    /// The revision at which the objects were read.
+    pub revision: u64,
 }
 
 /// A lock request that was rejected with `would_deadlock` because it would have completed a cycle of waiters.

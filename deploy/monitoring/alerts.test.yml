@@ -353,23 +353,18 @@ tests:
           - exp_labels: {severity: warning, job: coracle, reason: queue_full}
             exp_annotations: {summary: "coracle keeps rejecting messages with queue_full"}
 
-  - name: "CoracleQueueStuck: neither dead letters, nor messages for later, nor a busy queue"
+  - name: "CoracleQueueStuck: not for dead letters"
     interval: 1m
     input_series:
-      - {series: 'coracle_named_queue_oldest_seconds{job="coracle", instance="a", queue="mail"}', values: 10x19 1000+60x20}
-      - {series: 'coracle_named_queue_messages{job="coracle", instance="a", queue="mail", state="ready"}', values: 5x40}
-      - {series: 'coracle_named_queue_oldest_seconds{job="coracle", instance="a", queue="mail.dead"}', values: 9000x40}
-      - {series: 'coracle_named_queue_messages{job="coracle", instance="a", queue="mail.dead", state="ready"}', values: 5x40}
-      - {series: 'coracle_named_queue_oldest_seconds{job="coracle", instance="a", queue="later"}', values: 9000x40}
-      - {series: 'coracle_named_queue_messages{job="coracle", instance="a", queue="later", state="ready"}', values: 0x40}
-      - {series: 'coracle_named_queue_messages{job="coracle", instance="a", queue="later", state="delayed"}', values: 5x40}
+      - {series: 'coracle_named_queue_problem{job="coracle", instance="a", queue="mail", kind="no_consumer"}', values: _x20 1x20}
+      - {series: 'coracle_named_queue_problem{job="coracle", instance="a", queue="failing", kind="dead_letters"}', values: 1x40}
     alert_rule_test:
       - {alertname: CoracleQueueStuck, eval_time: 19m, exp_alerts: []}
       - alertname: CoracleQueueStuck
         eval_time: 36m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, queue: mail}
-            exp_annotations: {summary: "Messages have waited more than 15 minutes in queue mail of coracle"}
+            exp_annotations: {summary: "Messages are stuck in queue mail of coracle"}
 
   - name: "CoracleTokenExpires: once per cluster, until the token is rotated"
     interval: 1m
@@ -387,15 +382,28 @@ tests:
   - name: "CoracleUnnamedQueueStuck: only while queue names are hidden"
     interval: 1m
     input_series:
-      - {series: 'coracle_queue_backlog_oldest_seconds{job="coracle", instance="a"}', values: 1000+60x40}
-      - {series: 'coracle_unnamed_queues{job="coracle", instance="a"}', values: 0x19 1x20}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="queues", kind="paused"}', values: 1x40}
+      - {series: 'coracle_named_queue_problem{job="coracle", instance="a", queue="mail", kind="paused"}', values: 1x19 stale}
     alert_rule_test:
       - {alertname: CoracleUnnamedQueueStuck, eval_time: 19m, exp_alerts: []}
       - alertname: CoracleUnnamedQueueStuck
         eval_time: 36m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "Messages have waited more than 15 minutes in a queue of coracle"}
+            exp_annotations: {summary: "Messages are stuck in a queue of coracle"}
+
+  - name: "CoracleNeedsAttention: not for a brief problem, or one that has an alert of its own"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_problems{job="coracle", instance="a", family="locks", kind="deadlock"}', values: 1x3 stale _x10 1x20}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="queues", kind="dead_letters"}', values: 1x40}
+    alert_rule_test:
+      - {alertname: CoracleNeedsAttention, eval_time: 19m, exp_alerts: []}
+      - alertname: CoracleNeedsAttention
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, family: locks, kind: deadlock}
+            exp_annotations: {summary: "The locks of coracle have a problem of the kind deadlock"}
 
   - name: "CoracleQueueBacklogGrows: not for a backlog that shrinks"
     interval: 1m
@@ -448,14 +456,14 @@ tests:
   - name: "CoracleSubscriptionLags: not for a short backlog"
     interval: 1m
     input_series:
-      - {series: 'coracle_subscription_oldest_seconds{job="coracle", instance="a"}', values: 10x19 1000+60x20}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="topics", kind="backlog"}', values: _x20 1x20}
     alert_rule_test:
       - {alertname: CoracleSubscriptionLags, eval_time: 30m, exp_alerts: []}
       - alertname: CoracleSubscriptionLags
         eval_time: 36m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "A subscription of coracle is more than 15 minutes behind"}
+            exp_annotations: {summary: "A subscription of coracle is not keeping up"}
 
   - name: "CoracleSubscriptionLosesMessages: a gap that a consumer has received"
     interval: 1m
@@ -535,15 +543,15 @@ tests:
   - name: "CoracleScheduleBlocked: not for a queue that is briefly full"
     interval: 1m
     input_series:
-      - {series: 'coracle_schedules{job="coracle", instance="a", state="blocked"}', values: 1x2 0x6 1x10}
-      - {series: 'coracle_schedules{job="coracle", instance="a", state="active"}', values: 3x20}
+      - {series: 'coracle_problems{job="coracle", instance="a", family="schedules", kind="schedule_blocked"}', values: 1x2 stale _x6 1x10}
+      - {series: 'coracle_is_leader{job="coracle", instance="a"}', values: 1x20}
     alert_rule_test:
       - {alertname: CoracleScheduleBlocked, eval_time: 8m, exp_alerts: []}
       - alertname: CoracleScheduleBlocked
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle}
-            exp_annotations: {summary: "A schedule of coracle cannot send its message"}
+            exp_annotations: {summary: "A schedule of coracle is not starting its runs"}
 
   - name: "CoracleScheduleMissed: new misses, also after a schedule was deleted"
     interval: 1m

@@ -176,24 +176,33 @@ groups:
         annotations:
           summary: "{{ $labels.job }} keeps rejecting messages with {{ $labels.reason }}"
       - alert: CoracleQueueStuck
-        expr: >-
-          max by (job, queue) (
-            coracle_named_queue_oldest_seconds{queue!~".*\\.dead"} > 900
-            and ignoring (state) coracle_named_queue_messages{state="ready"} > 0
-          )
+        expr: max by (job, queue) (coracle_named_queue_problem{kind=~"no_consumer|paused|backlog|hung_delivery"})
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Messages have waited more than 15 minutes in queue {{ $labels.queue }} of {{ $labels.job }}"
+          summary: "Messages are stuck in queue {{ $labels.queue }} of {{ $labels.job }}"
 
   - name: coracle-consumers
     rules:
       - alert: CoracleUnnamedQueueStuck
-        expr: max by (job) (coracle_queue_backlog_oldest_seconds and coracle_unnamed_queues > 0) > 900
+        expr: >-
+          max by (job) (
+            coracle_problems{family="queues",kind=~"no_consumer|paused|backlog|hung_delivery"}
+            unless on (job, kind) coracle_named_queue_problem
+          )
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Messages have waited more than 15 minutes in a queue of {{ $labels.job }}"
+          summary: "Messages are stuck in a queue of {{ $labels.job }}"
+      - alert: CoracleNeedsAttention
+        expr: >-
+          max by (job, family, kind) (
+            coracle_problems{kind=~"full|no_healthy_instance|deadlock|waiters|overdue_hold|stalled|unhealthy_instances|broken_generation"}
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.family }} of {{ $labels.job }} have a problem of the kind {{ $labels.kind }}"
       - alert: CoracleQueueBacklogGrows
         expr: >-
           max by (job) (
@@ -218,11 +227,11 @@ groups:
         annotations:
           summary: "A queue of {{ $labels.job }} dropped messages that were not consumed"
       - alert: CoracleSubscriptionLags
-        expr: max by (job) (coracle_subscription_oldest_seconds) > 900
+        expr: max by (job) (coracle_problems{family="topics",kind=~"no_consumer|backlog"})
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A subscription of {{ $labels.job }} is more than 15 minutes behind"
+          summary: "A subscription of {{ $labels.job }} is not keeping up"
       - alert: CoracleSubscriptionLosesMessages
         expr: >-
           max by (job) (
@@ -251,11 +260,11 @@ groups:
         annotations:
           summary: "A schedule of {{ $labels.job }} is more than a minute late in firing"
       - alert: CoracleScheduleBlocked
-        expr: min by (job) (coracle_schedules{state="blocked"}) > 0
+        expr: max by (job) (coracle_problems{kind="schedule_blocked"} and on (job, instance) coracle_is_leader == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A schedule of {{ $labels.job }} cannot send its message"
+          summary: "A schedule of {{ $labels.job }} is not starting its runs"
       - alert: CoracleScheduleMissed
         expr: >-
           max by (job) (coracle_schedule_runs{result="missed"})

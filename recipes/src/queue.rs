@@ -69,7 +69,7 @@ use minicbor::{Decode, Encode};
 
 use crate::check_bounds;
 use crate::shared::names;
-pub use backlog::{Backlog, backlog};
+pub use backlog::{Backlog, ReadyAge, backlog, longest_ready};
 pub use barrier::progress::{
     BarrierProgress, OwnItemState, broadcast, items, own_item_state, own_item_watch_keys, progress,
     release_selections, slot_of,
@@ -88,6 +88,7 @@ pub use outcome::{
     DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent, SkipReason,
     SkippedMessage,
 };
+pub use overdue::overdue_delivery;
 pub use pagination::{MessageQuery, messages, position_before, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,

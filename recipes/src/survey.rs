@@ -3,13 +3,16 @@
 //! The walk reads the recipe's keys in order with one iterator, and seeks only to get past a large object. That matters
 //! most at a past revision, where every seek has to merge the recent history.
 
+mod deadlock;
+
 use std::iter;
 
 use coracle_store::{Key, Record, ResourceType, View};
 
 use crate::shared::names;
 use crate::wait_queue::{BROKEN, COUNT, HOLD, WAIT, WaitQueue, decoded};
-use crate::{barrier, election, latch, lock, queue, schedule, semaphore, service, topic};
+use crate::{barrier, election, latch, lock, queue, semaphore, topic};
+pub use deadlock::is_deadlocked;
 
 /// The number of an object's keys that the walk reads before it seeks to the next object.
 const KEYS_PER_OBJECT: usize = 16;
@@ -81,40 +84,25 @@ impl SurveyedObject<'_> {
         }
     }
 
-    /// Returns whether an operator should look at the object. This is always false for a topic, whose lag cannot be
-    /// counted in one short read: use [`topic::LagCounter`].
-    ///
-    /// The result for the dead-letter queue `NAME.dead` depends on the queue `NAME` only if `may_read_queue` allows it.
+    /// Returns whether the object is a lock or semaphore with waiters, or a lock with an overdue holder.
     #[must_use]
-    pub fn needs_attention(&self, may_read_queue: impl Fn(&str) -> bool) -> bool {
-        let (view, name) = (self.view, self.name.as_str());
+    pub fn is_contended(&self) -> bool {
         match self.resource_type {
-            lock::RESOURCE_TYPE => self.lock_needs_attention(),
+            lock::RESOURCE_TYPE => self.is_lock_contended(),
             semaphore::RESOURCE_TYPE => self
                 .has_tag(|tag| tag == WAIT)
-                .unwrap_or_else(|| Semaphore::new(name).first_waiter(view).is_some()),
-            election::RESOURCE_TYPE => {
-                !self.has_tag(|tag| tag == HOLD).unwrap_or_else(|| election::leader(view, name).is_some())
-            }
-            queue::RESOURCE_TYPE => queue::read(view, name).is_some_and(|it| {
-                let is_broken = || queue::progress(view, name).is_some_and(|it| it.filling.broken.is_some());
-                dead_letters(view, name, &it, may_read_queue) > 0
-                    || it.config.paused
-                    || it.overdue_since.is_some()
-                    || (it.config.barrier.is_some() && is_broken())
-            }),
-            schedule::RESOURCE_TYPE => {
-                schedule::read_state(view, name).is_some_and(|it| it.needs_attention())
-            }
-            service::RESOURCE_TYPE => {
-                let counts = service::read(view, name);
-                counts.instances == 0 || counts.up < counts.instances || counts.ejected > 0
-            }
+                .unwrap_or_else(|| Semaphore::new(&self.name).first_waiter(self.view).is_some()),
             _ => false,
         }
     }
 
-    fn lock_needs_attention(&self) -> bool {
+    /// Returns whether an election has no leader.
+    #[must_use]
+    pub fn is_leaderless(&self) -> bool {
+        !self.has_tag(|tag| tag == HOLD).unwrap_or_else(|| election::leader(self.view, &self.name).is_some())
+    }
+
+    fn is_lock_contended(&self) -> bool {
         let Some(parts) = self.claim_parts() else {
             return lock::waiting(self.view, &self.name) > 0
                 || lock::read(self.view, &self.name, 0)
@@ -135,27 +123,5 @@ impl SurveyedObject<'_> {
     /// Returns all keys of a wait queue, unless there are too many, or a bulk break has left invalid holds among them.
     fn claim_parts(&self) -> Option<&[(&[u8], &Record)]> {
         self.parts.as_deref().filter(|parts| parts.iter().all(|(part, _)| *part != [HOLD]))
-    }
-}
-
-/// Returns the number of dead letters to report for a queue.
-///
-/// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself if
-/// `NAME` no longer exists, has another dead-letter queue, or is hidden from the caller by `may_read_queue`.
-#[must_use]
-pub fn dead_letters(
-    view: View<'_>,
-    name: &str,
-    queue: &queue::Statistics,
-    may_read_queue: impl Fn(&str) -> bool,
-) -> u64 {
-    let Some(origin) = name.strip_suffix(queue::DEAD_LETTER_SUFFIX) else { return queue.dead };
-    let is_reported_for_origin = may_read_queue(origin)
-        && queue::read(view, origin)
-            .is_some_and(|origin| origin.config.dead_letter.as_deref().is_none_or(|dead| dead == name));
-    if is_reported_for_origin {
-        queue.dead
-    } else {
-        queue.dead + queue.ready + queue.blocked + queue.delayed + queue.in_flight
     }
 }

@@ -8,6 +8,21 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
+// AttentionParams are the query parameters of [Client.Attention].
+type AttentionParams struct {
+	Family      string    `query:"family,required"`
+	Prefix      string    `query:"prefix"`
+	Name        string    `query:"name"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// Attention sends GET /v1/attention. List the problems of objects, each with its remedy.
+func (c *Client) Attention(ctx context.Context, params *AttentionParams) (*AttentionList, error) {
+	return call[AttentionList](ctx, c, wire.New("GET", "/v1/attention").Params(params))
+}
+
 // AuthCheckParams are the query parameters of [Client.AuthCheck].
 type AuthCheckParams struct {
 	Subject     string    `query:"subject,required"`
@@ -298,12 +313,14 @@ func (c *Client) BarriersEnter(ctx context.Context, name string, params *Barrier
 }
 
 // BarriersGetParams are the query parameters of [Client.BarriersGet].
+// Other calls share this type. WithReceipt is only for [Client.QueuesMessagesGet].
 type BarriersGetParams struct {
 	Consistency string    `query:"consistency"`
 	MaxStale    *Duration `query:"max_stale"`
 	MinRevision *int64    `query:"min_revision"`
 	Wait        *Duration `query:"wait"`
 	After       *int64    `query:"after"`
+	WithReceipt *bool     `query:"with_receipt"`
 }
 
 // BarriersGet sends GET /v1/barriers/{name}. Get a barrier with its present and missing parties. The result is

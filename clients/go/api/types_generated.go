@@ -386,9 +386,8 @@ type Attached struct {
 
 // AttentionItem: Something that needs an operator's attention.
 type AttentionItem struct {
-	// What it is about: no_leader, member_down, member_lagging, member_unhealthy, quota, disk, certificate,
-	// exposed_port, token, waiters, dead_letters, no_healthy_instance, or objects for any other objects that a list
-	// returns with attention=true. Newer servers may add kinds.
+	// What it is about, such as no_leader, member_down, quota, rejected_requests, no_healthy_instance, no_consumer,
+	// waiters or dead_letters. The manual's page reference/attention lists all kinds. Newer servers may add some.
 	Kind string `json:"kind"`
 	// Full sentences that state what is wrong and what to do. Names and commands are in backticks.
 	Message string `json:"message"`
@@ -398,6 +397,22 @@ type AttentionItem struct {
 	Family string `json:"family,omitzero"`
 	// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
 	Name string `json:"name,omitzero"`
+	// When the problem began, or the oldest affected work arrived. Absent if that is unknown.
+	Since time.Time `json:"since,omitzero"`
+}
+
+// AttentionList: Response of GET /v1/attention: the problems of one object, or of the objects under a prefix.
+type AttentionList struct {
+	// Whether all objects were examined. If not, use a longer prefix, or the summary, which examines all.
+	Complete bool `json:"complete"`
+	// The 100 worst problems, ranked by harm and then by age.
+	Items []AttentionItem `json:"items"`
+	// The revision at which the objects were read.
+	Revision int64 `json:"revision"`
+	// The number of objects that were examined.
+	Scanned int64 `json:"scanned"`
+	// The number of all problems that were found.
+	Total int64 `json:"total"`
 }
 
 // AuthCheck: Response of GET /v1/auth/check.
@@ -3770,7 +3785,7 @@ type SubscriptionPage struct {
 
 // Summary: Response of GET /v1/summary: the cluster's health, and what needs attention.
 type Summary struct {
-	// What needs attention, the most severe first. Only objects that the caller may read are named.
+	// What needs attention, ranked by harm and then by age. Only objects that the caller may read are named.
 	Attention []AttentionItem `json:"attention"`
 	// The cluster's ID.
 	ClusterID string `json:"cluster_id"`

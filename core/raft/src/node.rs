@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 pub use crate::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
 pub use crate::membership::MAX_LAG_ENTRIES;
-pub use crate::messages::health::HealthReport;
+pub use crate::messages::health::{HealthReport, RejectionStreak};
 use crate::messages::{PeerQuery, PeerResponse};
 pub use crate::node::health::MemberHealth;
 pub use crate::node::past::PinnedReader;
@@ -252,6 +252,11 @@ impl Node {
     /// Records when the certificate that is loaded for `setting` expires, for this node's health reports.
     pub fn set_certificate_expiry(&self, setting: &'static str, expires: Timestamp) {
         self.0.host.certificates().insert(setting, expires);
+    }
+
+    /// Records that a request was rejected with this error code, for this node's health reports.
+    pub fn record_rejection(&self, code: &'static str) {
+        self.0.host.record_rejection(code, crate::runtime::wall_clock());
     }
 
     /// Adds a member as a learner and returns its new ID. Can be called on any node.

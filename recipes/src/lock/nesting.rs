@@ -66,7 +66,7 @@ pub(super) fn unindex(txn: &mut Txn<'_>, position: &Key, record: &Record) {
 }
 
 /// Returns the keys of the waiting claims that `session` encloses.
-pub(super) fn enclosed_claims(view: View<'_>, session: SessionId) -> impl Iterator<Item = Key> {
+pub(crate) fn enclosed_claims(view: View<'_>, session: SessionId) -> impl Iterator<Item = Key> {
     let keys = view.forward_from_prefix(prefix(session));
     keys.filter_map(|(key, _)| Key::from_bytes(&key.name()[size_of::<u64>()..]))
 }

@@ -1,10 +1,10 @@
-//! Reads a queue's depth and the age of its oldest message. This costs three lookups, regardless of the queue's size.
+//! Reads a queue's depth and the age of its messages. This costs a few lookups, regardless of the queue's size.
 
-use coracle_store::{Timestamp, View};
+use coracle_store::{Key, Revision, Timestamp, View};
 
-use super::keys::QueueKeys;
+use super::keys::{MessageId, QueueKeys};
 use super::state::{MessageBody, QueueHead};
-use super::{Throttle, decoded, flow, read};
+use super::{MessageQuery, MessageStateKind, Throttle, decoded, flow, groups, positions, progress, read};
 
 /// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,4 +53,40 @@ pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
     Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest, throttle })
+}
+
+/// How long a message has been ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadyAge {
+    /// When the message was sent, or its generation was released. A delay or a retry may have made it ready later.
+    pub since: Timestamp,
+    /// The revision at which it last became ready.
+    pub revision: Revision,
+}
+
+/// Returns the ages of the messages that have probably been ready the longest: the next to be delivered, and the oldest
+/// if it is ready. These differ if a queue has priorities or is fair.
+#[must_use]
+pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
+    let keys = QueueKeys::current(view, queue);
+    let query = MessageQuery { state: Some(MessageStateKind::Ready), after: None, limit: 1 };
+    let next = positions(view, queue, &query).pop().map(|position| keys.all_ready().extended(&[&position]));
+    let barrier = progress(view, queue);
+    let oldest = || {
+        let (key, record) = view.forward_from_prefix(keys.bodies()).next()?;
+        let id = MessageId::from_end(key.as_bytes())?;
+        Some(keys.ready(groups::position_if_ready(view, &keys, id, &decoded(&record.value))))
+    };
+    // The oldest item of a barrier queue may still be held.
+    let oldest = if barrier.is_none() { oldest() } else { None };
+    let released = barrier.and_then(|barrier| Some(barrier.draining?.released?.at));
+    let age = |key: Key| {
+        let body = view.get(&keys.body(MessageId::from_end(key.as_bytes())?))?;
+        let sent = decoded::<MessageBody<'_>>(&body.value).sent;
+        Some(ReadyAge {
+            since: released.map_or(sent, |at| at.max(sent)),
+            revision: view.get(&key)?.mod_revision,
+        })
+    };
+    next.into_iter().chain(oldest).filter_map(age).collect()
 }

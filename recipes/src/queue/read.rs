@@ -214,8 +214,9 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     let dead_letter = dead_letter(&config, queue);
     let dead = dead_letter.as_ref().and_then(|dead| self::head(view, &QueueKeys::new(dead)));
     let oldest = view.forward_from_prefix(keys.bodies()).next();
+    let overdue = if in_flight > 0 { overdue::longest(view, &keys, &config, view.now()) } else { None };
     Some(Statistics {
-        overdue_since: if in_flight > 0 { overdue::since(view, &keys, &config) } else { None },
+        overdue_since: overdue.map(|(_, since)| since),
         configured,
         ready,
         blocked,

@@ -51,12 +51,6 @@ pub struct State {
 }
 
 impl State {
-    /// Returns whether the schedule cannot fire, or has a [bad run](Self::bad_run).
-    #[must_use]
-    pub fn needs_attention(&self) -> bool {
-        !self.paused && (self.blocked.is_some() || self.bad_run().is_some())
-    }
-
     /// Returns the latest run with a result if it failed or was missed, or the latest run if it skipped several times.
     #[must_use]
     pub fn bad_run(&self) -> Option<&Run> {

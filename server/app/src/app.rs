@@ -60,7 +60,7 @@ pub struct AppState {
     pub etcd: EtcdState,
     pub dns: DnsState,
     pub auth: AuthState,
-    pub rejections: CapacityRejections,
+    pub(crate) rejections: CapacityRejections,
     pub(crate) summary: SummaryState,
     /// Counters for etcd's v2 API.
     pub(crate) v2: V2Counters,
@@ -147,7 +147,7 @@ impl App {
                     self.requests.max
                 );
                 let slot = self.admit(|| false).ok_or_else(|| ApiError::new(Code::Overloaded, detail));
-                return slot.inspect_err(|error| self.rejections.count(error.code));
+                return slot.inspect_err(|error| self.count_rejection(error.code));
             }
         }
     }
@@ -184,7 +184,7 @@ impl App {
         if bound.try_add() {
             return Ok(AdmissionSlot { app: self.clone(), kind });
         }
-        self.rejections.count(code);
+        self.count_rejection(code);
         let detail = format!(
             "this node has reached its limit of concurrent waits or streams; retry later or use another node max={}",
             bound.max

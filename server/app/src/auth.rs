@@ -115,6 +115,9 @@ impl App {
         if let Some(kind) = rejection {
             self.auth.denied[kind].fetch_add(1, Ordering::Relaxed);
         }
+        if matches!(result, AuditOutcome::Failed(Code::LimitReached)) {
+            self.node.record_rejection(outcome);
+        }
         // Anonymous clients can cause any number of failures, so these are rate-limited like denials.
         let is_futile = || {
             !matches!(result, AuditOutcome::Succeeded(_))

@@ -14,6 +14,7 @@ pub mod wait;
 
 pub mod claim;
 
+pub mod attention;
 pub mod auth;
 pub mod cluster;
 pub mod dns;

@@ -94,7 +94,7 @@ impl IncomingCall {
         if needs_leader && client.app.leader().is_none() {
             input.reservation().enqueue(&client.app).or_status()?;
             let found = Box::pin(etcd::await_leader(&client.app, method.error_ends_stream())).await;
-            found.inspect_err(|error| client.app.rejections.count(error.code)).or_status()?;
+            found.inspect_err(|error| client.app.count_rejection(error.code)).or_status()?;
         }
         let slot = client.app.admit(|| method.bypasses_admission());
         if slot.is_none() {

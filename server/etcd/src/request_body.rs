@@ -52,6 +52,7 @@ impl BodyReservation {
         {
             return Ok(());
         }
+        app.count_rejection(Code::Overloaded);
         Err(ApiError::new(Code::Overloaded, "queued requests exceed three quarters of --max-unsent"))
     }
 
@@ -59,8 +60,14 @@ impl BodyReservation {
     fn add(&self, app: &App, more: usize) -> bool {
         let (bytes, taken_in) = &mut *self.lock();
         *bytes += more;
-        (*bytes <= SMALL && taken_in.is_none())
-            || taken_in.get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone())).reserve(more)
+        let fits = (*bytes <= SMALL && taken_in.is_none())
+            || taken_in
+                .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
+                .reserve(more);
+        if !fits {
+            app.count_rejection(Code::Overloaded);
+        }
+        fits
     }
 
     fn lock(&self) -> MutexGuard<'_, (usize, Option<BudgetReservation>)> {

@@ -1,5 +1,6 @@
 //! The request handlers, with one module per resource type. `common` has the logic that several of them share.
 
+pub(crate) mod attention;
 pub(crate) mod auth;
 pub(crate) mod barriers;
 pub(crate) mod cluster;

@@ -32,7 +32,7 @@ pub struct ListArgs {
 pub struct AttentionListArgs {
     #[command(flatten)]
     list: ListArgs,
-    /// List only those that need attention, for example because of waiters, dead letters or unhealthy instances
+    /// List only those that have a problem or are worth a look, such as locks with waiters. `coracle summary` shows the problems
     #[arg(long)]
     attention: bool,
 }

@@ -8,6 +8,11 @@ import type * as api from './types.js';
 
 /** The operations of the HTTP API. A result is `undefined` for status 204 and 304. */
 export class Api extends ApiBase {
+  /** List the problems of objects, each with its remedy. */
+  attention(params: { family: 'locks' | 'semaphores' | 'elections' | 'queues' | 'schedules' | 'services' | 'topics' | 'sessions'; prefix?: string; name?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.AttentionList> {
+    return this.call('GET /v1/attention', params, options);
+  }
+
   /** Check whether a role, user or token has a permission. */
   authCheck(params: { subject: string; rule: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.AuthCheck> {
     return this.call('GET /v1/auth/check', params, options);
@@ -524,7 +529,7 @@ export class Api extends ApiBase {
   }
 
   /** Get one message without receiving it. */
-  queuesMessagesGet(params: { name: string; id: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessage | undefined> {
+  queuesMessagesGet(params: { name: string; id: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number; with_receipt?: boolean }, options?: CallOptions): Promise<api.QueueMessage | undefined> {
     return this.call('GET /v1/queues/{name}/messages/{id}?format=json', params, options);
   }
 

@@ -122,9 +122,9 @@ export interface Attached {
 /** Something that needs an operator's attention. */
 export interface AttentionItem {
   /**
-   * What it is about: `no_leader`, `member_down`, `member_lagging`, `member_unhealthy`, `quota`, `disk`,
-   * `certificate`, `exposed_port`, `token`, `waiters`, `dead_letters`, `no_healthy_instance`, or `objects` for any
-   * other objects that a list returns with `attention=true`. Newer servers may add kinds.
+   * What it is about, such as `no_leader`, `member_down`, `quota`, `rejected_requests`, `no_healthy_instance`,
+   * `no_consumer`, `waiters` or `dead_letters`. The manual's page `reference/attention` lists all kinds. Newer
+   * servers may add some.
    */
   kind: string;
   /** Full sentences that state what is wrong and what to do. Names and commands are in backticks. */
@@ -135,6 +135,22 @@ export interface AttentionItem {
   family?: string;
   /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
   name?: string;
+  /** When the problem began, or the oldest affected work arrived. Absent if that is unknown. */
+  since?: string;
+}
+
+/** Response of `GET /v1/attention`: the problems of one object, or of the objects under a prefix. */
+export interface AttentionList {
+  /** Whether all objects were examined. If not, use a longer prefix, or the summary, which examines all. */
+  complete: boolean;
+  /** The 100 worst problems, ranked by harm and then by age. */
+  items: AttentionItem[];
+  /** The revision at which the objects were read. */
+  revision: number;
+  /** The number of objects that were examined. */
+  scanned: number;
+  /** The number of all problems that were found. */
+  total: number;
 }
 
 /** Response of `GET /v1/auth/check`. */
@@ -3312,7 +3328,7 @@ export interface SubscriptionPage {
 
 /** Response of `GET /v1/summary`: the cluster's health, and what needs attention. */
 export interface Summary {
-  /** What needs attention, the most severe first. Only objects that the caller may read are named. */
+  /** What needs attention, ranked by harm and then by age. Only objects that the caller may read are named. */
   attention: AttentionItem[];
   /** The cluster's ID. */
   cluster_id: string;

@@ -37,4 +37,19 @@ pub struct HealthReport {
     /// The earliest expiry of the certificates that the member has loaded.
     #[n(9)]
     pub certificate_expires: Option<Timestamp>,
+    /// The requests that the member has just rejected. `None` from versions that do not report them.
+    #[n(10)]
+    pub rejections: Option<Vec<RejectionStreak>>,
+}
+
+/// Requests that were rejected with one error code, without a long pause between them or since the last one.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RejectionStreak {
+    #[n(0)]
+    pub code: String,
+    #[n(1)]
+    pub count: u64,
+    /// When the first one was rejected, by the member's clock.
+    #[n(2)]
+    pub since: Timestamp,
 }

@@ -108,6 +108,7 @@ impl NodeInner {
             disk_total_bytes: space.map(|space| space.size),
             fsync_micros: self.wal.stats().last_sync_micros(),
             certificate_expires,
+            rejections: Some(self.host.rejections(wall_clock())),
         }
     }
 

@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coracle_store::Timestamp;
+use coracle_store::{Millis, Timestamp};
+
+use crate::messages::health::RejectionStreak;
+
+/// A streak of rejections ends after this long without one.
+const STREAK_PAUSE: Millis = Millis(60_000);
 
 #[derive(Default)]
 pub struct HostHealth {
@@ -13,11 +18,59 @@ pub struct HostHealth {
     /// Held while the disk is measured, so that a hung disk blocks only one thread.
     pub disk_measurement: Arc<tokio::sync::Mutex<()>>,
     certificates: Mutex<BTreeMap<&'static str, Timestamp>>,
+    rejections: Mutex<BTreeMap<&'static str, Streak>>,
+}
+
+#[derive(Clone, Copy)]
+struct Streak {
+    count: u64,
+    first: Timestamp,
+    last: Timestamp,
+}
+
+impl Streak {
+    fn continues_at(&self, now: Timestamp) -> bool {
+        now.since(self.last) < STREAK_PAUSE
+    }
 }
 
 impl HostHealth {
     /// The expiry of each loaded certificate, by the setting that names its file.
     pub fn certificates(&self) -> MutexGuard<'_, BTreeMap<&'static str, Timestamp>> {
         self.certificates.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn record_rejection(&self, code: &'static str, now: Timestamp) {
+        let mut streaks = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = streaks.get(code).filter(|streak| streak.continues_at(now));
+        let (count, first) = current.map_or((0, now), |streak| (streak.count, streak.first));
+        streaks.insert(code, Streak { count: count + 1, first, last: now });
+    }
+
+    /// The streaks that have not ended.
+    pub fn rejections(&self, now: Timestamp) -> Vec<RejectionStreak> {
+        let streaks = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = streaks.iter().filter(|(_, streak)| streak.continues_at(now));
+        current
+            .map(|(code, it)| RejectionStreak { code: (*code).to_owned(), count: it.count, since: it.first })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_streak_of_rejections_ends_after_a_pause() {
+        let host = HostHealth::default();
+        let streaks =
+            |now| host.rejections(Timestamp(now)).iter().map(|it| (it.count, it.since.0)).collect::<Vec<_>>();
+        for now in [0, 50_000, 100_000] {
+            host.record_rejection("overloaded", Timestamp(now));
+        }
+        assert_eq!((streaks(159_999), streaks(160_000)), (vec![(3, 0)], vec![]));
+        host.record_rejection("overloaded", Timestamp(160_000));
+        assert_eq!(streaks(160_000), [(1, 160_000)]);
     }
 }

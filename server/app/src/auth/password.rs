@@ -203,7 +203,7 @@ impl App {
         };
         let _waiting = QueuedCheck(&passwords.waiting);
         if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED {
-            self.rejections.count(Code::Overloaded);
+            self.count_rejection(Code::Overloaded);
             return Err(ApiError::new(
                 Code::Overloaded,
                 "too many password checks are queued on this node; retry later, or use an access token",

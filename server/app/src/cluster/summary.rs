@@ -18,11 +18,17 @@ use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use tokio::time::Instant;
 
+use crate::attention::rank;
 use crate::auth::{AuthContext, exposure};
-use crate::{AdmissionSlot, ApiError, App};
+use crate::{AdmissionSlot, ApiError, App, dns};
+pub use counts::Counts;
 
 /// The time between two summaries of a stream, unless the client requests a shorter heartbeat.
 const STREAM_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a summary waits for new counts.
+const COUNT_WAIT: Duration = Duration::from_secs(1);
+/// The same for a scrape of the metrics, which can use them the next time.
+const SCRAPE_WAIT: Duration = Duration::from_millis(100);
 
 /// The results that all callers share.
 #[derive(Default)]
@@ -45,7 +51,8 @@ pub async fn read(app: &App, auth: &AuthContext) -> Result<Summary, ApiError> {
 
 async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Summary, ApiError> {
     let shared = &app.summary;
-    let (survey, counts) = tokio::join!(shared.members.since(app, not_before), shared.counts.current(app));
+    let (survey, counts) =
+        tokio::join!(shared.members.since(app, not_before), shared.counts.current(app, COUNT_WAIT));
     auth.recheck(app)?;
     let (filter, status) = (auth.read_filter(), app.node.status());
     let cluster_id = super::format_id(status.cluster);
@@ -58,12 +65,24 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
         exposure::exposed_ports(app)
             .map(|port| AttentionItem::new("exposed_port", Severity::Warning, port.to_string())),
     );
+    summary.attention.extend(dns_problem(app));
     shared.tokens.add_to(&mut summary, app, &filter);
     counts.add_to(&mut summary, app, &filter);
-    summary.attention.sort_by_key(|item| item.severity);
+    summary.attention.sort_by_key(rank);
     summary.deadlocks = shared.deadlocks.visible(&filter);
     summary.samples = Some(shared.samples.all());
     Ok(summary)
+}
+
+/// Returns the counts of objects and of their problems, as the summary has them, for the metrics.
+pub async fn counts(app: &App) -> Counts {
+    app.summary.counts.current(app, SCRAPE_WAIT).await
+}
+
+fn dns_problem(app: &App) -> Option<AttentionItem> {
+    let cause = app.config.dns_listen.and_then(|_| dns::role_problem(app))?;
+    let message = format!("This node's DNS server refuses every lookup: {cause}.");
+    Some(AttentionItem::new("dns_role_missing", Severity::Critical, message))
 }
 
 /// A stream of summaries. Unlike a watch, it continues while this node is cut off from its cluster.
@@ -125,11 +144,6 @@ fn now() -> api::Instant {
 fn named(mut item: AttentionItem, name: &str) -> AttentionItem {
     item.name = Some(name.to_owned());
     item
-}
-
-/// Formats a count with its noun, such as "1 waiter" or "2 waiters".
-fn quantity(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// The share of `part` in `whole`, in percent, rounded down.

@@ -13,7 +13,7 @@ use crate::error::rejection::rejection_to_error;
 use crate::{ApiError, App};
 
 /// The error codes that are counted. Role limits are counted in [`crate::auth::AuthState`].
-const REASONS: [Code; 10] = [
+const REASONS: [Code; 11] = [
     Code::QuotaExceeded,
     Code::DiskFull,
     Code::Overloaded,
@@ -24,21 +24,23 @@ const REASONS: [Code; 10] = [
     Code::TooManyWaiters,
     Code::TooManyStreams,
     Code::TooManyInFlight,
+    Code::NoHealthyInstance,
 ];
 
 /// One counter for each capacity-related error code.
 #[derive(Default)]
 pub struct CapacityRejections([AtomicU64; REASONS.len()]);
 
-impl CapacityRejections {
-    /// Count one rejection. Codes that are not about capacity are ignored.
-    pub fn count(&self, code: Code) {
+impl App {
+    /// Counts one rejection for the metrics and the summary. Codes that are not about capacity are ignored.
+    pub fn count_rejection(&self, code: Code) {
         if let Some(index) = REASONS.iter().position(|reason| *reason == code) {
-            self.0[index].fetch_add(1, Relaxed);
+            self.rejections.0[index].fetch_add(1, Relaxed);
+            self.node.record_rejection(code.as_str());
         }
     }
 
-    /// Count the result of a proposal, if it is a rejection.
+    /// Counts the result of a proposal, if it is a rejection.
     pub(crate) fn count_proposal(&self, result: &Result<Reply, Unavailable>) {
         let is_about_capacity = |rejection: &Rejection| match rejection {
             Rejection::QuotaExceeded(..) => true,
@@ -49,22 +51,17 @@ impl CapacityRejections {
             _ => false,
         };
         match result {
-            Err(unavailable) => self.count(ApiError::from(unavailable.clone()).code),
+            Err(unavailable) => self.count_rejection(ApiError::from(unavailable.clone()).code),
             Ok(Reply { result: Err(rejection), revision, .. }) if is_about_capacity(rejection) => {
-                self.count(rejection_to_error(rejection, *revision).code);
+                self.count_rejection(rejection_to_error(rejection, *revision).code);
             }
             Ok(_) => {}
         }
     }
-}
 
-impl App {
     /// Every reason with its count, including 0: Prometheus sees no increase in a series that starts with the first
     /// rejection.
     pub fn rejected(&self) -> impl Iterator<Item = (Code, u64)> {
-        REASONS.into_iter().zip(&self.rejections.0).map(|(code, count)| {
-            let large_bodies = if code == Code::Overloaded { self.body_budget.rejected() } else { 0 };
-            (code, count.load(Relaxed) + large_bodies)
-        })
+        REASONS.into_iter().zip(&self.rejections.0).map(|(code, count)| (code, count.load(Relaxed)))
     }
 }

@@ -33,7 +33,6 @@ pub struct BodyBudget {
 
 #[derive(Default)]
 struct BudgetState {
-    rejected: u64,
     /// The bytes held for requests and, below, for responses.
     requests: usize,
     responses: usize,
@@ -107,15 +106,8 @@ impl BodyBudget {
         let fits = held.requests <= self.max || held.requests == own + bytes;
         if !fits {
             held.requests -= bytes;
-            held.rejected += 1;
         }
         fits
-    }
-
-    /// Requests whose bodies did not fit.
-    #[must_use]
-    pub fn rejected(&self) -> u64 {
-        self.lock().rejected
     }
 
     /// Releases the bytes that were reserved for a request body.

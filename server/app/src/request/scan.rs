@@ -3,18 +3,20 @@
 //! A scan finds names only, and its caller reads the few objects that it returns. One scan examines a bounded number of
 //! objects, so it may stop before it has found any. [`ScanResult::resume_after`] tells where the next one starts.
 
+mod problems;
 mod slice;
 
 use std::time::Duration;
 
-use coracle_recipes as recipes;
 use coracle_store::{HistoryError, Revision};
 
+pub use self::problems::Problems;
 use self::slice::{Examined, Verdict};
 use crate::App;
+use crate::attention::{self, Assessment, FAMILIES, Rules};
 use crate::auth::ReadFilter;
 use crate::request::text_filter::TextFilter;
-use crate::resources::{session, topic};
+use crate::resources::session;
 
 /// The maximum number of objects or keys that one request examines.
 pub const MAX_SCANNED: u64 = 20_000;
@@ -22,8 +24,6 @@ pub const MAX_SCANNED: u64 = 20_000;
 pub(crate) const SLICE_TIME: Duration = Duration::from_micros(250);
 /// A scan also stops after this many reads of the state, because some objects cost far more than others.
 pub(crate) const MAX_SLICES: usize = 4_000;
-/// The number of names in [`FamilyCount::examples`].
-const EXAMPLES: usize = 20;
 
 /// The name of the sessions' resource type.
 pub const SESSIONS: &str = "sessions";
@@ -31,18 +31,7 @@ pub const SESSIONS: &str = "sessions";
 /// Returns whether objects of this resource type can need attention.
 #[must_use]
 pub fn has_attention_filter(family: &str) -> bool {
-    use recipes::{election, lock, queue, schedule, semaphore, service, topic};
-    [
-        lock::NAME,
-        semaphore::NAME,
-        election::NAME,
-        queue::NAME,
-        schedule::NAME,
-        service::NAME,
-        topic::NAME,
-        SESSIONS,
-    ]
-    .contains(&family)
+    FAMILIES.contains(&family)
 }
 
 /// The conditions that an object must meet, in addition to its prefix.
@@ -50,8 +39,10 @@ pub fn has_attention_filter(family: &str) -> bool {
 pub struct ObjectFilter {
     /// Text in the name. For a session, in its name or ID.
     pub contains: Option<TextFilter>,
-    /// Only objects that an operator should look at, such as locks with waiters.
+    /// Only objects that have a problem or are [notable](Assessment::is_notable).
     pub attention: bool,
+    /// Only the object whose name is the prefix.
+    pub is_exact: bool,
 }
 
 /// The parameters of one scan.
@@ -77,6 +68,8 @@ pub struct ObjectScan<'a> {
 pub struct ScanResult {
     /// The matching names or session IDs, in order.
     pub names: Vec<String>,
+    /// The problems of those objects, with [`ObjectFilter::attention`].
+    pub problems: Problems,
     /// The number of objects that were examined.
     pub scanned: u64,
     /// The number of those that would match without [`ObjectFilter::attention`].
@@ -96,9 +89,11 @@ impl ObjectScan<'_> {
     pub async fn run(self, app: &App) -> Result<ScanResult, HistoryError> {
         let mut found = ScanResult::default();
         let (mut after, mut slices) = (self.after.map(str::to_owned), 0);
+        let rules = if self.filter.attention { Some(Rules::current(app, self.family).await) } else { None };
         let mut reader = app.node.pinned_reader(self.at);
         loop {
-            let mut slice = reader.read(|view| self.read_slice(view, after.as_deref())).await?;
+            let mut slice =
+                reader.read(|view| self.read_slice(view, rules.as_ref(), after.as_deref())).await?;
             slice.judge_sessions(app).await;
             (found.revision, slices) = (slice.revision, slices + 1);
             for Examined { name, verdict } in slice.objects {
@@ -108,20 +103,23 @@ impl ObjectScan<'_> {
                 }
                 found.scanned += 1;
                 found.total += u64::from(!matches!(verdict, Verdict::Excluded));
-                let is_match = match verdict {
-                    Verdict::Match => true,
-                    Verdict::Topic => {
+                let Assessment { problems, is_notable } = match verdict {
+                    Verdict::Assessed(assessment) => assessment,
+                    Verdict::Match => Assessment { problems: Vec::new(), is_notable: true },
+                    Verdict::Topic(rules) => {
                         let before = slices;
-                        let is_match =
-                            topic::needs_attention(&mut reader, &name, slice.revision, &mut slices).await?;
+                        let assessment =
+                            attention::topic::assess(&rules, &mut reader, &name, slice.revision, &mut slices)
+                                .await?;
                         found.topic_batches += slices - before;
-                        is_match
+                        assessment
                     }
-                    Verdict::Excluded | Verdict::NoAttention | Verdict::Session(_) => false,
+                    Verdict::Excluded | Verdict::Session(_) => Assessment::default(),
                 };
-                if is_match {
+                if is_notable || !problems.is_empty() {
                     found.names.push(name.clone());
                 }
+                problems.into_iter().for_each(|problem| found.problems.add(problem));
                 found.resume_after = Some(name);
             }
             if slice.resume_after.is_none() {
@@ -143,19 +141,18 @@ impl slice::ScanSlice {
         let undecided: Vec<_> = undecided.collect();
         let ids: Vec<_> = undecided.iter().map(|(session, _)| session.id).collect();
         for ((it, verdict), valid_for) in undecided.into_iter().zip(app.remaining_ttls(&ids).await) {
-            *verdict = Verdict::of(session::is_suspect(&it, valid_for) || it.stalled.is_some());
+            *verdict = Verdict::Assessed(attention::assess_session(&it, session::is_suspect(&it, valid_for)));
         }
     }
 }
 
 /// The numbers of objects of one resource type.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct FamilyCount {
     pub total: u64,
-    /// The number that need attention. `None` if the resource type has no such filter.
+    /// The number that match [`ObjectFilter::attention`]. `None` if the resource type has no such filter.
     pub attention: Option<u64>,
-    /// The first few names, or session IDs, that need attention.
-    pub examples: Vec<String>,
+    pub problems: Problems,
     /// The number of batches of subscriptions and messages that were read, a cost that `total` does not reflect.
     pub topic_batches: usize,
 }
@@ -165,7 +162,7 @@ pub struct FamilyCount {
 /// # Errors
 /// The revision was compacted before the count finished.
 pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, HistoryError> {
-    let filter = ObjectFilter { contains: None, attention: true };
+    let filter = ObjectFilter { attention: true, ..ObjectFilter::default() };
     let (mut count, mut attention, mut after, mut at) = (FamilyCount::default(), 0, None::<String>, None);
     loop {
         let (prefix, filter, limit) = ("", &filter, usize::MAX);
@@ -175,7 +172,7 @@ pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, Histor
         count.total += found.total;
         count.topic_batches += found.topic_batches;
         attention += found.names.len() as u64;
-        count.examples.extend(found.names.into_iter().take(EXAMPLES - count.examples.len()));
+        count.problems.merge(found.problems);
         (after, at) = (found.resume_after, Some(found.revision));
         if after.is_none() {
             return Ok(FamilyCount { attention: has_attention_filter(family).then_some(attention), ..count });

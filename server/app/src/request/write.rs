@@ -108,7 +108,7 @@ impl App {
             let mut reply = match self.node.propose(&command, deadline).await {
                 Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
                 decided => {
-                    self.rejections.count_proposal(&decided);
+                    self.count_proposal(&decided);
                     decided.inspect(|reply| self.summary.deadlocks.observe(reply))?
                 }
             };

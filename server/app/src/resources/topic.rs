@@ -1,6 +1,5 @@
 //! Topics: logs of messages that every reader can follow, and their durable subscriptions.
 
-mod attention;
 mod consume;
 mod messages;
 mod receive;
@@ -15,7 +14,6 @@ use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
-pub(crate) use attention::needs_attention;
 pub use consume::{SubscriptionConsumer, SubscriptionDelivered, hold};
 pub use messages::{TopicMessagePage, TopicReadRequest, TopicStart, message, position, read};
 pub use receive::{SubscriptionReceived, receive};

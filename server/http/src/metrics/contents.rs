@@ -8,12 +8,13 @@ use std::fmt;
 use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::health::{self, StateSize};
+use coracle_app::cluster::summary::{self, Counts};
 use coracle_app::metrics::object_counts::{
     Backlog, FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, ScheduleTotals,
     SubscriptionTotals,
 };
 use coracle_raft::node::{NodeMetrics, NodeStatus};
-use coracle_recipes::{auth, topic};
+use coracle_recipes::{auth, queue, topic};
 
 use super::samples::Samples;
 
@@ -63,6 +64,9 @@ pub struct Census {
     instances: Option<FinishedCount<InstanceTotals>>,
     schedules: Option<FinishedCount<ScheduleTotals>>,
     rates: Option<FinishedCount<u64>>,
+    attention: Counts,
+    /// The number of queues whose problems are reported by name.
+    named_queues: usize,
 }
 
 impl Census {
@@ -75,12 +79,15 @@ impl Census {
             instances: counts.instances(app).await,
             schedules: counts.schedules(app, now()).await,
             rates: counts.rates(app).await,
+            attention: summary::counts(app).await,
+            named_queues: app.config.metrics_queues,
         }
     }
 }
 
 pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &ReadFilter) -> fmt::Result {
-    let Census { locks, queues, subscriptions, instances, schedules, rates } = census;
+    let Census { locks, queues, subscriptions, instances, schedules, rates, .. } = census;
+    problems(page, census, read_filter)?;
     let began = [
         ("locks", locks.as_ref().map(|count| count.began)),
         ("queues", queues.as_ref().map(|count| count.began)),
@@ -122,6 +129,22 @@ pub fn object_counts(page: &mut Samples<'_>, census: &Census, read_filter: &Read
     rates
         .as_ref()
         .map_or(Ok(()), |rates| page.gauge("rates", "Rate limits that have not refilled", rates.sum))
+}
+
+fn problems(page: &mut Samples<'_>, census: &Census, read_filter: &ReadFilter) -> fmt::Result {
+    let counts = census.attention.problems().flat_map(|(family, problems)| {
+        problems.by_kind().map(move |(kind, count)| ([("family", family), ("kind", kind)], count))
+    });
+    page.gauges("problems", "Objects that need attention", counts)?;
+    let of_queues = census.attention.problems().filter(|(family, _)| *family == queue::NAME);
+    let named = of_queues.flat_map(|(_, problems)| problems.worst()).take(census.named_queues);
+    let named = named.filter_map(|item| {
+        // An item for `NAME.dead` would reveal whether the queue `NAME` exists.
+        let is_visible =
+            |name: &&str| !name.ends_with(queue::DEAD_LETTER_SUFFIX) && read_filter.allows_queue(name);
+        Some(([("queue", item.name.as_deref().filter(is_visible)?), ("kind", item.kind.as_str())], 1_u64))
+    });
+    page.gauges("named_queue_problem", "A problem of a queue", named)
 }
 
 fn all_subscriptions(page: &mut Samples<'_>, sum: &SubscriptionTotals) -> fmt::Result {

@@ -90,7 +90,7 @@ impl HttpService {
             // Reject before any parsing, because under overload this is the most common path. Boxed, because hyper
             // keeps the memory of this future for the lifetime of the connection.
             Box::pin(body::discard(request)).await;
-            state.rejections.count(Code::Overloaded);
+            state.count_rejection(Code::Overloaded);
             if let Some(record) = &mut record {
                 record.problem = Some(Code::Overloaded);
             }

@@ -2,14 +2,14 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use coracle_api::{CodeV2 as Code, OCTET_STREAM, Problem, TEXT};
-use coracle_app::request::body_budget::{BodyBudget, BudgetReservation, SMALL};
+use coracle_app::App;
+use coracle_app::request::body_budget::{BudgetReservation, SMALL};
 use coracle_store::ContentType;
 use http::{HeaderMap, header};
 use http_body::Body as _;
@@ -48,8 +48,7 @@ impl HttpCall {
         }
         let timeout = crate::request::call::body_timeout(&self.state);
         // Most bodies have already arrived, so poll once before paying for a timer.
-        let mut collecting =
-            pin!(collect(body, limit, max, &self.state.body_budget, &mut self.body_reservation));
+        let mut collecting = pin!(collect(body, limit, max, &self.state, &mut self.body_reservation));
         match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
             Poll::Ready(done) => done,
             Poll::Pending => match tokio::time::timeout(timeout, collecting).await {
@@ -96,7 +95,7 @@ async fn collect(
     mut body: Incoming,
     limit: &'static str,
     max: usize,
-    unsent: &Arc<BodyBudget>,
+    app: &App,
     taken_in: &mut Option<BudgetReservation>,
 ) -> HandlerResult<Bytes> {
     let mut first = Bytes::new();
@@ -112,8 +111,11 @@ async fn collect(
             return Err(too_large(limit, max as u64, None));
         }
         if so_far + data.len() > SMALL
-            && !taken_in.get_or_insert_with(|| BudgetReservation::empty(unsent.clone())).reserve(data.len())
+            && !taken_in
+                .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
+                .reserve(data.len())
         {
+            app.count_rejection(Code::Overloaded);
             drain(body).await;
             return Err(Problem::new_v2(
                 Code::Overloaded,

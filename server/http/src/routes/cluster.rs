@@ -5,12 +5,12 @@ use coracle_api::CodeV2::{
     TooManyStreams, WouldLoseQuorum,
 };
 use coracle_api::{
-    ClusterSettingsV2, ClusterV2, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChangeV2,
-    Span, StateHash, Summary, SummaryFrame, Version,
+    AttentionList, ClusterSettingsV2, ClusterV2, HistoryCompacted, LimitsV2, Member, MemberAdded, Page,
+    SettingsChangeV2, Span, StateHash, Summary, SummaryFrame, Version,
 };
 
 use crate::docs;
-use crate::handlers::{cluster, members, operations, snapshot, summary};
+use crate::handlers::{attention, cluster, members, operations, snapshot, summary};
 use crate::request::call::WAIT_MAX;
 use crate::response::respond::HTML;
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post};
@@ -23,6 +23,15 @@ const REVISION: ParamSpec =
     ParamSpec::number("revision", 0).description("Discard the history up to this revision.");
 const KEEP: ParamSpec =
     ParamSpec::number("keep", 0).description("Discard all history except this many recent revisions.");
+const ATTENTION: &[ParamSpec] = &[
+    ParamSpec::word("family", &coracle_app::attention::FAMILIES)
+        .required()
+        .description("The resource type.")
+        .example("queues"),
+    ParamSpec::text("prefix").description("Include only names that start with this prefix."),
+    ParamSpec::text("name")
+        .description("Include only the object with this name, or the session with this ID."),
+];
 const SUMMARY_WATCH: &[ParamSpec] = &[
     params::WATCH,
     ParamSpec::duration("heartbeat", Span::from_millis_saturating(1000), WAIT_MAX)
@@ -78,6 +87,9 @@ fn cluster_rows() -> Vec<Endpoint> {
             .description("The node queries all members for each request. The consistency parameters have no effect. \
                 With `watch=true`, it sends a summary at once and then about every 2 seconds.")
             .with_consistency().params(SUMMARY_WATCH).formats(&["json"]).responses::<Summary>(200).streams::<SummaryFrame>("watch=true"),
+        get("/v1/attention", attention::list).operation_id("attention").summary("List the problems of objects, each with its remedy.")
+            .description("The rules are those of the summary. This needs `read` on the name or the prefix, and examines at most 20,000 objects.")
+            .params(ATTENTION).example_query("family=queues").with_consistency().responses::<AttentionList>(200),
         get("/v1/members", members::list).summary("List members.")
             .responses::<Page<Member>>(200),
         post("/v1/members", members::add).summary("Add a node as a learner.")

@@ -47,7 +47,7 @@ impl RoutePermission {
             | (
                 _,
                 ["v1", "kv" | "versions", ..]
-                | ["v1", "txn" | "events" | "changes" | "history" | "limits" | "sessions"]
+                | ["v1", "txn" | "events" | "changes" | "history" | "attention" | "limits" | "sessions"]
                 | ["v1", "auth", "me" | "logout" | "rotate"]
                 | ["v1", "auth", "own-tokens", ..],
             ) => Self::Authenticated,

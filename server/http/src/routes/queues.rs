@@ -59,6 +59,8 @@ const RECEIPT: ParamSpec = ParamSpec::text("receipt")
     )
     .repeats()
     .example("r1:812-0.830");
+const WITH_RECEIPT: ParamSpec = ParamSpec::flag("with_receipt")
+    .description("Include the receipt of the current delivery, with which an operator can `nack` one that hangs. Not for a watch.");
 const NACK: &[ParamSpec] = &[
     RECEIPT,
     ParamSpec::duration("delay", Span::ZERO, LONGEST)
@@ -95,7 +97,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/queues", queues::list).with_values().summary("List queues.")
-            .filtered().with_attention("Include only queues that have dead letters or an overdue delivery, are paused, or have a broken generation.")
+            .filtered().with_attention("Include only queues that are paused, or have a problem such as dead letters, a hung delivery or no consumer.")
             .paginated().with_long_poll().with_watch::<QueueV2>().responses::<PageV2<QueueV2>>(200).problems(&[CursorExpired]),
         get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),
@@ -117,7 +119,7 @@ fn rows() -> Vec<Endpoint> {
             .params(SEND).message_body::<coracle_api::queue::SendMany>().example_body(r#"{"items":[{"value":"hello"}]}"#).mutating().responses::<Sent>(200).responses::<SentOneOrMany>(201).responses::<Sent>(202).streams::<HoldFrame>("hold=true")
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound, UnsupportedMediaType]),
         get("/v1/queues/{name}/messages/{id}", queues::message).with_values().summary("Get one message without receiving it.")
-            .params(&[ID]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
+            .params(&[ID, WITH_RECEIPT]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
         delete("/v1/queues/{name}/messages/{id}", queues::remove).summary("Delete one message, in any state.")
             .params(&[ID]).mutating().responses::<Deleted>(200).problems(&[MessageNotFound]),
         post("/v1/queues/{name}/receive", queues::receive).with_values().acquiring().summary("Receive messages, or wait for them.")

@@ -120,7 +120,7 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/services", read::list).summary("List services.")
             .description("`format=prometheus` returns the instances of all services for Prometheus HTTP service discovery, and \
                 accepts the instance filters.")
-            .filtered().with_attention("Include only services that have no instances, or an instance that is not healthy or is ejected.")
+            .filtered().with_attention("Include only services that cannot be picked, or have an instance that is not healthy or is ejected.")
             .params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<ServiceV2>().responses::<Listed>(200),
         get("/v1/services/{name}", read::show).summary("Get the instances of a service.")
             .description("`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown service then gives an empty list.")

@@ -98,7 +98,7 @@ pub fn group() -> RouteGroup {
 fn topic_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/topics", topics::list).summary("List topics, and patterns that have subscriptions.")
-            .filtered().with_attention("Include only topics with a subscription that lags, or whose dead letters are still retained.")
+            .filtered().with_attention("Include only topics that are full, or have a subscription that lags or whose dead letters are still retained.")
             .paginated().with_long_poll().with_watch::<Topic>().responses::<PageV2<Topic>>(200).problems(&[CursorExpired]),
         get("/v1/topics/{topic}", topics::show).summary("Get a topic's message counts and retention limits.")
             .params(&[SUBJECT]).with_long_poll().with_watch::<Topic>().responses::<Topic>(200).problems(&[TopicNotFound]),

@@ -2,7 +2,7 @@
 
 mod archived_causes;
 mod archived_changes;
-mod attention;
+pub mod attention;
 mod change_streams;
 mod changed_names;
 mod filters;

@@ -1,6 +1,7 @@
 //! Tests of `/v1/summary` on a single node. [`members`] tests it on a cluster, and `auth::summary` its permissions.
 
 mod members;
+mod problems;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,7 +60,7 @@ async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Client
 
 #[tokio::test]
 async fn objects_are_counted_and_their_problems_are_explained() {
-    let running = start(|_| {}).await;
+    let running = start(|config| config.attention_after = Duration::from_millis(1).into()).await;
     let (holder, waiter) = (running.session().await, running.session().await);
     running.expect(201, "PUT", "/v1/kv/color", "blue").await;
     let mut waits = Vec::new();
@@ -75,6 +76,7 @@ async fn objects_are_counted_and_their_problems_are_explained() {
     let receipt = received["items"][0]["receipt"].as_str().unwrap();
     running.expect(200, "POST", &format!("/v1/queues/mail/nack?receipt={receipt}&fatal=true"), "").await;
 
+    sleep(Duration::from_millis(1)).await;
     let summary = until(running.address, |summary| summary["counted_at"].is_string()).await;
     let count = |family| find(&summary["counts"], "family", family);
     assert_eq!(*count("kv"), json!({ "family": "kv", "total": 1 }));
@@ -90,14 +92,14 @@ async fn objects_are_counted_and_their_problems_are_explained() {
             "warning waiters locks/l3",
             "warning waiters locks/l4",
             "warning waiters locks/l5",
-            "warning objects locks/",
             // The queue `mail` is empty and unconfigured, so only its dead-letter queue exists.
             "warning dead_letters queues/mail.dead",
+            "warning objects locks/",
         ]
     );
     let message = |kind| find(&summary["attention"], "kind", kind)["message"].as_str().unwrap();
-    assert!(message("waiters").starts_with("The lock `l1` has 1 waiter."), "{summary:#}");
-    assert!(message("objects").starts_with("2 other locks need attention"), "{summary:#}");
+    assert!(message("waiters").starts_with("The lock `l1` has 1 waiter,"), "{summary:#}");
+    assert!(message("objects").starts_with("The locks have 2 more problems."), "{summary:#}");
 
     running.expect(200, "DELETE", &format!("/v1/sessions/{waiter}"), "").await;
     until(running.address, |summary| find(&summary["counts"], "family", "locks")["attention"] == 0).await;

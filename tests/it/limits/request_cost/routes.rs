@@ -161,6 +161,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/settings", Small),
     ("GET", "/v1/snapshot", Streamed),
     ("GET", "/v1/summary", Small),
+    ("GET", "/v1/attention", Small),
     ("GET", "/v1/topics", Paged),
     ("DELETE GET PUT", "/v1/topics/{topic}", Small),
     ("GET", "/v1/topics/{topic}/messages", Large("topics")),

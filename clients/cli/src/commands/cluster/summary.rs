@@ -54,8 +54,8 @@ pub async fn run(connection: &Connection, args: SummaryArgs) -> Result<(), Failu
 }
 
 fn print_report(connection: &Connection, summary: &Summary) -> Result<(), Failure> {
-    print_lines(&[verdict(summary), String::new()])?;
     print_lines(&attention(summary))?;
+    print_lines(&[verdict(summary)])?;
     let header = ["MEMBER", "ROLE", "STATE", "LAG", "DISK FREE", "FSYNC", "VERSION", "CERTIFICATE EXPIRES"];
     connection.output().list(&summary.members, &header, member_row)?;
     print_lines(&contents(summary))
@@ -88,15 +88,30 @@ fn verdict(summary: &Summary) -> String {
 fn attention(summary: &Summary) -> Vec<String> {
     let items = summary.attention.iter().map(|item| {
         let severity = if item.severity == Severity::Critical { "critical" } else { "warning" };
-        format!("{severity:8}  {}", item.message)
+        let age = item.since.map(|since| age(summary.time.unix_ms().saturating_sub(since.unix_ms())));
+        format!("{severity:8}  {:>4}  {}", age.unwrap_or_default(), item.message)
     });
     let deadlocks = summary.deadlocks.iter().map(|it| format!("deadlock  {}: {}", it.time, it.message));
     let mut lines: Vec<_> = items.chain(deadlocks).collect();
     if lines.is_empty() {
-        lines.push("Nothing needs attention.".to_owned());
+        let is_checked = summary.counted_at.is_some();
+        lines.push(
+            if is_checked { "Nothing needs attention." } else { "The node is still checking its objects." }
+                .to_owned(),
+        );
     }
     lines.push(String::new());
     lines
+}
+
+/// Formats milliseconds in the largest unit that fits, such as `17m`.
+fn age(millis: u64) -> String {
+    match millis / 1000 {
+        seconds @ ..60 => format!("{seconds}s"),
+        seconds @ ..3600 => format!("{}m", seconds / 60),
+        seconds @ ..86_400 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
 }
 
 fn member_row(member: &MemberSummary) -> Vec<String> {

@@ -61,7 +61,7 @@ pub enum QueueCommand {
     },
     /// List queues
     #[command(after_help = "Examples:\n  coracle queue ls mail.\n  \
-                            coracle queue ls --attention      paused, or with dead letters or a broken generation")]
+                            coracle queue ls --attention      only queues that have a problem or are paused")]
     Ls(AttentionListArgs),
     /// Show a queue's status, message counts and totals
     #[command(after_help = "Example:\n  coracle queue show mail")]

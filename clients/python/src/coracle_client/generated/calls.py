@@ -16,6 +16,17 @@ from . import bodies, models
 class AsyncApi(PlainCalls):
     """Plain calls with retries and failover. Nothing that they create is renewed or released."""
 
+    async def attention(
+        self, *, family: str, prefix: str | None = None, name: str | None = None, consistency: str | None = None,
+        max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.AttentionList:
+        """List the problems of objects, each with its remedy."""
+        return await self._call(
+            "GET", "/v1/attention", models.AttentionList, {"family": family, "prefix": prefix, "name": name,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
+            "min_revision": min_revision},
+        )
+
     async def auth_check(
         self, *, subject: str, rule: str, consistency: str | None = None, max_stale: Duration | None = None,
         min_revision: int | None = None,
@@ -1054,12 +1065,13 @@ class AsyncApi(PlainCalls):
     async def queues_messages_get(
         self, name: str, id: str, *, consistency: str | None = None, max_stale: Duration | None = None,
         min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        with_receipt: bool | None = None,
     ) -> models.QueueMessage | None:
         """Get one message without receiving it."""
         return await self._call_optional(
             "GET", f"/v1/queues/{segment(name, 'name')}/messages/{segment(id, 'id')}", models.QueueMessage,
             {"consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "min_revision": min_revision, "wait": wait, "after": after, "with_receipt": with_receipt, "format": "json"},
         )
 
     async def queues_messages_list(
@@ -1897,6 +1909,7 @@ class AsyncApi(PlainCalls):
 class Api(PlainCalls):
     """The blocking form of `AsyncApi`."""
 
+    attention = blocking(AsyncApi.attention)
     auth_check = blocking(AsyncApi.auth_check)
     auth_dry_run = blocking(AsyncApi.auth_dry_run)
     auth_init = blocking(AsyncApi.auth_init)

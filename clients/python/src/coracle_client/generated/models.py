@@ -66,6 +66,16 @@ class AttentionItem(Model):
     severity: str
     family: str | None
     name: str | None
+    since: datetime | None
+
+
+class AttentionList(Model):
+    """Response of `GET /v1/attention`: the problems of one object, or of the objects under a prefix."""
+    complete: bool
+    items: list[AttentionItem]
+    revision: int
+    scanned: int
+    total: int
 
 
 class AuthCheck(Model):

@@ -13,17 +13,15 @@ use coracle_raft::runtime;
 use coracle_store::Store;
 use tokio::time::{Instant, timeout};
 
-use super::objects::ObjectProblems;
+use super::objects;
 use crate::App;
 use crate::auth::ReadFilter;
-use crate::request::scan;
+use crate::request::scan::{self, Problems};
 
 /// How long a count is reused, for each object that it includes. Counting one takes about a microsecond.
 const REUSE_PER_OBJECT: Duration = Duration::from_micros(500);
 /// The same for each batch of a topic's subscriptions or messages. One topic can cost more than thousands of locks.
 const REUSE_PER_TOPIC_BATCH: Duration = Duration::from_millis(20);
-/// How long a request waits for new counts.
-const WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct SharedCounts {
@@ -34,14 +32,14 @@ pub(super) struct SharedCounts {
 
 /// The last finished count of each resource type.
 #[derive(Clone, Default)]
-pub(super) struct Counts(BTreeMap<&'static str, Arc<Count>>);
+pub struct Counts(BTreeMap<&'static str, Arc<Count>>);
 
 struct Count {
     reuse_until: Instant,
     time: api::Instant,
     total: u64,
     attention: Option<u64>,
-    problems: ObjectProblems,
+    problems: Problems,
 }
 
 /// The resource types that need a scan. Sessions come last, because their count may wait for the leader.
@@ -52,7 +50,8 @@ fn scanned_families() -> impl Iterator<Item = &'static str> {
 }
 
 impl SharedCounts {
-    pub async fn current(&self, app: &App) -> Counts {
+    /// Waits at most `wait` for the counts that are due.
+    pub async fn current(&self, app: &App, wait: Duration) -> Counts {
         let requested = Instant::now();
         let refresh = async {
             let turn = self.turn.clone().lock_owned().await;
@@ -66,7 +65,7 @@ impl SharedCounts {
                 let _ = counting.await;
             }
         };
-        let _ = timeout(WAIT, refresh).await;
+        let _ = timeout(wait, refresh).await;
         self.finished().clone()
     }
 
@@ -83,18 +82,28 @@ impl SharedCounts {
             let (began, time) = (Instant::now(), super::now());
             // A scan fails if the history is compacted under it. The previous count then stays, and is still due.
             let Ok(found) = scan::count_family(app, family).await else { continue };
-            let problems = ObjectProblems::explain(app, family, &found);
             let reuse_until = began
                 + REUSE_PER_OBJECT * u32::try_from(found.total).unwrap_or(u32::MAX)
                 + REUSE_PER_TOPIC_BATCH * u32::try_from(found.topic_batches).unwrap_or(u32::MAX);
-            let count = Count { reuse_until, time, total: found.total, attention: found.attention, problems };
+            let count = Count {
+                reuse_until,
+                time,
+                total: found.total,
+                attention: found.attention,
+                problems: found.problems,
+            };
             self.finished().0.insert(family, Arc::new(count));
         }
     }
 }
 
 impl Counts {
-    pub fn add_to(&self, summary: &mut Summary, app: &App, filter: &ReadFilter) {
+    /// The problems of each resource type that has been counted.
+    pub fn problems(&self) -> impl Iterator<Item = (&'static str, &Problems)> {
+        self.0.iter().map(|(family, count)| (*family, &count.problems))
+    }
+
+    pub(super) fn add_to(&self, summary: &mut Summary, app: &App, filter: &ReadFilter) {
         let row = |family: &str, total, attention| {
             let mut row = api::FamilyCount::default();
             (row.family, row.total, row.attention) = (family.to_owned(), total, attention);
@@ -103,7 +112,7 @@ impl Counts {
         summary.counts.push(row("kv", app.node.read(Store::key_count) as u64, None));
         for (family, count) in scanned_families().filter_map(|family| Some((family, self.0.get(family)?))) {
             summary.counts.push(row(family, count.total, count.attention));
-            summary.attention.extend(count.problems.visible(app, filter));
+            summary.attention.extend(objects::visible(app, filter, family, &count.problems));
         }
         if scanned_families().all(|family| self.0.contains_key(family)) {
             summary.counted_at = self.0.values().map(|count| count.time).min();

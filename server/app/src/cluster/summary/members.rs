@@ -5,6 +5,7 @@
 //! it.
 
 mod attention;
+mod rejections;
 #[cfg(test)]
 mod tests;
 
@@ -88,6 +89,8 @@ impl Survey {
             );
             attention.extend(attention::certificate(&member.summary, time));
         }
+        let reports = members.iter().filter_map(|it| Some((it.summary.name.as_str(), it.report?)));
+        attention.extend(rejections::items(reports));
         Self { time, members: members.into_iter().map(|it| it.summary).collect(), fault_tolerance, attention }
     }
 

@@ -7,7 +7,7 @@ use super::percent;
 
 /// The threshold of the alert `CoracleQuotaNearlyUsed`.
 const NEARLY_USED_PERCENT: u128 = 80;
-const ADVICE: &str = "Delete data, or raise the quota with `coracle cluster set --quota`.";
+const ADVICE: &str = "Delete data, or raise the quota with `coracle cluster set --quota SIZE`.";
 
 pub(super) fn add_to(summary: &mut Summary, status: &NodeStatus, is_full: bool) {
     summary.storage.used_bytes = status.live_bytes;

@@ -7,8 +7,9 @@ use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use coracle_store::auth::{PolicyVersion, Privilege};
 
-use super::{api_time, named, quantity};
+use super::{api_time, named};
 use crate::App;
+use crate::attention::quantity;
 use crate::auth::ReadFilter;
 use crate::auth::token_expiry::TokenExpiries;
 

@@ -8,6 +8,7 @@ use coracle_store::{ResourceType, Revision, Session, View};
 use tokio::time::Instant;
 
 use super::{ObjectScan, SLICE_TIME};
+use crate::attention::{Assessment, Rules};
 use crate::resources::session;
 
 /// The maximum number of objects per acquisition of the state lock.
@@ -29,45 +30,48 @@ pub(super) struct Examined {
 pub(super) enum Verdict {
     /// The name does not match, or only the leftovers of a deleted object have it.
     Excluded,
-    /// The object matches, except that it needs no attention.
-    NoAttention,
+    /// The object matches a filter that does not ask for attention.
     Match,
-    /// The topic matches if it needs attention, which takes further reads to decide.
-    Topic,
-    /// The session matches if it needs attention, which the leader decides.
+    Assessed(Assessment),
+    /// The topic takes further reads to assess.
+    Topic(Rules),
+    /// Only the leader can assess the session.
     Session(Arc<Session>),
 }
 
-impl Verdict {
-    pub fn of(needs_attention: bool) -> Self {
-        if needs_attention { Self::Match } else { Self::NoAttention }
-    }
-}
-
 impl ObjectScan<'_> {
-    pub(super) fn read_slice(&self, view: View<'_>, after: Option<&str>) -> ScanSlice {
+    /// `rules` are given if the filter asks for attention.
+    pub(super) fn read_slice(&self, view: View<'_>, rules: Option<&Rules>, after: Option<&str>) -> ScanSlice {
+        // An object whose name is the prefix sorts first.
+        let is_wanted = |name: &str| !self.filter.is_exact || name == self.prefix;
         if let Some(resource_type) = recipes::resource_type_by_name(self.family) {
             let objects = survey::objects(view, resource_type, self.prefix, after);
-            return collect(view, objects.map(|it| (Some(self.judge_object(resource_type, &it)), it.name)));
+            let objects = objects.take_while(|it| is_wanted(&it.name));
+            return collect(
+                view,
+                objects.map(|it| (Some(self.judge_object(view, rules, resource_type, &it)), it.name)),
+            );
         }
-        let sessions = session::with_prefix(view, self.prefix, after).map(|session| {
-            let id = session.id.to_string();
+        let sessions = session::with_prefix(view, self.prefix, after).map(|it| (it.id.to_string(), it));
+        let sessions = sessions.take_while(|(id, _)| is_wanted(id)).map(|(id, session)| {
             let is_visible = self.read_filter.is_none_or(|filter| filter.allows_session(view, &session));
             (is_visible.then(|| self.judge_session(&id, &session)), id)
         });
         collect(view, sessions)
     }
 
-    fn judge_object(&self, resource_type: ResourceType, object: &survey::SurveyedObject<'_>) -> Verdict {
-        if !self.has_text(&object.name) || !object.exists() {
-            Verdict::Excluded
-        } else if !self.filter.attention {
-            Verdict::Match
-        } else if resource_type == recipes::topic::RESOURCE_TYPE {
-            Verdict::Topic
-        } else {
-            let may_read_queue = |name: &str| self.read_filter.is_none_or(|filter| filter.allows_queue(name));
-            Verdict::of(object.needs_attention(may_read_queue))
+    fn judge_object(
+        &self,
+        view: View<'_>,
+        rules: Option<&Rules>,
+        resource_type: ResourceType,
+        object: &survey::SurveyedObject<'_>,
+    ) -> Verdict {
+        match rules {
+            _ if !self.has_text(&object.name) || !object.exists() => Verdict::Excluded,
+            None => Verdict::Match,
+            Some(rules) if resource_type == recipes::topic::RESOURCE_TYPE => Verdict::Topic(*rules),
+            Some(rules) => Verdict::Assessed(rules.assess(view, resource_type, object, self.read_filter)),
         }
     }
 

@@ -28,11 +28,16 @@ pub struct MessageRead {
     pub revision: Revision,
 }
 
-/// Reads one message.
+/// Reads one message. It has a receipt if its producer is to acknowledge it or, `with_receipt`, if it is in flight.
 ///
 /// # Errors
 /// There is no such message.
-pub fn read_message(app: &App, name: &str, id: MessageId) -> Result<MessageRead, ApiError> {
+pub fn read_message(
+    app: &App,
+    name: &str,
+    id: MessageId,
+    with_receipt: bool,
+) -> Result<MessageRead, ApiError> {
     let (found, own, revision) = app.node.read(|store| {
         let view = store.view();
         (queue::find(view, name, id), queue::own_item_state(view, name, id), store.revision())
@@ -40,15 +45,19 @@ pub fn read_message(app: &App, name: &str, id: MessageId) -> Result<MessageRead,
     let Some(found) = found else {
         return Err(rejection_error(&Rejection::MessageNotFound(id)).at_revision(revision));
     };
-    let receipt = match own {
-        OwnItemState::Released { delivery, turn: true, .. }
+    let item = found.read();
+    let receipt = match (own, &item.status) {
+        (OwnItemState::Released { delivery, turn: true, .. }, _)
             if has_delivery_mode(app, name, DeliveryMode::Own) =>
         {
             Some(Receipt { id, delivery })
         }
+        (_, queue::MessageStatus::InFlight { delivery, assigned: false, .. }) if with_receipt => {
+            Some(Receipt { id, delivery: *delivery })
+        }
         _ => None,
     };
-    Ok(MessageRead { item: found.read(), receipt, revision })
+    Ok(MessageRead { item, receipt, revision })
 }
 
 /// The name of a queue's dead-letter queue.

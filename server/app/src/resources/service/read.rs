@@ -194,7 +194,7 @@ pub async fn pick(
     let pick_request = Arc::new(pick_request);
     let picked = app.pools.pick(&app.node, name, filter, &pick_request).await;
     let Some(end) = end.filter(|_| picked.0.candidates.is_empty()) else {
-        return Ok(Deferred::Ready(require_candidate(name, picked)?));
+        return Ok(Deferred::Ready(require_candidate(app, name, picked)?));
     };
     let waited = Box::pin(wait(app, name, filter, 1, end)).await?;
     let (app, name, filter) = (app.clone(), name.to_owned(), filter.clone());
@@ -202,16 +202,18 @@ pub async fn pick(
         if let Deferred::Pending(waited) = waited {
             waited.await?;
         }
-        require_candidate(&name, app.pools.pick(&app.node, &name, &filter, &pick_request).await)
+        require_candidate(&app, &name, app.pools.pick(&app.node, &name, &filter, &pick_request).await)
     };
     Ok(Deferred::Pending(Box::pin(again)))
 }
 
 fn require_candidate(
+    app: &App,
     name: &str,
     (picked, revision): (PickResult, Revision),
 ) -> Result<(PickResult, Revision), ApiError> {
     if picked.candidates.is_empty() {
+        app.count_rejection(Code::NoHealthyInstance);
         let error = ApiError::new(
             Code::NoHealthyInstance,
             format!("the service has no healthy instance that matches the request service={name}"),

@@ -144,10 +144,11 @@ pub async fn message(mut call: HttpCall) -> HandlerResult {
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
         return watch::open(call, watch_params, message_scope(selection, name, id)).await;
     }
+    let with_receipt = call.query.flag("with_receipt")?.unwrap_or(false);
     if let Some(revision) = call.prepare_read(selection).await? {
         return Ok(respond::not_modified(revision));
     }
-    let MessageRead { item, receipt, revision } = app::read_message(&call.state, &name, id)?;
+    let MessageRead { item, receipt, revision } = app::read_message(&call.state, &name, id, with_receipt)?;
     let mut body = body::browsed(&item, false);
     body.message.receipt = receipt.as_ref().map(receipt::encode);
     Ok(respond::json(StatusCode::OK, revision, &body))

@@ -58,7 +58,7 @@ impl ListFilter {
         let this = Self {
             family,
             prefix: prefix.to_owned(),
-            filter: ObjectFilter { contains, attention },
+            filter: ObjectFilter { contains, attention, is_exact: false },
             count_only,
         };
         let flags = [u8::from(attention), u8::from(count_only)];

@@ -41,25 +41,26 @@ async fn names_are_hidden_but_counted() {
     let all = counted_summary(&admin).await;
     assert_eq!(
         object_items(&all),
-        [
-            "critical no_healthy_instance services/a.web",
-            "critical no_healthy_instance services/b.hidden",
-            "warning waiters locks/b.hidden",
-        ]
+        ["critical no_healthy_instance services/a.web", "critical no_healthy_instance services/b.hidden",]
     );
     assert_eq!(all["deadlocks"][0]["locks"], json!(["a.open", "b.hidden"]));
     assert_eq!(all["token_expiry"]["name"], "hidden-token");
+
+    for (missing, query) in [("read services/*", ""), ("read services/b.hidden", "&name=b.hidden")] {
+        team.expect_denied(missing, &format!("GET /v1/attention?family=services{query}"), "").await;
+    }
+    for query in ["prefix=a.", "name=a.web"] {
+        let problems = team.expect_ok(&format!("GET /v1/attention?family=services&{query}"), "").await;
+        assert_eq!((&problems["items"][0]["name"], &problems["total"]), (&json!("a.web"), &json!(1)));
+    }
+    assert_eq!(team.expect_ok("GET /v1/attention?family=sessions", "").await["scanned"], 0);
 
     let mut stream = team.stream("GET /v1/summary?watch=true").await;
     for some in [counted_summary(&team).await, stream.frame().await["summary"].take()] {
         assert!(!some.to_string().contains("hidden"), "{some:#}");
         assert_eq!(
             object_items(&some),
-            [
-                "critical no_healthy_instance services/a.web",
-                "warning objects locks/",
-                "warning objects services/"
-            ]
+            ["critical no_healthy_instance services/a.web", "warning objects services/"]
         );
         assert_eq!(find(&some["counts"], "family", "services")["attention"], 2);
         assert_eq!(some["deadlocks"][0]["locks"], json!(["a.open"]));

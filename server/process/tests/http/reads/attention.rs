@@ -9,7 +9,7 @@ use crate::support::pages::{pages, sum, texts};
 use crate::support::server::{TestServer, start_in_real_time};
 
 /// Sends requests, each written as `METHOD PATH [BODY]` with the path after `/v1/`.
-async fn run(running: &TestServer, requests: &[&str]) {
+pub async fn run(running: &TestServer, requests: &[&str]) {
     let mut client = Client::connect(running.address).await;
     for request in requests {
         let words: Vec<_> = request.splitn(3, ' ').collect();
@@ -36,7 +36,7 @@ async fn expect_attention(running: &TestServer, family: &str, expected: &[&str])
 }
 
 /// Receives one message and sends it to the dead letters.
-async fn fail_one(running: &TestServer, source: &str) {
+pub async fn fail_one(running: &TestServer, source: &str) {
     let received =
         running.expect(200, "POST", &format!("/v1/{source}/receive?visibility=1h"), "").await.json();
     let receipt = received["items"][0]["receipt"].as_str().unwrap();

@@ -20,6 +20,13 @@ public final class Api {
 
     public Async async() { return async; }
 
+    /** List the problems of objects, each with its remedy. <code>GET /v1/attention</code>. */
+    public Model.AttentionList attention(String family) { return attention(family, new Query()); }
+    /** Accepts prefix, name, consistency, max_stale, min_revision. */
+    public Model.AttentionList attention(String family, Query query) {
+        return Blocking.await(() -> async.attention(family, query));
+    }
+
     /** Check whether a role, user or token has a permission. <code>GET /v1/auth/check</code>. */
     public Model.AuthCheck authCheck(String subject, String rule) { return authCheck(subject, rule, new Query()); }
     /** Accepts consistency, max_stale, min_revision. */
@@ -787,7 +794,7 @@ public final class Api {
 
     /** Get one message without receiving it. <code>GET /v1/queues/{name}/messages/{id}</code>. */
     public Optional<Model.QueueMessage> queuesMessagesGet(String name, String id) { return queuesMessagesGet(name, id, new Query()); }
-    /** Accepts consistency, max_stale, min_revision, wait, after. */
+    /** Accepts consistency, max_stale, min_revision, wait, after, with_receipt. */
     public Optional<Model.QueueMessage> queuesMessagesGet(String name, String id, Query query) {
         return Blocking.await(() -> async.queuesMessagesGet(name, id, query));
     }
@@ -1425,6 +1432,12 @@ public final class Api {
         private final Context context;
 
         Async(Context context) { this.context = context; }
+
+        public CompletableFuture<Model.AttentionList> attention(String family) { return attention(family, new Query()); }
+        public CompletableFuture<Model.AttentionList> attention(String family, Query query) {
+            return context.call(Call.get("/v1/attention").required("family", family).queries(query.parameters)
+                    , Model.AttentionList::fromJson);
+        }
 
         public CompletableFuture<Model.AuthCheck> authCheck(String subject, String rule) { return authCheck(subject, rule, new Query()); }
         public CompletableFuture<Model.AuthCheck> authCheck(String subject, String rule, Query query) {

@@ -124,11 +124,10 @@ public final class Model {
 
     /**
      * Something that needs an operator's attention.
-     * @param kind What it is about: <code>no_leader</code>, <code>member_down</code>,
-     * <code>member_lagging</code>, <code>member_unhealthy</code>, <code>quota</code>, <code>disk</code>,
-     * <code>certificate</code>, <code>exposed_port</code>, <code>token</code>, <code>waiters</code>,
-     * <code>dead_letters</code>, <code>no_healthy_instance</code>, or <code>objects</code> for any other
-     * objects that a list returns with <code>attention=true</code>. Newer servers may add kinds.
+     * @param kind What it is about, such as <code>no_leader</code>, <code>member_down</code>,
+     * <code>quota</code>, <code>rejected_requests</code>, <code>no_healthy_instance</code>,
+     * <code>no_consumer</code>, <code>waiters</code> or <code>dead_letters</code>. The manual's page
+     * <code>reference/attention</code> lists all kinds. Newer servers may add some.
      * @param message Full sentences that state what is wrong and what to do. Names and commands are in
      * backticks.
      * @param severity How urgent it is. Known values: <code>critical</code>, <code>warning</code>.
@@ -140,9 +139,40 @@ public final class Model {
             @Nullable String name) {
         public static AttentionItem fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AttentionItem(in.required("kind", Fields.STRING), in.required("message", Fields.STRING),
-                    in.required("severity", Fields.STRING), in.optional("family", Fields.STRING),
-                    in.optional("name", Fields.STRING));
+            var decoded = new AttentionItem(in.required("kind", Fields.STRING),
+                    in.required("message", Fields.STRING), in.required("severity", Fields.STRING),
+                    in.optional("family", Fields.STRING), in.optional("name", Fields.STRING));
+            SINCE.set(decoded, in.optional("since", Fields.INSTANT));
+            return decoded;
+        }
+
+        private static final AddedField<@Nullable Instant> SINCE = new AddedField<>(null);
+
+        /**
+         * When the problem began, or the oldest affected work arrived. Absent if that is unknown.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant since() { return SINCE.get(this); }
+    }
+
+    /**
+     * Response of <code>GET /v1/attention</code>: the problems of one object, or of the objects under a
+     * prefix.
+     * @param complete Whether all objects were examined. If not, use a longer prefix, or the summary, which
+     * examines all.
+     * @param items The 100 worst problems, ranked by harm and then by age.
+     * @param revision The revision at which the objects were read.
+     * @param scanned The number of objects that were examined.
+     * @param total The number of all problems that were found.
+     */
+    public record AttentionList(boolean complete, List<AttentionItem> items, long revision, long scanned,
+            long total) {
+        public static AttentionList fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AttentionList(in.required("complete", Fields.BOOLEAN),
+                    in.list("items", Fields.struct(AttentionItem::fromJson)),
+                    in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
+                    in.required("total", Fields.LONG));
         }
     }
 
@@ -3647,8 +3677,8 @@ public final class Model {
 
     /**
      * Response of <code>GET /v1/summary</code>: the cluster's health, and what needs attention.
-     * @param attention What needs attention, the most severe first. Only objects that the caller may read are
-     * named.
+     * @param attention What needs attention, ranked by harm and then by age. Only objects that the caller may
+     * read are named.
      * @param clusterId The cluster's ID.
      * @param counts The number of objects of each resource type. A resource type is missing until its first
      * count has finished.

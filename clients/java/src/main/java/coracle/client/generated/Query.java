@@ -108,6 +108,7 @@ public final class Query {
     public Query visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
     public Query waitFor(@Nullable Duration waitFor) { set("wait", waitFor); return this; }
     public Query weight(long weight) { set("weight", weight); return this; }
+    public Query withReceipt(boolean withReceipt) { set("with_receipt", withReceipt); return this; }
     public Query within(@Nullable String within) { set("within", within); return this; }
     public Query zone(@Nullable String zone) { set("zone", zone); return this; }
 }

@@ -1,0 +1,145 @@
+//! The rules for queues.
+
+use coracle_api::AttentionItem;
+use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Overflow, Statistics, Throttle};
+use coracle_store::{Timestamp, View};
+
+use super::{Assessment, Cutoff, Kind, Rules, Subject, quantity};
+use crate::auth::ReadFilter;
+
+struct Queue<'a> {
+    rules: &'a Rules,
+    view: View<'a>,
+    subject: Subject<'a>,
+    statistics: Statistics,
+}
+
+pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&ReadFilter>) -> Assessment {
+    let Some(statistics) = queue::read(view, name) else { return Assessment::default() };
+    let queue = Queue { rules, view, subject: Subject::new(queue::NAME, name), statistics };
+    let problems = [
+        queue.full(),
+        queue.hung_delivery(),
+        queue.waiting_messages(),
+        queue.dead_letters(filter),
+        queue.broken_generation(),
+    ];
+    Assessment {
+        problems: problems.into_iter().flatten().collect(),
+        is_notable: queue.statistics.config.paused,
+    }
+}
+
+impl Queue<'_> {
+    fn length(&self) -> u64 {
+        let Statistics { ready, blocked, delayed, in_flight, held, .. } = self.statistics;
+        ready + blocked + delayed + in_flight + held
+    }
+
+    fn full(&self) -> Option<AttentionItem> {
+        let config = &self.statistics.config;
+        let rejects = config.overflow == Overflow::Reject || config.barrier.is_some();
+        let max_length = config.max_length.filter(|max| rejects && self.length() >= *max)?;
+        let text = format!(
+            "is full, and rejects new messages. Start more consumers, or raise its max_length of {max_length}."
+        );
+        Some(self.subject.problem(Kind::Full, None, &text))
+    }
+
+    fn hung_delivery(&self) -> Option<AttentionItem> {
+        let Self { rules, view, subject, statistics } = self;
+        let (receipt, since) = queue::overdue_delivery(*view, subject.name, statistics, rules.now)?;
+        let text = format!(
+            "has had message {} in flight for over ten visibility timeouts. Find the worker with {}. If it hangs, \
+             restart it, or requeue the message on the queue's page in the console. If such long jobs are normal, \
+             raise the queue's visibility timeout.",
+            receipt.id,
+            subject.command("peek --state in-flight")
+        );
+        Some(subject.problem(Kind::HungDelivery, Some(since), &text))
+    }
+
+    /// Explains why ready messages have not been delivered for too long. Dead letters are expected to wait.
+    fn waiting_messages(&self) -> Option<AttentionItem> {
+        let Statistics { ready, in_flight, waiting, consumer, throttle, .. } = self.statistics;
+        if ready == 0 || self.subject.name.ends_with(DEAD_LETTER_SUFFIX) {
+            return None;
+        }
+        let (kind, cause) = match throttle {
+            Some(Throttle::Paused) => {
+                (Kind::Paused, format!("but is paused. Resume it with {}.", self.subject.command("resume")))
+            }
+            Some(Throttle::Rate(next)) if next > self.rules.now => {
+                (Kind::Backlog, "and its rate holds them back. Raise the rate, or send less.".to_owned())
+            }
+            Some(Throttle::MaxInFlight) => (
+                Kind::Backlog,
+                "and its max_in_flight holds them back. Raise that limit, or send less.".to_owned(),
+            ),
+            _ if in_flight == 0 && consumer.is_some() => (
+                Kind::NoConsumer,
+                "but its single active consumer does not receive. Restart that consumer.".to_owned(),
+            ),
+            _ if in_flight == 0 && waiting == 0 => (
+                Kind::NoConsumer,
+                "but no consumer. Start a worker, or check why the workers stopped.".to_owned(),
+            ),
+            _ => (Kind::Backlog, "and its consumers do not keep up. Start more of them.".to_owned()),
+        };
+        let since =
+            self.ready_since(if kind == Kind::Backlog { self.rules.backlog } else { self.rules.stalled })?;
+        Some(self.subject.problem(
+            kind,
+            Some(since),
+            &format!("has {} ready, {cause}", quantity(ready, "message")),
+        ))
+    }
+
+    /// A message that was delayed, retried or blocked is old, but has not been ready for long. The revision shows that.
+    fn ready_since(&self, cutoff: Cutoff) -> Option<Timestamp> {
+        self.statistics.oldest.filter(|oldest| *oldest <= cutoff.time)?;
+        let messages = queue::longest_ready(self.view, self.subject.name).into_iter();
+        messages
+            .filter(|it| it.since <= cutoff.time && it.revision <= cutoff.revision)
+            .map(|it| it.since)
+            .min()
+    }
+
+    /// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself
+    /// if `NAME` no longer exists, has another dead-letter queue, or is hidden from the caller.
+    fn dead_letters(&self, filter: Option<&ReadFilter>) -> Option<AttentionItem> {
+        let Self { view, subject, statistics, .. } = self;
+        let reports_them = |origin: &str| {
+            filter.is_none_or(|filter| filter.allows_queue(origin))
+                && queue::read(*view, origin)
+                    .is_some_and(|it| it.dead_letter.as_deref() == Some(subject.name))
+        };
+        let is_orphan =
+            subject.name.strip_suffix(DEAD_LETTER_SUFFIX).is_some_and(|origin| !reports_them(origin));
+        let (count, since, peek) = match &statistics.dead_letter {
+            _ if is_orphan && self.length() > 0 => (self.length(), statistics.oldest, "peek"),
+            Some(holder) if statistics.dead > 0 => {
+                let since = queue::backlog(*view, holder).and_then(|it| it.oldest);
+                (statistics.dead, since, "peek --state dead")
+            }
+            _ => return None,
+        };
+        let text = format!(
+            "has {}. Read why with {}, fix the cause, and retry with {}.",
+            quantity(count, "dead letter"),
+            subject.command(peek),
+            subject.command("redrive")
+        );
+        Some(subject.problem(Kind::DeadLetters, since, &text))
+    }
+
+    fn broken_generation(&self) -> Option<AttentionItem> {
+        self.statistics.config.barrier.as_ref()?;
+        queue::progress(self.view, self.subject.name)?.filling.broken?;
+        let text = format!(
+            "had its previous generation broken. Read the reason with {}, and send the missing items.",
+            self.subject.command("show")
+        );
+        Some(self.subject.problem(Kind::BrokenGeneration, None, &text))
+    }
+}

@@ -1,0 +1,42 @@
+//! The rules for services.
+
+use coracle_api::AttentionItem;
+use coracle_recipes::service::{self, Instance, InstanceCounts};
+use coracle_store::View;
+
+use super::{Assessment, Kind, Subject};
+
+/// The number of a service's instances that are read. A larger service is also judged by its counts.
+const EXAMINED: usize = 1_000;
+
+pub(super) fn assess(view: View<'_>, name: &str) -> Assessment {
+    let counts = service::read(view, name);
+    let is_notable = counts.up.saturating_sub(counts.ejected) < counts.instances;
+    let problem = problem(view, Subject::new(service::NAME, name), counts);
+    Assessment { problems: problem.into_iter().collect(), is_notable }
+}
+
+fn problem(view: View<'_>, subject: Subject<'_>, counts: InstanceCounts) -> Option<AttentionItem> {
+    let instances = || service::instances(view, subject.name, None).take(EXAMINED).map(|row| row.read().1);
+    let (healthy, all) = (counts.up.saturating_sub(counts.ejected), counts.instances);
+    let is_complete = all <= EXAMINED as u64;
+    let show = || subject.command("show");
+    if all == 0 {
+        let text = "has settings, but no instance. Start one.";
+        return Some(subject.problem(Kind::NoHealthyInstance, None, text));
+    }
+    if healthy == 0 {
+        let text = format!("has no healthy instance. See why with {}, then repair one or start one.", show());
+        return Some(subject.problem(Kind::NoHealthyInstance, None, &text));
+    }
+    if is_complete && !instances().any(|it| it.is_healthy() && it.description.weight > 0) {
+        let text = "cannot be picked, because its healthy instances all have weight 0. Register one with a higher weight.";
+        return Some(subject.problem(Kind::NoHealthyInstance, None, text));
+    }
+    // Draining, maintenance and a first health check are part of every deployment.
+    let has_failed = |it: Instance| it.is_expected_up() && !it.is_healthy();
+    (healthy < all && (!is_complete || instances().any(has_failed))).then(|| {
+        let text = format!("has {healthy} of {all} instances healthy. See what is wrong with {}.", show());
+        subject.problem(Kind::UnhealthyInstances, None, &text)
+    })
+}

@@ -1,0 +1,127 @@
+//! The rules for topics and their subscriptions. Finding a subscription's lag takes several reads of the state.
+
+use coracle_api::AttentionItem;
+use coracle_raft::node::PinnedReader;
+use coracle_recipes::topic::{self, LagCounter, Overflow, Subscription, SubscriptionName};
+use coracle_store::{HistoryError, Revision, Timestamp, View};
+
+use super::{Assessment, Kind, Rules, Subject};
+
+/// The number of subscriptions that are read per acquisition of the state lock.
+const BATCH_SIZE: usize = 32;
+
+/// Assesses a topic or pattern at the reader's revision `at`. Of the subscriptions that lag, it judges the one with the
+/// oldest message. Adds the number of times that it yields to `slices`.
+///
+/// # Errors
+/// The revision cannot be read.
+pub(crate) async fn assess(
+    rules: &Rules,
+    reader: &mut PinnedReader,
+    name: &str,
+    at: Revision,
+    slices: &mut usize,
+) -> Result<Assessment, HistoryError> {
+    let subject = Subject::new(topic::NAME, name);
+    let full = reader.read(|view| full(view, subject)).await?;
+    let (mut subscriptions, mut dead) = (Vec::<(SubscriptionName, Subscription)>::new(), None);
+    loop {
+        let after = subscriptions.last().map(|(name, _)| &*name.name);
+        let read_batch = |view: View<'_>| {
+            let read = |own: String| {
+                let name = SubscriptionName { subject: name.into(), name: own.into() };
+                topic::subscription(view, &name).map(|it| (name, it))
+            };
+            let batch: Vec<_> =
+                topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
+            let dead = batch.iter().find_map(|(name, it)| dead_letters(view, subject, name, it));
+            (batch, dead)
+        };
+        let (batch, dead_in_batch) = reader.read(read_batch).await?;
+        let is_last = batch.len() < BATCH_SIZE;
+        dead = dead.or(dead_in_batch);
+        subscriptions.extend(batch);
+        if is_last {
+            break;
+        }
+        *slices += 1;
+        tokio::task::yield_now().await;
+    }
+    let mut has_more = !subscriptions.is_empty();
+    let mut lags = LagCounter::of(name, at, subscriptions);
+    // The messages are counted in order, so the first lag that is found is the oldest.
+    while has_more && !lags.has_found_lag() {
+        let batch = reader.read(|view| lags.scan(view, view.is_past())).await?;
+        has_more = lags.count(batch);
+        *slices += 1;
+        tokio::task::yield_now().await;
+    }
+    let is_notable = lags.has_found_lag();
+    let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
+    let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
+    let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
+    Ok(Assessment { problems: [full, lag, dead].into_iter().flatten().collect(), is_notable })
+}
+
+/// A topic is full if it has no room for another message of its average size.
+fn full(view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
+    let details = topic::read(view, subject.name)?;
+    let (log, retention) = (details.log?, details.retention.filter(|it| it.overflow == Overflow::Reject)?);
+    let is_full = retention.max_messages.is_some_and(|max| log.count >= max)
+        || retention.max_bytes.is_some_and(|max| log.bytes + log.bytes / log.count.max(1) > max);
+    let text = format!(
+        "is full, and rejects new messages. Raise the limits that {} shows.",
+        subject.command("config")
+    );
+    is_full.then(|| subject.problem(Kind::Full, None, &text))
+}
+
+fn lag(
+    rules: &Rules,
+    subject: Subject<'_>,
+    name: &SubscriptionName,
+    subscription: &Subscription,
+    since: Timestamp,
+) -> Option<AttentionItem> {
+    let is_consumed = subscription.in_flight > 0 || subscription.last_read > Some(rules.stalled.time);
+    let (kind, cutoff, state) = if is_consumed {
+        (
+            Kind::Backlog,
+            rules.backlog,
+            "whose consumers do not keep up. Check that none hangs, or start more of them",
+        )
+    } else {
+        (
+            Kind::NoConsumer,
+            rules.stalled,
+            "with messages but no consumer. Start one, or delete the subscription",
+        )
+    };
+    let text = format!(
+        "has a subscription, `{}`, {state}. {} shows the lag.",
+        name.name,
+        subject.command("subscription ls")
+    );
+    (since <= cutoff.time).then(|| subject.problem(kind, Some(since), &text))
+}
+
+/// A subscription's count of dead letters never decreases, so they count only until their topic is empty or deleted.
+fn dead_letters(
+    view: View<'_>,
+    subject: Subject<'_>,
+    name: &SubscriptionName,
+    subscription: &Subscription,
+) -> Option<AttentionItem> {
+    if subscription.dead == 0 {
+        return None;
+    }
+    let named = subscription.settings.dead_letter.as_deref();
+    let holder = named.map_or_else(|| topic::dead_letter(name), str::to_owned);
+    let (_, since) = topic::read(view, &holder)?.first?;
+    let text = format!(
+        "has a subscription, `{}`, with dead letters. Read them with {}, fix the cause, and delete that topic.",
+        name.name,
+        Subject::new(topic::NAME, &holder).command("sub --from first")
+    );
+    Some(subject.problem(Kind::DeadLetters, Some(since), &text))
+}
