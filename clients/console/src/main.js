@@ -127,6 +127,8 @@ function show(screen, route) {
     void visit.load();
     connect();
     if (previous) root.querySelector('main')?.focus({ preventScroll: true });
+    // On a phone, the navigation is one row that scrolls.
+    root.querySelector('nav [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
     scrollTo(0, 0);
   }
   document.title = titleOf(route);

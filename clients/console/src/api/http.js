@@ -26,7 +26,8 @@ export class ApiError extends Error {
    * @param {Partial<Schemas['Problem']> & { detail: string }} problem
    */
   constructor(status, problem) {
-    super(problem.detail);
+    // Advice on idempotency keys is meant for programs. The console sets those keys itself.
+    super(problem.detail.replace(/; retry [^;]*Idempotency-Key.*/, ''));
     this.status = status;
     this.problem = problem;
     /** @type {string} */

@@ -14,6 +14,8 @@ export class Reader {
   objects = 0;
   /** The oldest revision that any response reflects. */
   revision = Infinity;
+  /** Whether a response can become outdated without any change to the data. */
+  dependsOnTime = false;
 
   /**
    * @param {AbortSignal} signal

@@ -32,6 +32,8 @@ import { Reader } from '../api/reader.js';
 /** The pause between loads grows with their cost, which keeps an open tab at about 1 % of one of the node's cores. */
 const PAUSE_MS = { shortest: 500, longest: 10_000, perRequest: 100, perObject: 0.15 };
 const RETRY_MS = 2000;
+/** How often a screen that depends on the time is loaded again. */
+const REFRESH_MS = 30_000;
 
 /**
  * Checks a screen's types, and erases them so that all screens fit in one table.
@@ -60,6 +62,8 @@ export class Visit {
   #loading = null;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #pause;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  #refresh;
 
   /**
    * @param {AnyScreen} screen
@@ -116,6 +120,7 @@ export class Visit {
     }
     this.error = null;
     this.#isOutdated ||= isStale;
+    if (reader.dependsOnTime) this.#refresh = setTimeout(() => this.invalidate(), REFRESH_MS);
     const cost = reader.requests * PAUSE_MS.perRequest + reader.objects * PAUSE_MS.perObject;
     return Math.min(Math.max(cost, isStale ? RETRY_MS : PAUSE_MS.shortest), PAUSE_MS.longest);
   }
@@ -164,6 +169,7 @@ export class Visit {
   stop() {
     this.#loading?.abort();
     clearTimeout(this.#pause);
+    clearTimeout(this.#refresh);
     this.#loading = null;
     this.#pause = undefined;
   }

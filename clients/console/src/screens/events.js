@@ -32,6 +32,8 @@ const FAMILIES = [
   'groups',
   'fences',
 ];
+/** The resource types whose name is not the plural of their noun with an `s`. */
+const NOUNS = new Map([['kv', 'key'], ['rates', 'rate limit'], ['latches', 'latch']]);
 const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'until', 'cursor'];
 const REJECTIONS = new Map([
   [400, 'This filter is not valid.'],
@@ -107,9 +109,8 @@ function summary({ items: [latest], next_cursor: next }, { params }) {
   const object = latest.name ?? latest.key ?? '';
   const link = objectLink(latest.family, object, (latest.family === 'sessions' && latest.owner) || object);
   return answer(
-    params.has('cursor') || params.has('until') ? 'This page starts with ' : 'The latest event is ',
-    h('strong', null, latest.op.replaceAll('_', ' ')),
-    ' on ',
+    params.has('cursor') || params.has('until') ? 'This page starts with a change to ' : 'The latest change was to ',
+    `the ${NOUNS.get(latest.family) ?? latest.family.replace(/s$/, '')} `,
     link,
     ', ',
     relativeTime(latest.time),

@@ -1,10 +1,11 @@
 // The Overview screen: whether a node can be lost right now, and what needs attention.
 
 import { defineScreen } from '../live/visit.js';
-import { href, objectHref } from '../router.js';
+import { href } from '../router.js';
 import { h } from '../ui/dom.js';
 import { bytes, count, elapsed, plural } from '../ui/format.js';
 import { plot } from '../ui/plot.js';
+import { problemList } from '../ui/problems.js';
 import { table } from '../ui/table.js';
 import {
   answer,
@@ -24,18 +25,18 @@ import {
 /** @typedef {Summary['members'][number]} Member */
 /** @typedef {import('../ui/dom.js').View} View */
 
-/** The resource types that have a screen, with the label of their count and of those that need attention. */
+/** The resource types that have a screen, with their labels. */
 const COUNTED = new Map([
-  ['locks', ['Locks', 'contended']],
-  ['semaphores', ['Semaphores', 'contended']],
-  ['elections', ['Elections', 'to check']],
-  ['queues', ['Queues', 'to check']],
-  ['schedules', ['Schedules', 'to check']],
-  ['rates', ['Rate limits', '']],
-  ['services', ['Services', 'to check']],
-  ['kv', ['Keys', '']],
-  ['topics', ['Topics', 'to check']],
-  ['sessions', ['Sessions', 'to check']],
+  ['locks', 'Locks'],
+  ['semaphores', 'Semaphores'],
+  ['elections', 'Elections'],
+  ['queues', 'Queues'],
+  ['schedules', 'Schedules'],
+  ['rates', 'Rate limits'],
+  ['services', 'Services'],
+  ['kv', 'Keys'],
+  ['topics', 'Topics'],
+  ['sessions', 'Sessions'],
 ]);
 
 const overview = defineScreen({
@@ -45,18 +46,24 @@ const overview = defineScreen({
 
   view: (summary, { isOffline }) => [
     heading('Overview'),
-    answer(isOffline ? unknownTolerance(summary) : tolerance(summary)),
-    section('Members', memberTable(summary), storageFacts(summary)),
-    section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
-    section('Needs attention', attentionList(summary)),
-    section('Contents', counts(summary)),
+    section('Needs attention', attention(summary, isOffline)),
     summary.deadlocks.length > 0 && section('Rejected deadlocks', deadlockTable(summary)),
+    section('Members', answer(isOffline ? unknownTolerance(summary) : tolerance(summary)), memberTable(summary), storageFacts(summary)),
+    section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
+    section('Contents', counts(summary)),
   ],
 });
 
 /** @type {() => import('../live/visit.js').AnyScreen} */
 export function screenFor() {
   return overview;
+}
+
+/** @type {(summary: Summary, isOffline: boolean) => View} */
+function attention({ attention: items, counted_at: countedAt }, isOffline) {
+  if (items.length > 0) return problemList(items);
+  if (isOffline) return hint('The last report had no problems.');
+  return countedAt ? verdict('ok', 'Nothing needs attention.') : hint('The node is still checking its objects.');
 }
 
 /** @type {(tone: import('../ui/text.js').Tone, text: string) => View} */
@@ -171,33 +178,6 @@ function storageFacts({
   ]);
 }
 
-/** @type {(summary: Summary) => View} */
-function attentionList({ attention }) {
-  if (attention.length === 0) return hint('Nothing needs attention.');
-  const items = attention.map((item) =>
-    h(
-      'li',
-      { key: JSON.stringify([item.kind, item.family, item.name]) },
-      badge(item.severity === 'critical' ? 'bad' : 'warn', item.severity),
-      h('span', null, linkedMessage(item)),
-    ),
-  );
-  return h('ul.attention', null, items);
-}
-
-/**
- * The server puts the object's name between backticks, which become a link here.
- * @type {(item: Summary['attention'][number]) => View}
- */
-function linkedMessage({ message, family = '', name: object }) {
-  const at = object ? message.indexOf(`\`${object}\``) : -1;
-  if (object && at >= 0) {
-    return [message.slice(0, at), objectLink(family, object), message.slice(at + object.length + 2)];
-  }
-  const target = object ? objectHref(family, object) : COUNTED.has(family) && href([family], { show: 'attention' });
-  return [name(message, 600), target && [' ', h('a', { href: target }, object ? 'Open' : `List the ${family}`)]];
-}
-
 /** @type {(samples: NonNullable<Summary['samples']>) => View} */
 function plots(samples) {
   if (samples.length < 2)
@@ -226,13 +206,9 @@ function plots(samples) {
 function counts(summary) {
   if (summary.counts.length === 0) return hint('The node is still counting.');
   return facts(
-    [...COUNTED].map(([family, [label = family, trouble]]) => {
+    [...COUNTED].map(([family, label]) => {
       const counted = summary.counts.find((it) => it.family === family);
-      const all = counted && h('a', { href: href([family === 'kv' ? 'keys' : family]) }, count(counted.total));
-      return [
-        label,
-        all && [all, counted.attention ? h('span.muted', null, ` · ${count(counted.attention)} ${trouble}`) : null],
-      ];
+      return [label, counted && h('a', { href: href([family === 'kv' ? 'keys' : family]) }, count(counted.total))];
     }),
   );
 }

@@ -3,6 +3,7 @@
 import { defineScreen } from '../live/visit.js';
 import { count, plural } from '../ui/format.js';
 import { listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
+import { problemBadges, problemsOf } from '../ui/problems.js';
 import { table } from '../ui/table.js';
 import { badge, meter, objectLink } from '../ui/text.js';
 import { instanceScreen, registration, serviceScreen } from './services/service.js';
@@ -21,9 +22,9 @@ const list = defineScreen({
   view: (listing, { route }) => [
     listingHeading('Services', listing, listSentence(listing, route.params.has('contains'))),
     listingView(listing, route, {
-      attention: 'Not fully healthy',
+      attention: 'With problems or unhealthy instances',
       empty: (prefix) => registration(`${prefix}web`),
-      table: serviceTable,
+      table: (services) => serviceTable(services, listing),
     }),
   ],
 });
@@ -39,11 +40,10 @@ function healthyFraction({ healthy, instances }) {
 }
 
 /** @type {(listing: Listing, isSearch: boolean) => View} */
-function listSentence({ total, attention, troubled }, isSearch) {
+function listSentence({ total, attention, troubled: [worst] }, isSearch) {
   const noun = isSearch ? 'matching service' : 'service';
   if (total.count === 0 && !total.isPartial) return `There are no ${noun}s.`;
   const all = `${totalText(total)} ${noun}${total.count === 1 ? '' : 's'}`;
-  const [worst] = [...troubled].sort((a, b) => healthyFraction(a) - healthyFraction(b) || b.instances - a.instances);
   if (!worst)
     return attention.isPartial
       ? `There are ${all}, and not all of them were checked.`
@@ -53,25 +53,25 @@ function listSentence({ total, attention, troubled }, isSearch) {
     worst.instances === 0
       ? ' has no instances.'
       : ` has ${count(worst.healthy)} of ${plural(worst.instances, 'instance')} healthy.`,
-    attention.count > 1 && ` ${totalText(attention)} of ${all} are not fully healthy.`,
+    attention.count > 1 && ` ${totalText(attention)} of ${all} have problems or unhealthy instances.`,
   ];
 }
 
-/** @type {(service: Service) => [tone: import('../ui/text.js').Tone, label: string]} */
-function stateOf({ healthy, instances }) {
-  if (healthy === 0) return ['bad', instances === 0 ? 'no instances' : 'no healthy instance'];
-  return healthy < instances ? ['warn', `${count(instances - healthy)} unhealthy`] : ['ok', 'healthy'];
-}
-
-/** @type {(services: Service[]) => View} */
-function serviceTable(services) {
+/** @type {(services: Service[], listing: Listing) => View} */
+function serviceTable(services, { problems }) {
+  /** @type {(service: Service) => View} */
+  const state = ({ name, healthy, instances }) =>
+    problemBadges(problems, name)[0] ??
+    (healthy < instances ? badge('idle', `${count(instances - healthy)} not in service`) : badge('ok', 'healthy'));
+  /** @type {(service: Service) => import('../ui/text.js').Tone} */
+  const tone = ({ name }) => (problemsOf(problems, name).length > 0 ? 'warn' : 'ok');
   return table('Services', services, (it) => it.name, [
     { label: 'Service', cell: (it) => objectLink('services', it.name) },
-    { label: 'State', kind: 'tight', cell: (it) => badge(...stateOf(it)) },
+    { label: 'State', kind: 'tight', cell: state },
     {
       label: 'Healthy',
       kind: 'tight',
-      cell: (it) => [meter(healthyFraction(it), stateOf(it)[0]), `${count(it.healthy)} of ${count(it.instances)}`],
+      cell: (it) => [meter(healthyFraction(it), tone(it)), `${count(it.healthy)} of ${count(it.instances)}`],
     },
     { label: 'Ejected', kind: 'number', cell: (it) => it.ejected > 0 && count(it.ejected) },
     { label: 'Permanent', kind: 'number', cell: ({ permanent = 0 }) => permanent > 0 && count(permanent) },

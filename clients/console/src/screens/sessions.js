@@ -1,5 +1,6 @@
 // The Sessions screens: what is released if this process dies, when, and who gets it next.
 
+import { scopes } from '../api/account.js';
 import { serverNow } from '../api/clock.js';
 import { path } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
@@ -8,6 +9,7 @@ import { empty } from '../ui/command.js';
 import { h } from '../ui/dom.js';
 import { count, durationMs } from '../ui/format.js';
 import { listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
+import { loadProblems, problemPanel } from '../ui/problems.js';
 import { table } from '../ui/table.js';
 import {
   age,
@@ -42,7 +44,7 @@ const list = defineScreen({
   dependsOn: (family) => family === 'sessions',
 
   view: (listing, { route }) => [
-    listingHeading('Sessions', listing, listSentence(listing, route.params.has('contains'))),
+    listingHeading('Sessions', listing, listSentence(listing, route.params.has('contains')), !seesAll() && ' You may not read the sessions of all other users and tokens, so those are not listed.'),
     listingView(listing, route, {
       attention: 'Suspect or stalled',
       empty: () =>
@@ -62,10 +64,11 @@ const detail = defineScreen({
   local: () => ({ rowLimits: {} }),
 
   async load(reader, { path: [id = ''] }) {
-    /** @type {[Schemas['Session'] | null, import('../ui/timeline.js').History]} */
-    const [session, history] = await Promise.all([
+    /** @type {[Schemas['Session'] | null, import('../ui/timeline.js').History, import('../ui/problems.js').Problems]} */
+    const [session, history, problems] = await Promise.all([
       reader.findVisible(path`v1/sessions/${id}`),
       loadHistory(reader, { family: 'sessions', name: id }),
+      loadProblems(reader, { family: 'sessions', name: id }),
     ]);
     const expires = session?.valid_for && new Date(serverNow() + durationMs(session.valid_for)).toISOString();
     const graph = emptyGraph();
@@ -73,20 +76,21 @@ const detail = defineScreen({
     const held = await readHeldObjects(reader, session?.holds ?? []);
     for (const [key, claims] of held) graph.objects.set(key, claims);
     await followWaits(reader, graph, [id]);
-    return { id, session, expires, history, graph };
+    return { id, session, expires, history, graph, problems };
   },
 
   dependsOn: (family, changed, _, { session, graph }) =>
     affectsGraph(graph, family, changed) ||
     (session?.waits ?? []).some((wait) => keyOf(wait) === keyOf({ family, name: changed ?? wait.name })),
 
-  view({ id, session, expires, history, graph }, context) {
+  view({ id, session, expires, history, graph, problems }, context) {
     const title = heading(session?.name || id, { parents: [['Sessions', href(['sessions'])]] });
     const events = recentEvents(history, { family: 'sessions', name: id });
     if (!session) return [title, answer('This session has ended or never existed, or you may not read it.'), events];
     return [
       title,
       answer(lossSentence(session)),
+      problemPanel(problems),
       stateNotice(session, expires),
       hint(
         `The session expires ${session.ttl} after its last renewal. That can take up to 3 s longer, and one more TTL if the cluster's leader changes.`,
@@ -105,6 +109,11 @@ export function screenFor(route) {
   return route.path.length === 0 ? list : detail;
 }
 
+/** @type {() => boolean} */
+function seesAll() {
+  return scopes('read', 'sessions').prefixes.includes('');
+}
+
 /** @type {(session: Brief) => View} */
 function sessionLink({ id, name: label }) {
   return objectLink('sessions', id, label || id);
@@ -112,7 +121,7 @@ function sessionLink({ id, name: label }) {
 
 /** @type {(session: Pick<Brief, 'state'>) => View} */
 function stateBadge({ state }) {
-  return badge(state === 'active' ? 'ok' : 'warn', state);
+  return badge(state === 'active' ? 'ok' : state === 'stalled' ? 'warn' : 'idle', state);
 }
 
 /** @type {(session: Pick<Brief, 'progress'>) => View} */
@@ -123,7 +132,7 @@ function progressText({ progress }) {
 /** @type {(listing: import('../ui/listing.js').Listing<Brief>, isSearch: boolean) => View} */
 function listSentence({ total, attention, troubled }, isSearch) {
   const noun = isSearch ? 'matching session' : 'session';
-  if (total.count === 0 && !total.isPartial) return `There are no ${noun}s.`;
+  if (total.count === 0 && !total.isPartial) return seesAll() ? `There are no ${noun}s.` : `You have no ${noun}s.`;
   const all = `${totalText(total)} ${noun}${total.count === 1 ? '' : 's'}`;
   if (troubled.length === 0)
     return `${all} ${total.count === 1 ? 'is' : 'are'} open. ${attention.isPartial ? 'Not all of them were checked.' : 'None is suspect or stalled.'}`;

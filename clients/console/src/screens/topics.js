@@ -8,6 +8,7 @@ import { pager } from '../ui/controls.js';
 import { h } from '../ui/dom.js';
 import { bytes, count } from '../ui/format.js';
 import { PAGE_SIZE, listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
+import { loadProblems, problemBadges, problemPanel } from '../ui/problems.js';
 import { table } from '../ui/table.js';
 import { age, answer, badge, facts, heading, hint, name, objectLink, relativeTime, section } from '../ui/text.js';
 import { valueBlock, valuePreview } from '../ui/value.js';
@@ -39,15 +40,16 @@ const list = defineScreen({
     /** @type {(topic: Schemas['Topic']) => View} */
     const state = (topic) => {
       const slowest = behind.find((it) => it.topic === topic.name);
-      if (slowest) return [badge('warn', 'behind'), ': ', name(slowest.name), ` by ${lagText(slowest)}`];
-      if (troubled.has(topic.name)) return badge('warn', 'lag or dead letters');
+      const marks = problemBadges(listing.problems, topic.name);
+      if (slowest) return [marks, badge('idle', 'behind'), ': ', name(slowest.name), ` by ${lagText(slowest)}`];
+      if (troubled.has(topic.name)) return marks.length > 0 ? marks : badge('idle', 'behind');
       if (topic.subscriptions === 0) return badge('idle', 'no subscriptions');
       return listing.attention.count === troubled.size && !listing.attention.isPartial && badge('ok', 'caught up');
     };
     return [
       listingHeading('Topics', listing, listSentence(listing, behind, route.params.has('contains'))),
       listingView(listing, route, {
-        attention: 'Lag or dead letters',
+        attention: 'With lag or problems',
         empty: (prefix) => empty('Publish a message to create a topic:', publishRequest(`${prefix}orders`)),
         table: (topics) =>
           table('Topics', topics, (it) => it.name, [
@@ -65,18 +67,19 @@ const list = defineScreen({
 
 const detail = defineScreen({
   async load(reader, { path: [topicName = ''], params }) {
-    /** @type {[Schemas['Topic'] | null, Schemas['SubscriptionPage'] | null]} */
-    const [topic, subscriptions] = await Promise.all([
+    /** @type {[Schemas['Topic'] | null, Schemas['SubscriptionPage'] | null, import('../ui/problems.js').Problems]} */
+    const [topic, subscriptions, problems] = await Promise.all([
       reader.find(path`v1/topics/${topicName}`),
       subscriptionsOf(reader, topicName, params.get('cursor')),
+      loadProblems(reader, { family: 'topics', name: topicName }),
     ]);
-    return { topicName, topic, subscriptions, messages: topic ? await newestMessages(reader, topic) : [] };
+    return { topicName, topic, subscriptions, problems, messages: topic ? await newestMessages(reader, topic) : [] };
   },
 
   dependsOn: (family, changed, _, { topicName }) =>
     family === 'topics' && (changed === null || changed === topicName || isPattern(topicName)),
 
-  view({ topicName, topic, subscriptions, messages }, { route }) {
+  view({ topicName, topic, subscriptions, problems, messages }, { route }) {
     const title = heading(topicName, { parents: [['Topics', href(['topics'])]] });
     if (!topic)
       return [
@@ -96,6 +99,7 @@ const detail = defineScreen({
             ? lagSentence(worst, false)
             : `No subscription ${isComplete ? '' : 'on this page '}is behind.`,
       ),
+      problemPanel(problems),
       facts([
         ['Retained messages', count(topic.messages)],
         ['Size', bytes(topic.bytes)],
@@ -163,7 +167,7 @@ export function screenFor(route) {
 /** @type {(listing: import('../ui/listing.js').Listing<Schemas['Topic']>, behind: Subscription[], isSearch: boolean) => View} */
 function listSentence({ total, attention }, [worst], isSearch) {
   const noun = isSearch ? 'matching topic' : 'topic';
-  const troubled = `${totalText(attention)} ${noun}${attention.count === 1 ? ' has' : 's have'} lag or dead letters.`;
+  const troubled = `${totalText(attention)} ${noun}${attention.count === 1 ? ' has' : 's have'} lag or problems.`;
   if (worst) return [lagSentence(worst, true), attention.count > 1 && ` ${troubled}`];
   if (attention.count > 0) return troubled;
   if (attention.isPartial) return `There are ${totalText(total)} ${noun}s, and not all of them were checked.`;
@@ -230,7 +234,7 @@ function subscriptionTable(subscriptions) {
     {
       label: 'State',
       cell: (it) => [
-        it.lag > 0 ? badge('warn', 'behind') : badge('ok', 'caught up'),
+        it.lag > 0 ? badge('idle', 'behind') : badge('ok', 'caught up'),
         it.gaps > 0 && badge('bad', 'lost messages'),
       ],
     },

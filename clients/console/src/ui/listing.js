@@ -3,6 +3,7 @@
 import { scopes } from '../api/account.js';
 import { pager, searchBox, tabs, toolbar } from './controls.js';
 import { count } from './format.js';
+import { NO_PROBLEMS, loadProblems, problemPanel } from './problems.js';
 import { answer, heading, hint, objectLink, series } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
@@ -20,7 +21,9 @@ import { answer, heading, hint, objectLink, series } from './text.js';
  * @property {string} family
  * @property {string | null} prefix The name prefix that is listed, or `null` if the user may not list any.
  * @property {Item[]} items
- * @property {Item[]} troubled The first objects that need attention. On the first page, `items` starts with them.
+ * @property {Item[]} troubled The first objects that the `attention` filter selects, those with the worst problems
+ *   first. On the first page, `items` starts with them.
+ * @property {import('./problems.js').Problems} problems
  * @property {string | null | undefined} next The cursor of the next page.
  * @property {Total} total
  * @property {Total} attention
@@ -75,7 +78,8 @@ async function countAll(reader, path, params) {
 export async function loadListing(reader, route, family, extra) {
   const none = { count: 0, isPartial: false };
   const prefix = route.params.get('prefix') ?? listable(family).prefixes[0] ?? null;
-  if (prefix === null) return { family, prefix, items: [], troubled: [], next: null, total: none, attention: none };
+  if (prefix === null)
+    return { family, prefix, items: [], troubled: [], problems: NO_PROBLEMS, next: null, total: none, attention: none };
 
   const path = `v1/${family}`;
   const filter = { prefix: prefix || null, contains: route.params.get('contains') };
@@ -89,6 +93,16 @@ export async function loadListing(reader, route, family, extra) {
   const shownPage =
     onlyTroubled && !cursor ? troubledPage : scan(reader, path, { ...paged, attention: onlyTroubled, cursor });
   const [troubled, shown, total] = await Promise.all([troubledPage, shownPage, countAll(reader, path, filter)]);
+  // Every object with a problem passes the filter, so a list that has none needs no further request.
+  reader.dependsOnTime ||= !NEVER_TROUBLED.has(family);
+  const mayHaveProblems = troubled.items.length > 0 || troubled.next_cursor;
+  const problems = mayHaveProblems ? await loadProblems(reader, { family, prefix: filter.prefix }) : NO_PROBLEMS;
+  /** @type {(item: Item) => number} */
+  const rank = (item) => {
+    const index = problems.items.findIndex((it) => it.name === (item.id ?? item.name));
+    return index < 0 ? problems.items.length : index;
+  };
+  troubled.items.sort((a, b) => rank(a) - rank(b));
   const attention = troubled.next_cursor
     ? await countAll(reader, path, { ...filter, attention: true })
     : { count: troubled.items.length, isPartial: false };
@@ -96,7 +110,7 @@ export async function loadListing(reader, route, family, extra) {
   const first = cursor ? [] : troubled.items;
   const listed = new Set(first.map((item) => item.id ?? item.name));
   const items = [...first, ...shown.items.filter((item) => !listed.has(item.id ?? item.name))];
-  return { family, prefix, items, troubled: troubled.items, next: shown.next_cursor, total, attention };
+  return { family, prefix, items, troubled: troubled.items, problems, next: shown.next_cursor, total, attention };
 }
 
 /** The server filters the list of sessions itself. @type {(family: string) => { prefixes: string[], names: string[] }} */
@@ -148,6 +162,7 @@ export function listingView(listing, route, parts) {
   const isFiltered = contains !== null || route.params.has('show') || route.params.has('cursor');
   const nothing = next ? 'Nothing matches among the objects searched so far.' : 'Nothing matches.';
   return [
+    contains === null && problemPanel(listing.problems),
     toolbar(
       searchBox(route, 'contains', `Search ${family}`),
       parts.attention !== null &&

@@ -9,13 +9,23 @@ import { clockTime, duration, elapsed, shorten } from './format.js';
 
 /** Control characters, zero-width spaces and byte-order marks, which would make different names look the same. */
 const INVISIBLE = /[\p{Cc}\u00ad\u200b\u2028\u2029\u2060\ufeff]/gu;
+/** The spaces that a browser does not draw. */
+const UNSEEN_SPACES = /^ +| {2,}| $/g;
 
 /**
  * Shows a name or other short text that a user chose. It cannot affect the text around it, and is shortened.
  * @type {(text: string, limit?: number) => View}
  */
 export function name(text, limit = 80) {
-  return h('bdi', { title: text.length > limit && shorten(text, 1000) }, reveal(shorten(text, limit), INVISIBLE));
+  const shown = shorten(text, limit).replace(UNSEEN_SPACES, (spaces) => '␣'.repeat(spaces.length));
+  return h('bdi', { title: text.length > limit && shorten(text, 1000) }, reveal(shown, INVISIBLE));
+}
+
+/** Like {@link name}, for text such as a stack trace, whose lines and indentation are kept. @type {(text: string, limit?: number) => View} */
+export function prose(text, limit = 80) {
+  const lines = shorten(text.trimEnd(), limit).split(/\r?\n/);
+  const shown = lines.map((line) => reveal(line.replaceAll('\t', '    '), INVISIBLE)).join('\n');
+  return h('bdi.prose', { title: text.length > limit && shorten(text, 1000) }, shown);
 }
 
 /**

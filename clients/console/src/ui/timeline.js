@@ -5,7 +5,7 @@ import { h } from './dom.js';
 import { bytes, clockTime } from './format.js';
 import { scan } from './listing.js';
 import { table } from './table.js';
-import { badge, hint, name, objectLink, ownerLink, section } from './text.js';
+import { badge, hint, name, objectLink, ownerLink, prose, section } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../api/http.js').Schemas['HistoryEvent']} PastEvent */
@@ -105,7 +105,7 @@ function details(event) {
     event.family !== 'sessions' && (event.family !== 'services' || event.owner) && ownerLink(event),
     event.status && word(event.status),
     event.cause !== event.op && event.cause && word(event.cause),
-    event.reason && ['“', name(event.reason, 200), '”'],
+    event.reason && ['“', prose(event.reason, 200), '”'],
     event.token && `${HAS_GENERATIONS.has(event.family) ? 'generation' : 'token'} ${event.token}`,
     typeof event.size === 'number' && bytes(event.size),
   ];

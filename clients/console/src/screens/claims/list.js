@@ -4,8 +4,10 @@ import { defineScreen } from '../../live/visit.js';
 import { empty } from '../../ui/command.js';
 import { count } from '../../ui/format.js';
 import { listingHeading, listingView, loadListing, totalText } from '../../ui/listing.js';
+import { problemBadges } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { age, objectLink, ownerLink } from '../../ui/text.js';
+import { etcdHint } from './etcd.js';
 import { nameClaims } from './names.js';
 import { holderNames, sentence, stateBadge } from './sentence.js';
 import { NOUNS, claimsOf } from './state.js';
@@ -33,8 +35,9 @@ export function listScreen(kind) {
       listingView(listing, route, {
         attention: kind.attention.label,
         empty: (prefix) => empty(kind.example.sentence, kind.example.request(prefix + kind.example.name)),
-        table: (items) => claimsTable(kind, items.map(claimsOf)),
+        table: (items) => claimsTable(kind, items.map(claimsOf), listing),
       }),
+      etcdHint(kind.family),
     ],
   });
 }
@@ -63,12 +66,14 @@ function longestWait(objects) {
   return objects.sort((a, b) => start(a) - start(b))[0];
 }
 
-/** @type {(kind: Kind, rows: Claims[]) => View} */
-function claimsTable(kind, rows) {
+/** @type {(kind: Kind, rows: Claims[], listing: Listing) => View} */
+function claimsTable(kind, rows, { problems }) {
   const { holder, heldFor, waiters } = kind.labels;
+  /** @type {(claims: Claims) => View} */
+  const state = (claims) => problemBadges(problems, claims.name)[0] ?? stateBadge(claims);
   return table(kind.title, rows, (it) => it.name, [
     { label: kind.labels.object, cell: (it) => objectLink(it.family, it.name) },
-    { label: 'State', kind: 'tight', cell: stateBadge },
+    { label: 'State', kind: 'tight', cell: state },
     ...kind.columns,
     { label: holder, cell: (it) => holderNames(it, 2) },
     { label: heldFor, kind: 'number', cell: ({ holders: [first] }) => first && age(first.since) },

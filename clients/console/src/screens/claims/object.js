@@ -5,10 +5,12 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { h } from '../../ui/dom.js';
 import { count } from '../../ui/format.js';
+import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { age, answer, badge, button, heading, hint, name, ownerLink, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { chainSection } from './chain.js';
+import { affectsEtcdClaim, etcdHint, etcdWarning, isClaimedThroughEtcd } from './etcd.js';
 import { nameClaims } from './names.js';
 import { firstRows } from './rows.js';
 import { sentence } from './sentence.js';
@@ -31,19 +33,19 @@ export function objectScreen(kind) {
 
     async load(reader, route) {
       const object = { family: kind.family, name: route.path.join('/') };
-      const [claims, history] = await Promise.all([readClaims(reader, 'find', object), loadHistory(reader, object)]);
+      const [claims, history, problems, isEtcdClaim] = await Promise.all([readClaims(reader, 'find', object), loadHistory(reader, object), loadProblems(reader, object), isClaimedThroughEtcd(reader, object)]);
       const graph = emptyGraph();
       graph.objects.set(keyOf(object), claims);
       const next = claims?.waiters[0];
       if (next) graph.start = { ...object, session: next.session, position: 1 };
       await followWaits(reader, graph, claims ? chainRoots(claims).map((it) => it.session) : []);
       await nameClaims(reader, [claims]);
-      return { object, claims, history, graph };
+      return { object, claims, history, graph, problems, isEtcdClaim };
     },
 
-    dependsOn: (family, changed, _, { graph }) => affectsGraph(graph, family, changed),
+    dependsOn: (family, changed, _, { object, graph }) => affectsGraph(graph, family, changed) || affectsEtcdClaim(object, family, changed),
 
-    view({ object, claims, history, graph }, context) {
+    view({ object, claims, history, graph, problems, isEtcdClaim }, context) {
       const isUnused = !claims || (claims.holders.length + claims.waiting === 0 && !claims.lock?.closed_until);
       return [
         heading(object.name, {
@@ -51,6 +53,8 @@ export function objectScreen(kind) {
           actions: claims && actionButton(kind, claims, context),
         }),
         answer(claims ? sentence(claims, name(object.name)) : [name(object.name), kind.absent]),
+        problemPanel(problems),
+        isEtcdClaim && etcdWarning(object),
         h('div', { role: 'status' }, context.local.result),
         claims && kind.details(claims),
         isUnused && !claims?.semaphore && empty(kind.example.sentence, kind.example.request(object.name)),
@@ -59,6 +63,7 @@ export function objectScreen(kind) {
           holdersSection(kind, claims, graph, context),
           waitersSection(claims, context),
         ],
+        isEtcdClaim === null && etcdHint(object.family),
         recentEvents(history, object),
       ];
     },

@@ -58,10 +58,9 @@ function holding(claims) {
 
 /** @type {(claims: Claims) => View} */
 export function stateBadge({ lock, semaphore, election, holders, waiting }) {
-  if (election) return holders.length > 0 ? badge('ok', 'has a leader') : badge('warn', 'no leader');
-  if (holders.some((it) => it.overdue)) return badge('bad', 'overdue');
-  if (lock?.closed_until) return badge('warn', 'delayed');
-  if (waiting > 0) return badge('warn', 'contended');
+  if (election) return holders.length > 0 ? badge('ok', 'has a leader') : badge('idle', 'no leader');
+  if (lock?.closed_until) return badge('idle', 'delayed');
+  if (waiting > 0) return badge('idle', 'contended');
   if (holders.length === 0) return badge('idle', 'free');
   if (semaphore) return badge('ok', semaphore.free > 0 ? 'in use' : 'full');
   return badge('ok', isShared(holders[0]) ? 'shared' : 'held');

@@ -6,6 +6,7 @@ import { h } from '../../ui/dom.js';
 import { answer, button, hint, name, notice, objectLink, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
 import { SLASH, folderHref, keyHeading, keyHref, keyOf, labelOf } from './address.js';
+import { deleteKey } from './delete.js';
 import { entryDiff } from './diff-view.js';
 import {
   EDITABLE_BYTES,
@@ -75,7 +76,7 @@ function isOutdated({ base }, current) {
 }
 
 /** @type {(data: Data, context: Context) => View} */
-function reading(data, { route, local, redraw }) {
+function reading(data, { route, local, redraw, reload }) {
   const { key, entry, history, lastDiff, obstacle } = data;
   const edit = () => {
     local.draft = startDraft(entry);
@@ -88,6 +89,7 @@ function reading(data, { route, local, redraw }) {
     keyHeading(key, [
       button('Versions', () => location.assign(keyHref(key, { versions: true }))),
       entry && downloadButton(key, entry),
+      entry && may('write', 'kv', labelOf(key)) && button('Delete', () => deleteKey(key, entry).then(reload), 'danger'),
       isEditable && button(entry ? 'Edit' : 'Create', edit, 'primary'),
     ]),
     answer(stateSentence(data)),

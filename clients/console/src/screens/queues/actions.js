@@ -1,7 +1,8 @@
 // The writes that the Queues screens offer. Each resolves to a notice of what happened, or to `null` if nothing did.
 
 import { may } from '../../api/account.js';
-import { path } from '../../api/http.js';
+import { ApiError, path } from '../../api/http.js';
+import { Reader } from '../../api/reader.js';
 import { setParams } from '../../router.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
@@ -109,6 +110,36 @@ function retried(responses) {
     `Retried ${plural(moved, 'dead letter')}.`,
     skipped.length > 0 && [` Skipped ${count(skipped.length)}: `, reasons, '.'],
   );
+}
+
+/** @type {(holder: string, message: Message) => boolean} */
+export function mayRequeue(holder, { state }) {
+  return state === 'in_flight' && may('write', 'queues', holder);
+}
+
+/** Ends the delivery that was shown, and no later one. @type {(holder: string, shown: Message) => Promise<View>} */
+export async function requeue(holder, { id, since }) {
+  const ended = notice('warn', `Nothing was requeued, because that delivery of message ${id} has already ended.`);
+  /** @type {Message | null} */
+  let current;
+  try {
+    const reader = new Reader(new AbortController().signal, false);
+    current = await reader.find(path`v1/queues/${holder}/messages/${id}`, { with_receipt: true });
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    return notice('bad', `Nothing was requeued: ${error.message}`);
+  }
+  const receipt = current?.since === since && current?.receipt;
+  if (!receipt) return ended;
+  const outcome = await confirmAction({
+    title: `Requeue the message ${id}?`,
+    detail:
+      'It is delivered again at once, and this delivery does not count as failed. Its current consumer can no longer acknowledge it, but is not stopped, so the job may run twice.',
+    label: 'Requeue',
+    requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/nack`, params: { receipt, count: 'false', delay: '0s' } }],
+    handles: ['receipt_stale'],
+  });
+  return outcome && (outcome.error ? ended : notice('ok', `Requeued message ${id}.`));
 }
 
 /** @type {(holder: string, messages: Message[]) => Promise<View>} */

@@ -9,7 +9,14 @@ import { isDeadLetterName } from './reads.js';
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {import('./reads.js').Queue} Queue */
 /** @typedef {import('../../ui/dom.js').View} View */
-/** `label` fits in a table, and `sentence` follows the queue's name. @typedef {{ tone: import('../../ui/text.js').Tone, label: string, sentence: View }} Finding */
+/**
+ * A part of a queue's state. It is never a warning, because the server decides when a state has become a problem.
+ * @typedef {object} Finding
+ * @property {'ok' | 'idle'} tone
+ * @property {boolean} [isObstacle] Whether the state lasts until a user or a client acts.
+ * @property {string} label Fits in a table.
+ * @property {View} sentence Follows the queue's name.
+ */
 
 /** The server lists at most this many of a generation's missing items. */
 const LISTED_MISSING = 100;
@@ -20,14 +27,9 @@ export function diagnose(queue) {
   /** @type {(Finding | false | null)[]} */
   const candidates = [
     config.paused && {
-      tone: 'warn',
+      tone: 'idle', isObstacle: true,
       label: 'paused',
       sentence: `is paused${length > 0 ? ` with ${plural(length, 'message')}` : ''}, and delivers nothing until it is resumed.`,
-    },
-    queue.overdue_since !== undefined && {
-      tone: 'warn',
-      label: 'overdue delivery',
-      sentence: 'has had a message in flight for over ten visibility timeouts. Its handler may be stuck.',
     },
     !config.paused && ready > 0 && readyFinding(queue),
     ready === 0 &&
@@ -45,7 +47,7 @@ export function diagnose(queue) {
     ...barrierFindings(queue),
     config.max_length !== undefined &&
       length >= config.max_length && {
-        tone: 'bad',
+        tone: 'idle', isObstacle: true,
         label: 'full',
         sentence: `is full. ${config.overflow === 'reject' ? 'New messages are rejected' : 'A new message displaces the oldest'}.`,
       },
@@ -63,15 +65,15 @@ export function diagnose(queue) {
 
 /** @type {(queue: Queue) => Finding} */
 function readyFinding(queue) {
-  const { tone, label, sentence } = whyNotDelivered(queue);
+  const { label, sentence, ...rest } = whyNotDelivered(queue);
   if (isDeadLetterName(queue.name) && label === 'no consumer') {
     return {
-      tone: 'warn',
+      tone: 'idle', isObstacle: true,
       label: 'dead-letter queue',
       sentence: `holds ${plural(queue.ready, 'dead letter')}, which no consumer is reading.`,
     };
   }
-  return { tone, label, sentence: [`has ${plural(queue.ready, 'message')} ready, `, sentence, '.'] };
+  return { ...rest, label, sentence: [`has ${plural(queue.ready, 'message')} ready, `, sentence, '.'] };
 }
 
 /** Explains why the ready messages of a queue that is not paused stay ready. The clause follows "is ready, ". @type {(queue: Queue) => Finding} */
@@ -105,7 +107,7 @@ export function whyNotDelivered(queue) {
     ];
     return inFlight > 0
       ? { tone: 'idle', label: 'active consumer busy', sentence }
-      : { tone: 'warn', label: 'active consumer idle', sentence };
+      : { tone: 'idle', isObstacle: true, label: 'active consumer idle', sentence };
   }
   if (waiting > 0)
     return {
@@ -119,7 +121,7 @@ export function whyNotDelivered(queue) {
       label: 'consumers busy',
       sentence: `but no consumer is free: ${plural(inFlight, 'message is', 'messages are')} in flight`,
     };
-  return { tone: 'warn', label: 'no consumer', sentence: 'but no consumer is waiting or working' };
+  return { tone: 'idle', isObstacle: true, label: 'no consumer', sentence: 'but no consumer is waiting or working' };
 }
 
 /** @type {(queue: Queue) => (Finding | false)[]} */
@@ -147,7 +149,8 @@ function barrierFindings({ config: { barrier }, filling, draining, generations_w
         sentence: `still holds ${plural(released, 'item')} of earlier generations.`,
       },
     {
-      tone: isBroken ? 'warn' : 'idle',
+      tone: 'idle',
+      isObstacle: isBroken,
       label: (isBroken ? 'broken, now ' : '') + progress(barrier, filling),
       sentence: ['is collecting ', fillingSentence(barrier, filling)],
     },

@@ -1,7 +1,7 @@
 // Explains in a sentence why one message is not being processed, or what became of it.
 
 import { count, clockTime, plural } from '../../ui/format.js';
-import { age, name, objectLink, ownerLink, relativeTime } from '../../ui/text.js';
+import { age, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { fillingSentence, whyNotDelivered } from './diagnosis.js';
 import { deathReason, messageLink } from './message-table.js';
 import { findMessages } from './reads.js';
@@ -97,7 +97,7 @@ function stateClause(message, queue) {
   if (state !== 'delayed' || !until) return `is in the state ${state}.`;
   const failure = deliveries > 0 && [
     ` after ${plural(deliveries, 'failed delivery', 'failed deliveries')}`,
-    reason && [': “', name(reason, 200), '”'],
+    reason && [': “', prose(reason, 200), '”'],
   ];
   return [`is delayed until ${clockTime(until)} (`, relativeTime(until), ')', failure, '.'];
 }

@@ -6,9 +6,11 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
-import { listingHeading, listingView, loadListing, totalText } from '../../ui/listing.js';
+import { listingHeading, listingView, loadListing } from '../../ui/listing.js';
+import { labelOf, problemBadges, problemsOf } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { age, badge, objectLink } from '../../ui/text.js';
+import { backlogBar, backlogLegend, backlogSize } from './backlog.js';
 import { deadSentence, diagnose, missingItems } from './diagnosis.js';
 import { isDeadLetterName } from './reads.js';
 
@@ -28,17 +30,11 @@ export const listScreen = defineScreen({
         ? 'There are no queues.'
         : `No queue ${isComplete ? '' : 'on this page '}is stuck.`;
     return [
-      listingHeading(
-        'Queues',
-        listing,
-        worstSentence(listing.items) ?? calm,
-        listing.attention.count > 1 &&
-          ` In all, ${totalText(listing.attention)} queues are paused, are broken or have dead letters.`,
-      ),
+      listingHeading('Queues', listing, worstSentence(listing) ?? calm),
       listingView(listing, route, {
-        attention: 'Paused, broken or dead letters',
+        attention: 'With problems or paused',
         empty: (prefix) => empty('Send a message to create a queue:', sendRequest(`${prefix}mail`)),
-        table: queueTable,
+        table: (queues) => [queueTable(queues, listing.problems), backlogLegend()],
       }),
     ];
   },
@@ -49,15 +45,20 @@ export function sendRequest(queueName) {
   return { method: 'POST', path: path`v1/queues/${queueName}/messages`, body: 'hello' };
 }
 
-/** Prefers a queue that is stuck, then dead letters, then a barrier that holds items. @type {(queues: Queue[]) => View} */
-function worstSentence(queues) {
+/**
+ * Prefers the worst problem, then a queue that is held up, then dead letters, then a barrier that holds items.
+ * @type {(listing: import('../../ui/listing.js').Listing<Queue>) => View}
+ */
+function worstSentence({ items, problems }) {
+  const worst = items.find((it) => it.name === problems.items[0]?.name);
+  const queues = worst ? [worst] : items;
   const troubles = queues.flatMap((queue) => {
-    const finding = diagnose(queue).find(({ tone }) => tone === 'warn' || tone === 'bad');
+    const finding = diagnose(queue).find((it) => it.isObstacle);
     return finding ? [{ queue, finding }] : [];
   });
   const dying = queues.find((it) => it.dead > 0);
   const stuck = troubles.find(({ queue }) => !dying || !isDeadLetterName(queue.name));
-  const queue = stuck?.queue ?? dying ?? queues.find((it) => it.filling?.items);
+  const queue = worst ?? stuck?.queue ?? dying ?? queues.find((it) => it.filling?.items);
   if (!queue) return null;
   const { sentence } = stuck?.finding ?? diagnose(queue)[0];
   const dead =
@@ -66,13 +67,18 @@ function worstSentence(queues) {
   return [objectLink('queues', queue.name), ' ', sentence, dead && [' ', dead]];
 }
 
-/** @type {(queues: Queue[]) => View} */
-function queueTable(queues) {
+/** @type {(queues: Queue[], problems: import('../../ui/problems.js').Problems) => View} */
+function queueTable(queues, problems) {
+  const scale = Math.max(...queues.map(backlogSize));
   /** @type {(queue: Queue) => View} */
   const state = (queue) => {
     const missing = queue.filling && missingItems(queue.filling);
+    const labels = problemsOf(problems, queue.name).map(labelOf);
+    const isShown = (/** @type {import('./diagnosis.js').Finding} */ it) =>
+      labels.length === 0 || (it.tone !== 'ok' && !labels.includes(it.label));
     return [
-      diagnose(queue).map(({ tone, label }, index) => [index > 0 && ' ', badge(tone, label)]),
+      problemBadges(problems, queue.name),
+      diagnose(queue).filter(isShown).map(({ tone, label }, index) => [index > 0 && ' ', badge(tone, label)]),
       missing && [', ', missing],
     ];
   };
@@ -88,6 +94,7 @@ function queueTable(queues) {
   return table('Queues', queues, (it) => it.name, [
     { label: 'Queue', cell: (it) => objectLink('queues', it.name) },
     { label: 'State', kind: 'wide', cell: state },
+    { label: 'Backlog', kind: 'tight', cell: (it) => backlogBar(it, scale) },
     { label: 'Messages', kind: 'number', cell: (it) => count(it.length) },
     { label: 'Ready', kind: 'number', cell: (it) => count(it.ready) },
     { label: 'In flight', kind: 'number', cell: (it) => count(it.in_flight) },

@@ -5,9 +5,9 @@ import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
 import { table } from '../../ui/table.js';
-import { age, badge, button, name, objectLink, ownerLink, relativeTime } from '../../ui/text.js';
+import { age, badge, button, name, objectLink, ownerLink, prose, relativeTime } from '../../ui/text.js';
 import { valuePreview } from '../../ui/value.js';
-import { mayRetry, perform, remove, retry } from './actions.js';
+import { mayRequeue, mayRetry, perform, remove, requeue, retry } from './actions.js';
 
 /** @typedef {import('./actions.js').Message} Message */
 /** @typedef {import('../../ui/dom.js').View} View */
@@ -34,7 +34,7 @@ const WAITS = new Map([
 
 /** The reason for a dead letter, for use in a sentence. @type {(reason: string) => View} */
 export function deathReason(reason) {
-  return DEATHS.get(reason) ?? ['“', name(reason, 200), '”'];
+  return DEATHS.get(reason) ?? ['“', prose(reason, 200), '”'];
 }
 
 /** @type {(queueName: string, id: string) => View} */
@@ -49,7 +49,7 @@ function stateCell(message) {
   if (state === 'in_flight')
     return [badge('ok', 'in flight'), holder && [' with ', holder], since && [' for ', age(since)]];
   if (state === 'delayed') return [badge('idle', 'delayed'), until && [', due ', relativeTime(until)]];
-  return badge(state === 'blocked' ? 'warn' : 'idle', state);
+  return badge('idle', state);
 }
 
 /**
@@ -86,6 +86,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
   /** @type {(message: Message) => View} */
   const rowButtons = (message) => [
     mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message]))),
+    mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
     mayDelete && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
   ];
 
@@ -132,7 +133,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some(groupOf) && { label: 'Group', cell: (it) => groupOf(it) && name(groupOf(it) ?? '', 40) },
       some((it) => it.dead ?? it.reason) && {
         label: areDead ? 'Reason' : 'Last failure',
-        cell: ({ dead, reason }) => (dead ? (DEATHS.get(dead.reason) ?? name(dead.reason)) : reason && name(reason)),
+        cell: ({ dead, reason }) => (dead ? (DEATHS.get(dead.reason) ?? prose(dead.reason)) : reason && prose(reason)),
       },
       {
         label: 'Value',
@@ -146,7 +147,7 @@ export function messageTable(label, holder, messages, context, moreButtons) {
       some((it) => it.priority) && { label: 'Priority', kind: 'number', cell: (it) => it.priority ?? 0 },
       { label: 'Deliveries', kind: 'number', cell: (it) => count((it.dead ?? it).deliveries) },
       { label: areDead ? 'Dead for' : 'Age', kind: 'number', cell: (it) => age(it.sent) },
-      isSelectable && { label: 'Actions', kind: 'actions', cell: rowButtons },
+      (isSelectable || some((it) => mayRequeue(holder, it))) && { label: 'Actions', kind: 'actions', cell: rowButtons },
     ]),
   ];
 }

@@ -5,10 +5,10 @@ import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { bytes, count } from '../../ui/format.js';
-import { answer, button, facts, heading, name, objectLink, relativeTime, section } from '../../ui/text.js';
+import { answer, button, facts, heading, name, objectLink, prose, relativeTime, section } from '../../ui/text.js';
 import { loadHistory, recentEvents } from '../../ui/timeline.js';
 import { valueBlock } from '../../ui/value.js';
-import { mayRetry, perform, remove, resultView, retry } from './actions.js';
+import { mayRequeue, mayRetry, perform, remove, requeue, resultView, retry } from './actions.js';
 import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
 import { messageLink } from './message-table.js';
 import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
@@ -41,7 +41,7 @@ export const messageScreen = defineScreen({
       loadHistory(reader, filter),
       own && isLive(own) ? loadAhead(reader, queueName, own) : {},
     ]);
-    const isSearched = state.dead === 0 || (letters !== null && !letters.next_cursor);
+    const isSearched = (state.dead === 0 && !state.isDeadUnknown) || (letters !== null && !letters.next_cursor);
     return { ...state, id, message, holder: (!own && state.deadName) || queueName, isSearched, ahead, history, filter };
   },
 
@@ -51,6 +51,7 @@ export const messageScreen = defineScreen({
     const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
     const actions = message && [
       mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message])), 'primary'),
+      mayRequeue(holder, message) && button('Requeue', () => perform(context, requeue(holder, message))),
       may('purge', 'queues', holder) && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
     ];
     return [
@@ -93,7 +94,7 @@ function messageFacts(message, holder, maxDeliveries) {
     ['Priority', priority],
     ['Generation', message.generation],
     ['Expires', expires && relativeTime(expires)],
-    ['Last failure', reason && name(reason, 1000)],
+    ['Last failure', reason && prose(reason, 1000)],
     ['Size', bytes(message.value_size ?? 0)],
     ['Content type', message.content_type && name(message.content_type)],
     [

@@ -7,6 +7,7 @@ import { empty } from '../../ui/command.js';
 import { pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { bytes, clockTime, count, duration, plural } from '../../ui/format.js';
+import { loadProblems, problemPanel } from '../../ui/problems.js';
 import {
   age,
   answer,
@@ -21,6 +22,7 @@ import {
   series,
 } from '../../ui/text.js';
 import { perform, resultView, retryAll, setPaused } from './actions.js';
+import { backlogBar, backlogSize } from './backlog.js';
 import { deadSentence, diagnose } from './diagnosis.js';
 import { sendRequest } from './list.js';
 import { messageLink, messageTable } from './message-table.js';
@@ -60,7 +62,8 @@ export const queueScreen = defineScreen({
   local: () => ({ result: null, selected: new Set(), samples: [] }),
 
   async load(reader, { path: [queueName], params }, local) {
-    const state = await readQueue(reader, queueName);
+    const [queueState, problems] = await Promise.all([readQueue(reader, queueName), loadProblems(reader, { family: 'queues', name: queueName })]);
+    const state = { ...queueState, problems };
     local.samples = addSample(local.samples, state.queue?.totals, performance.now());
     const [id, shown, cursor] = ['id', 'state', 'cursor'].map((it) => params.get(it));
     if (id && !isMessageId(id)) return { ...state, messages: null, letters: null };
@@ -79,7 +82,7 @@ export const queueScreen = defineScreen({
   dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
 
   view(data, context) {
-    const { queueName, queue, dead, messages, letters } = data;
+    const { queueName, queue, dead, isDeadUnknown, deadName, problems, messages, letters } = data;
     const { route, local } = context;
     const isPaused = queue?.config.paused;
     const pause =
@@ -92,12 +95,13 @@ export const queueScreen = defineScreen({
     const shown = route.params.get('state');
     return [
       heading(queueName, { parents: [['Queues', href(['queues'])]], actions: pause }),
-      answer(name(queueName), ' ', main?.sentence ?? absence, dead > 0 && [' ', deadSentence(data)]),
+      answer(name(queueName), ' ', main?.sentence ?? absence, dead > 0 && [' ', deadSentence(data)], isDeadUnknown && [' You may not read its dead letters in ', name(deadName ?? ''), '.']),
       h(
         'p.findings',
         null,
         others.map(({ sentence }) => ['It ', sentence, ' ']),
       ),
+      problemPanel(problems),
       queue && throughput(queue, local.samples),
       resultView(local),
       filters(data, route),
@@ -110,7 +114,8 @@ export const queueScreen = defineScreen({
 });
 
 /** @type {(queue: Queue, samples: Sample[]) => View} */
-function throughput({ totals, dropped, oldest, bytes: size, consumers = [], waiting, configured }, samples) {
+function throughput(queue, samples) {
+  const { totals, dropped, oldest, bytes: size, consumers = [], waiting, configured } = queue;
   const now = performance.now();
   /** @type {[string, View][]} */
   const sums = TOTALS.map(([total, label]) => {
@@ -127,6 +132,7 @@ function throughput({ totals, dropped, oldest, bytes: size, consumers = [], wait
   const span = rate(samples, 'sent', now)?.span;
   return [
     facts([
+      ['Backlog', backlogSize(queue) > 0 && backlogBar(queue, backlogSize(queue))],
       ...sums,
       ['Dropped', dropped && count(dropped)],
       ['Oldest message', oldest && age(oldest)],
@@ -148,7 +154,7 @@ function throughput({ totals, dropped, oldest, bytes: size, consumers = [], wait
 }
 
 /** @type {(state: QueueState, route: Route) => View} */
-function filters({ queueName, queue, deadName, dead }, route) {
+function filters({ queueName, queue, deadName, dead, isDeadUnknown }, route) {
   const [id, shown] = [route.params.get('id'), route.params.get('state')];
   const states = STATES.filter(
     ([state]) =>
@@ -156,7 +162,7 @@ function filters({ queueName, queue, deadName, dead }, route) {
   );
   /** @type {[string, string][]} */
   const choices = states.map(([state, label]) => [state, `${label} (${count(queue?.[state] ?? 0)})`]);
-  if (deadName !== null) choices.push(['dead', `Dead letters (${count(dead)})`]);
+  if (deadName !== null) choices.push(['dead', `Dead letters (${isDeadUnknown ? 'not permitted' : count(dead)})`]);
   return [
     h(
       'div.message-filters.toolbar',
@@ -224,9 +230,9 @@ function messageSection({ queueName, queue }, page, context) {
 
 /** @type {(state: QueueState, page: Messages | null, context: Context) => View} */
 function deadSection(state, page, context) {
-  const { queueName, deadName, dead } = state;
+  const { queueName, deadName, dead, isDeadUnknown } = state;
   const { route } = context;
-  if (deadName === null || dead === 0) return section('Dead letters', hint('There are no dead letters.'));
+  if (deadName === null || (dead === 0 && !isDeadUnknown)) return section('Dead letters', hint('There are no dead letters.'));
   if (!hasReadableDeadLetters(state))
     return section('Dead letters', hint('You may not read ', name(deadName), ', which holds them.'));
   // With a dead-letter queue's name in the path, a redrive would move that queue's own messages.

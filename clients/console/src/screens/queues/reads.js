@@ -13,7 +13,8 @@ import { scan } from '../../ui/listing.js';
  * @property {string} queueName
  * @property {Queue | null} queue An unconfigured queue does not exist while it is empty, but may have dead letters.
  * @property {string | null} deadName The name of the dead-letter queue, if there is one.
- * @property {number} dead The number of messages in it.
+ * @property {number} dead The number of messages in it, as far as it is known.
+ * @property {boolean} [isDeadUnknown] The user may not read it, and the queue does not exist to report its length.
  */
 
 const DEAD_SUFFIX = '.dead';
@@ -37,10 +38,10 @@ export async function readQueue(reader, queueName) {
     return { queueName, queue, deadName: queue.dead_letter ?? null, dead: queue.dead };
   }
   const deadName = isDeadLetterName(queueName) ? null : queueName + DEAD_SUFFIX;
+  const isDeadUnknown = deadName !== null && !may('read', 'queues', deadName);
   /** @type {Queue | null} */
-  const letters =
-    deadName !== null && may('read', 'queues', deadName) ? await reader.find(path`v1/queues/${deadName}`) : null;
-  return { queueName, queue, deadName, dead: letters?.length ?? 0 };
+  const letters = deadName !== null && !isDeadUnknown ? await reader.find(path`v1/queues/${deadName}`) : null;
+  return { queueName, queue, deadName, dead: letters?.length ?? 0, isDeadUnknown };
 }
 
 /** @type {(reader: Reader, queue: Queue) => Promise<string | null | undefined>} */

@@ -4,6 +4,7 @@ import { path } from '../../api/http.js';
 import { defineScreen } from '../../live/visit.js';
 import { empty } from '../../ui/command.js';
 import { listingHeading, listingView, loadListing, totalText } from '../../ui/listing.js';
+import { problemBadges } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { objectLink, relativeTime } from '../../ui/text.js';
 import { dueTime, runBadge, stateBadge, statusSentence, target, timing } from './status.js';
@@ -23,7 +24,7 @@ export const listScreen = defineScreen({
     listingView(listing, route, {
       attention: 'Blocked, stuck, failed or missed',
       empty: (prefix) => empty('Create a schedule:', createRequest(`${prefix}nightly`)),
-      table: scheduleTable,
+      table: (schedules) => scheduleTable(schedules, listing),
     }),
   ],
 });
@@ -36,7 +37,7 @@ export function createRequest(scheduleName) {
 /** @type {(listing: Listing, isSearch: boolean) => View} */
 function listSentence({ troubled, total, attention }, isSearch) {
   const noun = isSearch ? 'matching schedule' : 'schedule';
-  const worst = troubled.find((it) => it.blocked) ?? troubled.at(0);
+  const worst = troubled.at(0);
   if (worst) {
     const all = attention.count > 1 && ` In all, ${totalText(attention)} ${noun}s need attention.`;
     return [objectLink('schedules', worst.name), ' ', statusSentence(worst), all];
@@ -47,11 +48,11 @@ function listSentence({ troubled, total, attention }, isSearch) {
   return `No ${noun} is blocked, or has failed or missed its latest run.`;
 }
 
-/** @type {(schedules: Schedule[]) => View} */
-function scheduleTable(schedules) {
+/** @type {(schedules: Schedule[], listing: Listing) => View} */
+function scheduleTable(schedules, { problems }) {
   return table('Schedules', schedules, (it) => it.name, [
     { label: 'Schedule', cell: (it) => objectLink('schedules', it.name) },
-    { label: 'State', kind: 'tight', cell: stateBadge },
+    { label: 'State', kind: 'tight', cell: (it) => problemBadges(problems, it.name)[0] ?? stateBadge(it) },
     { label: 'Timing', cell: (it) => timing(it.config) },
     { label: 'Target', cell: (it) => target(it.config) },
     {

@@ -7,6 +7,7 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { h } from '../../ui/dom.js';
 import { clockTime, count, duration } from '../../ui/format.js';
+import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import { answer, facts, heading, hint, name, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
@@ -18,13 +19,19 @@ import { dueTime, runBadge, statusSentence, target, timing } from './status.js';
 /** @typedef {import('../../ui/dom.js').View} View */
 
 export const scheduleScreen = defineScreen({
-  /** @type {(reader: import('../../api/reader.js').Reader, route: import('../../router.js').Route) => Promise<Schedule | null>} */
-  load: (reader, { path: [scheduleName] }) => reader.find(path`v1/schedules/${scheduleName}`),
+  async load(reader, { path: [scheduleName] }) {
+    /** @type {[Schedule | null, import('../../ui/problems.js').Problems]} */
+    const [schedule, problems] = await Promise.all([
+      reader.find(path`v1/schedules/${scheduleName}`),
+      loadProblems(reader, { family: 'schedules', name: scheduleName }),
+    ]);
+    return { schedule, problems };
+  },
 
-  dependsOn: (family, changed, route, schedule) =>
+  dependsOn: (family, changed, route, { schedule }) =>
     family === 'schedules' && (changed === null || changed === (schedule?.name ?? route.path[0])),
 
-  view(schedule, { route, reload }) {
+  view({ schedule, problems }, { route, reload }) {
     const [scheduleName] = route.path;
     const title = heading(scheduleName, {
       parents: [['Schedules', href(['schedules'])]],
@@ -38,6 +45,7 @@ export const scheduleScreen = defineScreen({
     return [
       title,
       answer(name(schedule.name), ' ', statusSentence(schedule)),
+      problemPanel(problems),
       facts([
         ['Timing', timing(config)],
         [config.topic ? 'Topic' : 'Queue', target(config)],

@@ -36,7 +36,7 @@ export function runBadge({ state, count: times }) {
 
 /** @type {(schedule: Schedule) => View} */
 export function stateBadge({ paused, blocked, next }) {
-  if (paused) return badge('warn', 'paused');
+  if (paused) return badge('idle', 'paused');
   if (blocked) return badge('bad', 'blocked');
   return next.length > 0 ? badge('ok', 'active') : badge('idle', 'finished');
 }

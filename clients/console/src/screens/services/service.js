@@ -8,6 +8,7 @@ import { empty } from '../../ui/command.js';
 import { searchBox, tabs, toolbar } from '../../ui/controls.js';
 import { h } from '../../ui/dom.js';
 import { count, durationMs, plural } from '../../ui/format.js';
+import { loadProblems, problemPanel } from '../../ui/problems.js';
 import { table } from '../../ui/table.js';
 import {
   answer,
@@ -45,12 +46,13 @@ const loading = {
 
   async load(reader, { path: [serviceName = '', item] }) {
     const filter = { family: 'services', name: serviceName, ...(item && { item }) };
-    /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history']]} */
-    const [service, history] = await Promise.all([
+    /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history'], Data['problems']]} */
+    const [service, history, problems] = await Promise.all([
       reader.find(path`v1/services/${serviceName}`),
       loadHistory(reader, { ...filter, op: SHOWN_EVENTS }),
+      loadProblems(reader, { family: 'services', name: serviceName }),
     ]);
-    return { filter, pool: service && poolOf(service), history };
+    return { filter, pool: service && poolOf(service), history, problems };
   },
 
   dependsOn: (family, changed, _, { filter }) => family === 'services' && (changed === null || changed === filter.name),
@@ -58,9 +60,10 @@ const loading = {
 
 export const serviceScreen = defineScreen({
   ...loading,
-  view: ({ filter, pool, history }, context) => [
+  view: ({ filter, pool, history, problems }, context) => [
     heading(filter.name, { parents: [['Services', href(['services'])]] }),
     answer(pool?.service.items.length ? serviceSentence(pool) : [name(filter.name), ' has no instances.']),
+    problemPanel(problems),
     h('div', { role: 'status' }, context.local.result),
     pool && [scopeNotice(pool), serviceFacts(pool)],
     pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),

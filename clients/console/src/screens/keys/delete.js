@@ -1,0 +1,19 @@
+// Deletes one key, unless it has changed since it was shown.
+
+import { confirmAction } from '../../ui/confirm.js';
+import { hint, name } from '../../ui/text.js';
+import { labelOf } from './address.js';
+
+/** @type {(key: Uint8Array, entry: import('./entry.js').Entry) => Promise<unknown>} */
+export function deleteKey(key, { mod_revision: revision }) {
+  return confirmAction({
+    title: ['Delete the key ', name(labelOf(key)), '?'],
+    detail: [
+      'Its value stays readable in its history until that is compacted. Other keys under this name are kept.',
+      hint(`The delete is rejected if the key has changed since revision ${revision}.`),
+    ],
+    label: 'Delete',
+    isDestructive: true,
+    requests: () => [{ method: 'DELETE', path: 'v1/kv', params: { key, if_match: revision } }],
+  });
+}
