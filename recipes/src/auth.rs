@@ -85,8 +85,8 @@ pub(crate) fn authorize_condition(authorizer: Authorizer<'_>, condition: &Condit
         Condition::LockHeld(name, _) | Condition::LockTokensUpTo(name, _) => (lock::RESOURCE_TYPE, name),
         Condition::PermitsHeld(name, _) => (semaphore::RESOURCE_TYPE, name),
         Condition::IsLeader(name, _) => (election::RESOURCE_TYPE, name),
-        Condition::Counter(name, ..) => (counter::RESOURCE_TYPE, name),
-        Condition::Exists(word, name) => {
+        Condition::Counter { name, .. } => (counter::RESOURCE_TYPE, name),
+        Condition::Exists { resource_type: word, name } => {
             (crate::resource_type_by_name(word).ok_or(StoreRejection::Malformed)?, name)
         }
     };
@@ -158,7 +158,7 @@ impl TypeAuthorizer<'_> {
             }
             Release(it) | Withdraw(it) => self.require_claim(&it.lock, it.session),
             Transfer(it, to) => self.require_transfer(&it.lock, [it.session, *to]),
-            Break(name, _) => self.require_with_read(Verb::Break, name),
+            Break { name, .. } => self.require_with_read(Verb::Break, name),
             Configure(name, _) => self.require_with_read(Verb::Configure, name),
         }
     }
@@ -169,7 +169,7 @@ impl TypeAuthorizer<'_> {
             Acquire(it) => self.require_acquire(&it.semaphore, &it.attach),
             Release(it) | Withdraw(it) => self.require_claim(&it.semaphore, it.session),
             Transfer(it, to) => self.require_transfer(&it.semaphore, [it.session, *to]),
-            Break(name, _) => self.require_with_read(Verb::Break, name),
+            Break { name, .. } => self.require_with_read(Verb::Break, name),
             Configure(name, _) => self.require_with_read(Verb::Configure, name),
         }
     }
@@ -178,7 +178,9 @@ impl TypeAuthorizer<'_> {
         use crate::election::Operation::{Campaign, Proclaim, Resign, Transfer, Withdraw};
         match operation {
             Campaign(it) => self.require_acquire(&it.election, &it.attach),
-            Proclaim(it, ..) | Resign(it, _) | Withdraw(it) => self.require_claim(&it.election, it.session),
+            Proclaim { claim: it, .. } | Resign(it, _) | Withdraw(it) => {
+                self.require_claim(&it.election, it.session)
+            }
             Transfer(it, to) => self.require_transfer(&it.election, [it.session, *to]),
         }
     }
@@ -199,11 +201,11 @@ impl TypeAuthorizer<'_> {
             It::Ack(it) | It::Nack(it, _) | It::Renew(it, _) => {
                 self.require_with_read(Verb::Write, &it.queue)
             }
-            It::Remove(name, _) | It::Purge(name, ..) | It::Delete(name) => {
+            It::Remove(name, _) | It::Purge { queue: name, .. } | It::Delete(name) => {
                 self.require_with_read(Verb::Purge, name)
             }
             // Each dead letter's destination is authorized when the redrive reaches that message.
-            It::Redrive(name, to, ..) | It::RedriveIds(name, to, _) => {
+            It::Redrive { queue: name, to, .. } | It::RedriveIds { queue: name, to, .. } => {
                 self.require(Verb::Read, name)?;
                 to.iter().try_for_each(|to| self.require(Verb::Write, to))?;
                 self.require_with_read(Verb::Write, &queue::dead_letter_source(self.authorizer.view, name))
@@ -212,12 +214,12 @@ impl TypeAuthorizer<'_> {
                 self.require_with_read(Verb::Configure, name)?;
                 config.as_ref().map_or(Ok(()), |config| self.queue_config(name, config))
             }
-            It::ConfigureFlow(name, config, _) => {
+            It::ConfigureFlow { queue: name, config, .. } => {
                 self.require_with_read(Verb::Configure, name)?;
                 self.queue_config(name, config)
             }
             It::Pause(name, _) | It::ChangeFlow(name, _) => self.require_with_read(Verb::Configure, name),
-            It::Transfer(name, from, to) => self.require_transfer(name, [*from, *to]),
+            It::Transfer { queue: name, from, to } => self.require_transfer(name, [*from, *to]),
             It::Control(it) => self.require_with_read(
                 if matches!(it.act, ControlAction::Break(..)) { Verb::Break } else { Verb::Write },
                 &it.queue,
@@ -248,7 +250,7 @@ impl TypeAuthorizer<'_> {
             It::Publish(it) => self.require(Verb::Write, &it.topic),
             It::Configure(name, _) => self.require_with_read(Verb::Configure, name),
             It::Delete(name) => self.require_with_read(Verb::Purge, name),
-            It::Subscribe(name, settings, _) => {
+            It::Subscribe { name, settings, .. } => {
                 // A client that subscribes at every start must not undo the configured settings.
                 let is_other = topic::subscription(self.authorizer.view, name)
                     .is_some_and(|it| it.settings != *settings);
@@ -268,7 +270,7 @@ impl TypeAuthorizer<'_> {
                 self.require_on_subscription(Verb::Write, &it.from)?;
                 self.authorizer.check_attach(&it.attach)
             }
-            It::Settle(name, ..) | It::Ack(name, _) => self.require_on_subscription(Verb::Write, name),
+            It::Settle { name, .. } | It::Ack(name, _) => self.require_on_subscription(Verb::Write, name),
             It::Seek(name, _) => self.require_on_subscription(Verb::Configure, name),
             It::Unsubscribe(name) => self.require_on_subscription(Verb::Purge, name),
         }
@@ -340,15 +342,15 @@ impl TypeAuthorizer<'_> {
     fn schedule(self, operation: &schedule::Operation) -> AuthResult {
         use crate::schedule::Operation::{Delete, DeleteByPrefix, Pause, Put, Resume, Step, Trigger};
         match operation {
-            Put(name, definition, _) => {
+            Put { name, definition, .. } => {
                 self.require_with_read(Verb::Configure, name)?;
                 self.authorizer.require(Verb::Write.on(match &definition.target {
                     schedule::Target::Queue(name) => object(queue::RESOURCE_TYPE, name),
                     schedule::Target::Topic(name) => object(topic::RESOURCE_TYPE, name),
                 }))
             }
-            Pause(name) | Resume(name, ..) => self.require_with_read(Verb::Configure, name),
-            Trigger(name, _) => self.require_with_read(Verb::Write, name),
+            Pause(name) | Resume { name, .. } => self.require_with_read(Verb::Configure, name),
+            Trigger { name, .. } => self.require_with_read(Verb::Write, name),
             Step(_) => self.authorizer.require(RequiredPermission::admin()),
             Delete(name) => self.require_with_read(Verb::Purge, name),
             DeleteByPrefix(named) => self.require_purge(named),

@@ -63,16 +63,28 @@ pub struct Set {
 pub enum Outcome {
     /// The new and the previous value. After an addition, the caller owns the numbers in `previous + 1 ..= value`.
     #[n(0)]
-    Value(#[n(0)] i64, #[n(1)] i64),
+    Value {
+        #[n(0)]
+        value: i64,
+        #[n(1)]
+        previous: i64,
+    },
     #[n(1)]
     DeletedByPrefix(#[n(0)] DeletedBatch),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
-    /// The sum or the new value is out of bounds. Contains the unchanged value, the minimum and the maximum.
+    /// The sum or the new value is out of bounds. `value` is the unchanged value.
     #[n(0)]
-    OutOfRange(#[n(0)] i64, #[n(1)] i64, #[n(2)] i64),
+    OutOfRange {
+        #[n(0)]
+        value: i64,
+        #[n(1)]
+        min: i64,
+        #[n(2)]
+        max: i64,
+    },
     /// The precondition failed. Contains the value and the revision of its last change (0 if it was never written).
     #[n(1)]
     Changed(#[n(0)] i64, #[n(1)] Revision),
@@ -139,26 +151,26 @@ pub(crate) fn apply(
             let previous = read(txn.view(), &counter).value;
             let (min, max) = (min.unwrap_or(MIN).max(MIN), max.unwrap_or(MAX).min(MAX));
             let sum = previous.checked_add(delta).filter(|sum| (min..=max).contains(sum));
-            let sum = sum.ok_or(Rejection::OutOfRange(previous, min, max))?;
+            let sum = sum.ok_or(Rejection::OutOfRange { value: previous, min, max })?;
             if delta != 0 {
                 write(txn, &counter, sum)?;
             }
-            Ok(Outcome::Value(sum, previous))
+            Ok(Outcome::Value { value: sum, previous })
         }
         Operation::Set(Set { counter, value, precondition }) => {
             let before = read(txn.view(), &counter);
             check_precondition(before, precondition)?;
             if !(MIN..=MAX).contains(&value) {
-                return Err(Rejection::OutOfRange(before.value, MIN, MAX).into());
+                return Err(Rejection::OutOfRange { value: before.value, min: MIN, max: MAX }.into());
             }
             write(txn, &counter, value)?;
-            Ok(Outcome::Value(value, before.value))
+            Ok(Outcome::Value { value, previous: before.value })
         }
         Operation::Delete(counter, precondition) => {
             let before = read(txn.view(), &counter);
             check_precondition(before, precondition)?;
             txn.delete(&key(&counter), Cause::Command);
-            Ok(Outcome::Value(0, before.value))
+            Ok(Outcome::Value { value: 0, previous: before.value })
         }
         Operation::DeleteByPrefix(named) => {
             let forget = |txn: &mut Txn<'_>, name: &str| txn.delete(&key(name), Cause::Command).then_some(1);

@@ -125,7 +125,7 @@ pub(crate) fn apply(
 ) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Campaign(campaign) => run_campaign(txn, campaign),
-        Operation::Proclaim(claim, value, content_type) => proclaim(txn, &claim, value, content_type),
+        Operation::Proclaim { claim, value, content_type } => proclaim(txn, &claim, value, content_type),
         Operation::Resign(claim, again) => resign(txn, &claim, again),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
@@ -156,7 +156,7 @@ pub(crate) fn on_timer(_: &mut Txn<'_>, _: &[u8]) {}
 
 /// All operations except campaigning and proclaiming only shorten the queue or move the leadership.
 pub(crate) fn drains(operation: &Operation) -> bool {
-    !matches!(operation, Operation::Campaign(_) | Operation::Proclaim(..))
+    !matches!(operation, Operation::Campaign(_) | Operation::Proclaim { .. })
 }
 
 /// Describes an event as `elected`, `proclaimed` or `vacant` for the election; `leading`, `resigned` or `expired` for a

@@ -31,7 +31,7 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
             | semaphore::Operation::Transfer(it, _),
         ) => claim(it.session, it.token),
         Operation::Election(
-            election::Operation::Proclaim(it, ..)
+            election::Operation::Proclaim { claim: it, .. }
             | election::Operation::Resign(it, _)
             | election::Operation::Withdraw(it)
             | election::Operation::Transfer(it, _),
@@ -41,11 +41,11 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
             | barrier::Operation::Withdraw(barrier::PartyRef { session: Some(session), .. }),
         )
         | Operation::Group(group::Operation::Leave(group::Leave { session: Some(session), .. }))
-        | Operation::Queue(queue::Operation::Transfer(_, session, _)) => claim(*session, None),
+        | Operation::Queue(queue::Operation::Transfer { from: session, .. }) => claim(*session, None),
         Operation::Queue(
             queue::Operation::Ack(it) | queue::Operation::Nack(it, _) | queue::Operation::Renew(it, _),
         ) => receipts(it.receipts.iter().map(|receipt| receipt.delivery).max()),
-        Operation::Topic(topic::Operation::Settle(_, all, _)) => {
+        Operation::Topic(topic::Operation::Settle { receipts: all, .. }) => {
             receipts(all.iter().map(|receipt| receipt.delivered).max())
         }
         Operation::Topic(topic::Operation::Ack(_, receipt)) => check_token(view, receipt.delivered),

@@ -89,7 +89,7 @@ pub(crate) fn apply(
         Operation::Check(resource, token) => {
             check_bounds("resource", resource.len(), 1, NAME_BYTES)?;
             if token == Revision(0) {
-                return Err(StoreRejection::OutOfBounds("token".into(), 1, 0));
+                return Err(StoreRejection::OutOfBounds { what: "token".into(), limit: 1, actual: 0 });
             }
             let seen = read(txn.view(), &resource).map(|fence| fence.token);
             match seen {

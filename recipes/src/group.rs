@@ -72,7 +72,14 @@ pub struct Leave {
 pub enum Outcome {
     /// The group's new summary, the member's session, and whether the member is new.
     #[n(0)]
-    Joined(#[n(0)] GroupSummary, #[n(1)] SessionId, #[n(2)] bool),
+    Joined {
+        #[n(0)]
+        group: GroupSummary,
+        #[n(1)]
+        session: SessionId,
+        #[n(2)]
+        is_new: bool,
+    },
     /// The group's new summary, and whether the member existed.
     #[n(1)]
     Left(#[n(0)] GroupSummary, #[n(1)] bool),
@@ -264,7 +271,7 @@ fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> 
     let member = crate::encode_value(&Member { payload, content_type, progress, since });
     txn.put(member_key(&group, &id), member, ContentType::Binary, Some(session));
     let seen = if moved { write_summary(txn, &group, now.size + u64::from(before.is_none())) } else { now };
-    Ok(Outcome::Joined(seen, session, before.is_none()))
+    Ok(Outcome::Joined { group: seen, session, is_new: before.is_none() })
 }
 
 fn leave_group(txn: &mut Txn<'_>, leave: &Leave) -> Result<Outcome, StoreRejection> {

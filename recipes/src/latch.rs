@@ -213,7 +213,7 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
     check_bounds("latch", name.len(), 1, NAME_BYTES)?;
     let count = if members.is_empty() { count } else { members.len() as u64 };
     if !(1..=MAX_COUNT).contains(&count) {
-        return Err(StoreRejection::OutOfBounds("count".into(), MAX_COUNT, count));
+        return Err(StoreRejection::OutOfBounds { what: "count".into(), limit: MAX_COUNT, actual: count });
     }
     let object = names::encode(&name);
     if let Some((latch, _)) = read(txn.view(), &name) {

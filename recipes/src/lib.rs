@@ -18,6 +18,7 @@
 
 pub mod auth;
 pub mod barrier;
+mod condition;
 pub mod counter;
 pub mod election;
 mod epoch;
@@ -41,7 +42,6 @@ mod wait_queue;
 use std::sync::Arc;
 
 use coracle_store::auth::{Authorizer, NameSet, RequiredPermission};
-use coracle_store::command::{Comparison, Condition as StoreCondition};
 use coracle_store::{
     Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision, Selection,
     SessionId, Timestamp, Txn, Value, View,
@@ -51,6 +51,7 @@ use minicbor::{Decode, Encode};
 
 use wait_queue::WaitQueue;
 
+pub use condition::Condition;
 pub use event_detail::{EventCause, EventDetails, event_details};
 pub use shared::claim_state::ClaimState;
 pub use shared::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
@@ -236,29 +237,6 @@ pub trait RecipeOperation: Into<Operation> {
     fn outcome(outcome: Outcome) -> Option<Self::Outcome>;
 }
 
-/// A condition on a recipe's state, used by `If-Held` and by transactions.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Condition {
-    /// `locks/NAME; token=N`: the fencing token belongs to a current hold of the lock.
-    #[n(0)]
-    LockHeld(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// `semaphores/NAME; token=N`: the fencing token belongs to a current hold of permits.
-    #[n(1)]
-    PermitsHeld(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// `elections/NAME; token=N`: the fencing token belongs to the current term.
-    #[n(2)]
-    IsLeader(#[n(0)] Box<str>, #[n(1)] Revision),
-    /// The counter's value compares to the number in the given way. A counter that was never written is 0.
-    #[n(8)]
-    Counter(#[n(0)] Box<str>, #[n(1)] Comparison, #[n(2)] i64),
-    /// The lock, semaphore or election with this resource type and name exists. Requires feature level 4.
-    #[n(9)]
-    Exists(#[n(0)] Box<str>, #[n(1)] Box<str>),
-    /// No current hold of the lock has a greater fencing token. Requires feature level 7.
-    #[n(10)]
-    LockTokensUpTo(#[n(0)] Box<str>, #[n(1)] Revision),
-}
-
 impl Operation {
     /// # Errors
     /// Fails if the bytes are not an operation that this version knows.
@@ -292,20 +270,6 @@ impl Rejection {
     /// Fails if the bytes are not a rejection that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
-    }
-}
-
-impl Condition {
-    /// # Errors
-    /// Fails if the bytes are not a condition that this version knows.
-    pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
-        minicbor::decode(bytes)
-    }
-
-    /// Wraps the condition as a store condition.
-    #[must_use]
-    pub fn encode(&self) -> StoreCondition {
-        StoreCondition::Program(encoded(self).into())
     }
 }
 
@@ -399,9 +363,11 @@ impl coracle_store::Program for Recipes {
             Condition::LockTokensUpTo(name, token) => lock::check_tokens_up_to(view, &name, token),
             Condition::PermitsHeld(name, token) => semaphore::check(view, &name, token),
             Condition::IsLeader(name, token) => election::check(view, &name, token),
-            Condition::Counter(name, is, than) => counter::check(view, &name, is, than),
-            Condition::Exists(resource_type, name) if exists::object(view, &resource_type, &name) => Ok(()),
-            Condition::Exists(..) => Err(lock::Rejection::Gone.into()),
+            Condition::Counter { name, comparison, than } => counter::check(view, &name, comparison, than),
+            Condition::Exists { resource_type, name } if exists::object(view, &resource_type, &name) => {
+                Ok(())
+            }
+            Condition::Exists { .. } => Err(lock::Rejection::Gone.into()),
         }
     }
 
@@ -478,5 +444,9 @@ fn check_bounds(what: &str, actual: usize, least: usize, most: usize) -> Result<
     if (least..=most).contains(&actual) {
         return Ok(());
     }
-    Err(StoreRejection::OutOfBounds(what.into(), actual.clamp(least, most) as u64, actual as u64))
+    Err(StoreRejection::OutOfBounds {
+        what: what.into(),
+        limit: actual.clamp(least, most) as u64,
+        actual: actual as u64,
+    })
 }

@@ -189,7 +189,7 @@ pub(crate) fn apply(
         Operation::Release(claim) => release(txn, &claim),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
-        Operation::Break(name, reason) => break_holds(txn, &name, &reason),
+        Operation::Break { name, reason } => break_holds(txn, &name, &reason),
         Operation::Configure(name, config) => config::configure(txn, &name, config),
     }
 }
@@ -226,9 +226,10 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Acquire(_) | Operation::AcquireMany(_) | Operation::Configure(..) => false,
-        Operation::Release(_) | Operation::Withdraw(_) | Operation::Transfer(..) | Operation::Break(..) => {
-            true
-        }
+        Operation::Release(_)
+        | Operation::Withdraw(_)
+        | Operation::Transfer(..)
+        | Operation::Break { .. } => true,
     }
 }
 
@@ -275,7 +276,10 @@ fn release(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Result<Outcome, StoreReje
     let lock = Lock::new(&claim.lock);
     let ended = match lock.claim(txn.view(), claim.session) {
         Some(SessionClaim::Wait(key, waiter)) if claim.token.is_none() => {
-            return Ok(Outcome::Freed(Vec::new(), grant::withdraw(txn, lock, &key, &waiter)));
+            return Ok(Outcome::Freed {
+                ended: Vec::new(),
+                granted: grant::withdraw(txn, lock, &key, &waiter),
+            });
         }
         Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
         _ => return Err(Rejection::NotHolder.into()),
@@ -289,18 +293,20 @@ fn release(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Result<Outcome, StoreReje
         // The hold is the lock's only key, so there are no waiters to grant and no configuration to apply.
         lock.end_hold(txn, &mut ClaimCounts::default(), &ended, Cause::Command)?;
         config::clear_overdue(txn, &lock, &ended);
-        return Ok(Outcome::Freed(vec![ended], Vec::new()));
+        return Ok(Outcome::Freed { ended: vec![ended], granted: Vec::new() });
     }
     grant::end_hold(txn, &lock, &ended, Cause::Command)?;
-    Ok(Outcome::Freed(vec![ended], grant::grant_waiters(txn, lock)))
+    Ok(Outcome::Freed { ended: vec![ended], granted: grant::grant_waiters(txn, lock) })
 }
 
 fn withdraw(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Outcome {
     let lock = Lock::new(&claim.lock);
     match lock.waiter(txn.view(), claim.session) {
         // If a writer gives up, the readers behind it can join the current readers.
-        Some((key, waiter)) => Outcome::Freed(Vec::new(), grant::withdraw(txn, lock, &key, &waiter)),
-        None => Outcome::Freed(Vec::new(), Vec::new()),
+        Some((key, waiter)) => {
+            Outcome::Freed { ended: Vec::new(), granted: grant::withdraw(txn, lock, &key, &waiter) }
+        }
+        None => Outcome::Freed { ended: Vec::new(), granted: Vec::new() },
     }
 }
 
@@ -342,7 +348,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Ou
     let mut granted = vec![grant::grant_directly(txn, &lock, claimant)];
     granted.extend(grant::grant_waiters(txn, lock));
     deadlock::check(txn.view(), to)?;
-    Ok(Outcome::Freed(vec![hold], granted))
+    Ok(Outcome::Freed { ended: vec![hold], granted })
 }
 
 fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRejection> {
@@ -359,11 +365,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
         holds.truncate(most);
         lock.break_all(txn, reason)?;
         grant::cancel_upgrade(txn, &lock);
-        return Ok(Outcome::BrokenMany(holds, grant::grant_waiters(txn, lock)));
+        return Ok(Outcome::BrokenMany { ended: holds, granted: grant::grant_waiters(txn, lock) });
     }
     for hold in &holds {
         grant::end_hold_without_delay(txn, &lock, hold, Cause::Broken)?;
         lock.record_break_reason(txn, hold, reason);
     }
-    Ok(Outcome::Freed(holds, grant::grant_waiters(txn, lock)))
+    Ok(Outcome::Freed { ended: holds, granted: grant::grant_waiters(txn, lock) })
 }

@@ -178,23 +178,23 @@ pub(crate) fn apply(
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),
         Operation::Renew(receipts, visibility) => settle::renew(txn, &receipts, visibility),
         Operation::Remove(queue, id) => admin::remove(txn, &queue, id),
-        Operation::Purge(queue, until, in_flight) => admin::purge(txn, &queue, until, in_flight),
-        Operation::Redrive(queue, to, limit, after) => {
+        Operation::Purge { queue, until, in_flight } => admin::purge(txn, &queue, until, in_flight),
+        Operation::Redrive { queue, to, limit, after } => {
             redrive::redrive(txn, principal, &queue, to.as_deref(), limit, after)
         }
-        Operation::RedriveIds(queue, to, ids) => {
+        Operation::RedriveIds { queue, to, ids } => {
             redrive::redrive_ids(txn, principal, &queue, to.as_deref(), &ids)
         }
         Operation::Configure(queue, config) => admin::configure(txn, &queue, config, FlowChange::default()),
-        Operation::ConfigureFlow(..) | Operation::ChangeFlow(..) if !txn.level().queue_flow_control() => {
+        Operation::ConfigureFlow { .. } | Operation::ChangeFlow(..) if !txn.level().queue_flow_control() => {
             Err(StoreRejection::Malformed)
         }
-        Operation::ConfigureFlow(queue, config, change) => {
+        Operation::ConfigureFlow { queue, config, flow: change } => {
             admin::configure(txn, &queue, Some(*config), change)
         }
         Operation::ChangeFlow(queue, change) => admin::change_flow(txn, &queue, change),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
-        Operation::Transfer(queue, from, to) => admin::transfer(txn, &queue, from, to),
+        Operation::Transfer { queue, from, to } => admin::transfer(txn, &queue, from, to),
         Operation::Control(control) => barrier::control::control(txn, control),
         Operation::Delete(queue) => delete::delete(txn, &queue),
     }
@@ -253,10 +253,10 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Send(_)
-        | Operation::Redrive(..)
-        | Operation::RedriveIds(..)
+        | Operation::Redrive { .. }
+        | Operation::RedriveIds { .. }
         | Operation::Configure(_, Some(_))
-        | Operation::ConfigureFlow(..)
+        | Operation::ConfigureFlow { .. }
         | Operation::ChangeFlow(..) => false,
         Operation::Receive(_)
         | Operation::Collect(..)
@@ -265,10 +265,10 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Nack(..)
         | Operation::Renew(..)
         | Operation::Remove(..)
-        | Operation::Purge(..)
+        | Operation::Purge { .. }
         | Operation::Configure(_, None)
         | Operation::Pause(..)
-        | Operation::Transfer(..)
+        | Operation::Transfer { .. }
         | Operation::Control(_)
         | Operation::Delete(_) => true,
     }
@@ -299,7 +299,11 @@ fn check_duration(what: &str, span: Millis, least: u64) -> Result<(), StoreRejec
     if (least..=MAX_DURATION.0).contains(&span.0) {
         return Ok(());
     }
-    Err(StoreRejection::OutOfBounds(what.into(), span.0.clamp(least, MAX_DURATION.0), span.0))
+    Err(StoreRejection::OutOfBounds {
+        what: what.into(),
+        limit: span.0.clamp(least, MAX_DURATION.0),
+        actual: span.0,
+    })
 }
 
 fn encoded(value: impl Encode<()>) -> Value {

@@ -74,9 +74,14 @@ pub struct Taken {
 /// A take that exceeds the rate is not rejected: its outcome says that it is not allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
-    /// The bucket could never have that many tokens. Contains the tokens and the burst.
+    /// The bucket could never have that many tokens.
     #[n(0)]
-    ExceedsBurst(#[n(0)] u64, #[n(1)] u64),
+    ExceedsBurst {
+        #[n(0)]
+        tokens: u64,
+        #[n(1)]
+        burst: u64,
+    },
 }
 
 /// A bucket that was not full recently.
@@ -127,7 +132,7 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
     check_bounds("name", name.len(), 1, NAME_BYTES)?;
     rate.check()?;
     if !(1..=rate.burst).contains(&tokens) {
-        return Err(Rejection::ExceedsBurst(tokens, rate.burst).into());
+        return Err(Rejection::ExceedsBurst { tokens, burst: rate.burst }.into());
     }
     let stored = read(txn.view(), name);
     let carried = stored.map_or_else(Bucket::default, |it| it.bucket.with_rate(it.rate, rate, now));

@@ -57,10 +57,10 @@ pub(crate) fn apply(
         return Err(StoreRejection::Malformed);
     }
     match operation {
-        Operation::Put(name, definition, times) => admin::put(txn, &name, &definition, times),
+        Operation::Put { name, definition, times } => admin::put(txn, &name, &definition, times),
         Operation::Pause(name) => admin::pause(txn, &name),
-        Operation::Resume(name, timing, times) => admin::resume(txn, &name, &timing, times),
-        Operation::Trigger(name, time) => step::trigger(txn, principal, &name, &time),
+        Operation::Resume { name, timing, times } => admin::resume(txn, &name, &timing, times),
+        Operation::Trigger { name, time } => step::trigger(txn, principal, &name, &time),
         Operation::Step(step) => step::apply(txn, principal, step),
         Operation::Delete(name) if admin::delete(txn, &name) => Ok(Outcome::Done),
         Operation::Delete(_) => Err(Rejection::NotFound.into()),

@@ -133,7 +133,7 @@ pub(crate) fn apply(
         Operation::Release(claim) => release(txn, &claim),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
-        Operation::Break(name, reason) => break_holds(txn, &name, &reason),
+        Operation::Break { name, reason } => break_holds(txn, &name, &reason),
         Operation::Configure(name, limit) => configure(txn, &name, limit),
     }
 }
@@ -258,11 +258,11 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     let free = counts.waiting == 0 && fits(counts, permits, limit);
     if !free && !wait {
         let left = limit.limit.saturating_sub(counts.used);
-        return Err(Rejection::Exhausted(
-            semaphore.blockers(view, &Permits(permits), None),
-            left,
-            counts.waiting,
-        )
+        return Err(Rejection::Exhausted {
+            blockers: semaphore.blockers(view, &Permits(permits), None),
+            free: left,
+            waiting: counts.waiting,
+        }
         .into());
     }
     if !free && counts.waiting >= MAX_WAITERS {
@@ -292,7 +292,11 @@ fn in_range(what: &str, number: u64) -> Result<(), StoreRejection> {
     if (1..=MAX_PERMITS).contains(&number) {
         return Ok(());
     }
-    Err(StoreRejection::OutOfBounds(what.into(), number.clamp(1, MAX_PERMITS), number))
+    Err(StoreRejection::OutOfBounds {
+        what: what.into(),
+        limit: number.clamp(1, MAX_PERMITS),
+        actual: number,
+    })
 }
 
 fn fits(counts: ClaimCounts, permits: u64, limit: Limit) -> bool {
@@ -371,19 +375,19 @@ fn release(txn: &mut Txn<'_>, claim: &PermitClaimRef) -> Result<Outcome, StoreRe
         _ => return Err(Rejection::NotHolder.into()),
     };
     end_hold(txn, &semaphore, &ended, Cause::Command)?;
-    Ok(Outcome::Freed(vec![ended], grant_waiters(txn, &semaphore)))
+    Ok(Outcome::Freed { ended: vec![ended], granted: grant_waiters(txn, &semaphore) })
 }
 
 fn withdraw(txn: &mut Txn<'_>, claim: &PermitClaimRef) -> Outcome {
     let semaphore = Semaphore::new(&claim.semaphore);
     let Some((key, _)) = semaphore.waiter(txn.view(), claim.session) else {
-        return Outcome::Freed(Vec::new(), Vec::new());
+        return Outcome::Freed { ended: Vec::new(), granted: Vec::new() };
     };
     let mut counts = semaphore.counts(txn.view());
     semaphore.dequeue(txn, &mut counts, &key);
     semaphore.set_counts(txn, counts);
     // The waiters behind a large request may fit now.
-    Outcome::Freed(Vec::new(), grant_waiters(txn, &semaphore))
+    Outcome::Freed { ended: Vec::new(), granted: grant_waiters(txn, &semaphore) }
 }
 
 fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<Outcome, StoreRejection> {
@@ -417,7 +421,7 @@ fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<
     let mut granted = vec![semaphore.grant(txn, &mut counts, claimant)];
     semaphore.set_counts(txn, counts);
     granted.extend(grant_waiters(txn, &semaphore));
-    Ok(Outcome::Freed(vec![hold], granted))
+    Ok(Outcome::Freed { ended: vec![hold], granted })
 }
 
 fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRejection> {
@@ -443,7 +447,11 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
         set_limit(txn, &semaphore, Limit { is_configured: false, ..limit });
     }
     let granted = grant_waiters(txn, &semaphore);
-    Ok(if are_many { Outcome::BrokenMany(holds, granted) } else { Outcome::Freed(holds, granted) })
+    Ok(if are_many {
+        Outcome::BrokenMany { ended: holds, granted }
+    } else {
+        Outcome::Freed { ended: holds, granted }
+    })
 }
 
 fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, StoreRejection> {
@@ -460,5 +468,5 @@ fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, Store
         evict_oversized(txn, &semaphore, limit);
     }
     let granted = grant_waiters(txn, &semaphore);
-    Ok(Outcome::Configured(limit, is_new, granted))
+    Ok(Outcome::Configured { limit, is_new, granted })
 }

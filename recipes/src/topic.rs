@@ -118,11 +118,13 @@ pub(crate) fn apply(
         Operation::Publish(publish) => self::publish(txn, publish),
         Operation::Configure(name, retention) => configure(txn, &name, retention),
         Operation::Delete(name) => delete(txn, &name),
-        Operation::Subscribe(name, settings, start) => subscription::subscribe(txn, &name, settings, start),
+        Operation::Subscribe { name, settings, start } => {
+            subscription::subscribe(txn, &name, settings, start)
+        }
         Operation::Unsubscribe(name) if subscription::unsubscribe(txn, &name) => Ok(Outcome::Unsubscribed),
         Operation::Unsubscribe(_) => Err(Rejection::NoSubscription.into()),
         Operation::Receive(receive) => receive::receive(txn, &receive),
-        Operation::Settle(name, receipts, how) => delivery::settle(txn, &name, &receipts, &how),
+        Operation::Settle { name, receipts, how } => delivery::settle(txn, &name, &receipts, &how),
         Operation::Ack(name, receipt) => match delivery::settle(txn, &name, &[receipt], &Settle::Ack)? {
             Outcome::Settled(settled, _) if settled == [false] => Err(Rejection::Stale.into()),
             outcome => Ok(outcome),
@@ -170,11 +172,11 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Publish(_) | Operation::Configure(..) | Operation::Subscribe(..) => false,
+        Operation::Publish(_) | Operation::Configure(..) | Operation::Subscribe { .. } => false,
         Operation::Receive(_)
         | Operation::Delete(_)
         | Operation::Unsubscribe(_)
-        | Operation::Settle(..)
+        | Operation::Settle { .. }
         | Operation::Ack(..)
         | Operation::Seek(..) => true,
     }
@@ -257,7 +259,7 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
         txn.check_quota(1)?;
     }
     topic.save(txn, log);
-    Ok(Outcome::Published(first, last))
+    Ok(Outcome::Published { first, last })
 }
 
 /// Checks `expect_last_seq`. 0 also matches a topic that has had no publish since it was created.
@@ -329,7 +331,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
         topic.save(txn, log);
     }
     let more = topic.log(txn.view()).is_some() || subscriptions.len() == UNSUBSCRIBE_BATCH;
-    Ok(Outcome::Deleted(messages, subscriptions.len() as u64, more))
+    Ok(Outcome::Deleted { messages, subscriptions: subscriptions.len() as u64, more })
 }
 
 pub(crate) fn check_topic(name: &str) -> Result<(), StoreRejection> {

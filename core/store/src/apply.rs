@@ -89,7 +89,7 @@ impl Store {
                 rejection => rejection,
             });
         // A write that is larger than the whole quota does not show that the store is full.
-        if let Err(Rejection::QuotaExceeded(_, quota)) = result
+        if let Err(Rejection::QuotaExceeded { quota, .. }) = result
             && let bytes = (command.len() + KEY_OVERHEAD) as u64
             && bytes <= quota
         {
@@ -348,10 +348,10 @@ fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> 
 fn check_condition(condition: &Condition, level: FeatureLevel) -> Result<(), Rejection> {
     match condition {
         Condition::Exists(key, _)
-        | Condition::ModRevision(key, ..)
-        | Condition::CreateRevision(key, ..)
-        | Condition::Version(key, ..)
-        | Condition::Value(key, ..) => check_existing_key(key, level),
+        | Condition::ModRevision { key, .. }
+        | Condition::CreateRevision { key, .. }
+        | Condition::Version { key, .. }
+        | Condition::Value { key, .. } => check_existing_key(key, level),
         Condition::Alive(_) | Condition::Program(_) => Ok(()),
     }
 }
@@ -365,16 +365,16 @@ fn evaluate_condition(
     let number = |key: &Key, of: fn(&Record) -> u64| view.get(key).map_or(0, |record| of(record));
     let held = match condition {
         Condition::Exists(key, expected) => view.get(key).is_some() == *expected,
-        Condition::ModRevision(key, comparison, than) => {
+        Condition::ModRevision { key, comparison, than } => {
             comparison.holds(&number(key, |record| record.mod_revision.0), &than.0)
         }
-        Condition::CreateRevision(key, comparison, than) => {
+        Condition::CreateRevision { key, comparison, than } => {
             comparison.holds(&number(key, |record| record.create_revision.0), &than.0)
         }
-        Condition::Version(key, comparison, than) => {
+        Condition::Version { key, comparison, than } => {
             comparison.holds(&number(key, |record| record.version), than)
         }
-        Condition::Value(key, comparison, than) => {
+        Condition::Value { key, comparison, than } => {
             view.get(key).is_some_and(|record| comparison.holds(&record.value, than))
         }
         Condition::Alive(id) => view.session(*id).is_some(),

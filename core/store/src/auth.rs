@@ -196,9 +196,16 @@ pub enum Denial {
     /// The change would leave authentication enabled with no administrator who can log in.
     #[n(5)]
     LastAdmin,
-    /// A role is ahead of its write rate: the role, the rate, and the time until it may write again.
+    /// A role is ahead of its write rate, and may write again after `wait`.
     #[n(6)]
-    WriteRateExceeded(#[n(0)] Box<str>, #[n(1)] u64, #[n(2)] Millis),
+    WriteRateExceeded {
+        #[n(0)]
+        role: Box<str>,
+        #[n(1)]
+        rate: u64,
+        #[n(2)]
+        wait: Millis,
+    },
 }
 
 const USER: &str = "user:";

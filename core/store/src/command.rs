@@ -3,6 +3,7 @@
 //! Fields are numbered (CBOR arrays with indices). Later versions add numbers and never reuse one, so an old entry
 //! always decodes. The first byte of an encoded command is [`FORMAT`].
 
+mod condition;
 mod drains;
 pub mod reply;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+pub use self::condition::{Comparison, Condition};
 use crate::auth;
 use crate::etcd;
 use crate::feature_level::FeatureLevel;
@@ -225,44 +227,6 @@ pub struct Transaction {
     pub then: Vec<Operation>,
     #[n(2)]
     pub otherwise: Vec<Operation>,
-}
-
-/// A predicate on the store. It is evaluated at apply time, before the entry's own changes.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Condition {
-    /// The key exists (or not).
-    #[n(0)]
-    Exists(#[n(0)] Key, #[n(1)] bool),
-    /// `mod_revision` compared with a number; an absent key has 0.
-    #[n(1)]
-    ModRevision(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Revision),
-    #[n(2)]
-    CreateRevision(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Revision),
-    /// `version` compared with a number; an absent key has 0.
-    #[n(3)]
-    Version(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] u64),
-    /// The value, compared bytewise. False for an absent key.
-    #[n(4)]
-    Value(#[n(0)] Key, #[n(1)] Comparison, #[n(2)] Value),
-    /// The session is alive.
-    #[n(5)]
-    Alive(#[n(0)] SessionId),
-    /// A recipe's condition in the program's encoding, for example that a fencing token still holds a lock.
-    #[n(6)]
-    Program(#[n(0)] ByteVec),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
-pub enum Comparison {
-    #[n(0)]
-    Equal,
-    #[n(1)]
-    NotEqual,
-    #[n(2)]
-    Less,
-    #[n(3)]
-    Greater,
 }
 
 /// One operation of a command or transaction.

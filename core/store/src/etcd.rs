@@ -175,7 +175,7 @@ impl EtcdKeyRange {
             Self::One(key) => Selection::Key(key.clone()),
             Self::Range(start, end) => {
                 let behind_all = || Key::new(ResourceType(ResourceType::KV.0 + 1), &[]);
-                Selection::Range(start.clone(), end.clone().unwrap_or_else(behind_all))
+                Selection::Range { start: start.clone(), end: end.clone().unwrap_or_else(behind_all) }
             }
         }
     }
@@ -248,11 +248,11 @@ impl EntryContext<'_> {
                 state.etcd_compact_revision = floor;
             }
             EtcdCommand::BumpRevision(to) if to > max_bump_revision(self.txn.now()) => {
-                return Err(Rejection::OutOfBounds(
-                    "revision".into(),
-                    max_bump_revision(self.txn.now()).0,
-                    to.0,
-                ));
+                return Err(Rejection::OutOfBounds {
+                    what: "revision".into(),
+                    limit: max_bump_revision(self.txn.now()).0,
+                    actual: to.0,
+                });
             }
             EtcdCommand::BumpRevision(to) => {
                 let state = &mut *self.txn.state;

@@ -104,7 +104,10 @@ impl ReplyCache {
         let Some((number, block)) = self.find(name) else {
             let carried = embedded_time(&request.key, Timestamp(u64::MAX));
             let is_lost = carried > Timestamp(0) && carried <= self.evicted_until;
-            return is_lost.then_some(Err(Rejection::IdempotencyKeyExpired(carried, self.evicted_until)));
+            return is_lost.then_some(Err(Rejection::IdempotencyKeyExpired {
+                created: carried,
+                newest_evicted: self.evicted_until,
+            }));
         };
         let (fingerprint, short) = block.get(number);
         let known = self.long.get(&number).map_or(short, |whole| whole);
@@ -219,12 +222,12 @@ fn is_final(rejection: &Rejection) -> bool {
         | Rejection::SessionExists(_)
         | Rejection::DuplicateKey(_)
         | Rejection::TooManyOperations(_)
-        | Rejection::OutOfBounds(..) => true,
+        | Rejection::OutOfBounds { .. } => true,
         Rejection::Malformed
         | Rejection::RevisionMismatch(..)
-        | Rejection::QuotaExceeded(..)
+        | Rejection::QuotaExceeded { .. }
         | Rejection::IdempotencyKeyReused
-        | Rejection::IdempotencyKeyExpired(..)
+        | Rejection::IdempotencyKeyExpired { .. }
         | Rejection::ReplyForgotten(_)
         | Rejection::TooManyKeys(_)
         | Rejection::ClaimEnded

@@ -184,7 +184,7 @@ impl<'a> Txn<'a> {
     pub fn check_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
         if bytes > 0 && live.saturating_add(bytes as u64) > quota {
-            return Err(Rejection::QuotaExceeded(live, quota));
+            return Err(Rejection::QuotaExceeded { used: live, quota });
         }
         if bytes == 0 {
             Ok(())
@@ -233,7 +233,7 @@ impl<'a> Txn<'a> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
         let reserve = if self.level().drain_reserve() { reserve_bytes(quota) } else { 0 };
         if live.saturating_add(bytes as u64) > quota.saturating_add(reserve) {
-            return Err(Rejection::QuotaExceeded(live, quota));
+            return Err(Rejection::QuotaExceeded { used: live, quota });
         }
         Ok(())
     }

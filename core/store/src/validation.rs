@@ -57,20 +57,32 @@ pub(crate) fn check_value(value: &Value, content_type: &ContentType) -> Result<(
 
 pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
     if open.id.0 == 0 || open.id.0 >> 63 != 0 {
-        return Err(Rejection::OutOfBounds("session".into(), u64::MAX >> 1, open.id.0));
+        return Err(Rejection::OutOfBounds {
+            what: "session".into(),
+            limit: u64::MAX >> 1,
+            actual: open.id.0,
+        });
     }
     if !TTL_MS.contains(&open.ttl.0) {
         let nearest = open.ttl.0.clamp(*TTL_MS.start(), *TTL_MS.end());
-        return Err(Rejection::OutOfBounds("ttl".into(), nearest, open.ttl.0));
+        return Err(Rejection::OutOfBounds { what: "ttl".into(), limit: nearest, actual: open.ttl.0 });
     }
     if let Some(stall_after) = open.stall_after
         && !TTL_MS.contains(&stall_after.0)
     {
         let nearest = stall_after.0.clamp(*TTL_MS.start(), *TTL_MS.end());
-        return Err(Rejection::OutOfBounds("stall_after".into(), nearest, stall_after.0));
+        return Err(Rejection::OutOfBounds {
+            what: "stall_after".into(),
+            limit: nearest,
+            actual: stall_after.0,
+        });
     }
     if let Some(delay) = open.lock_delay.filter(|delay| delay.0 > LOCK_DELAY_MS) {
-        return Err(Rejection::OutOfBounds("lock_delay".into(), LOCK_DELAY_MS, delay.0));
+        return Err(Rejection::OutOfBounds {
+            what: "lock_delay".into(),
+            limit: LOCK_DELAY_MS,
+            actual: delay.0,
+        });
     }
     check_bounds("name", open.name.len(), 0..=NAME_BYTES)?;
     check_bounds("meta", open.meta.len(), 0..=META_BYTES)
@@ -86,5 +98,5 @@ pub(crate) fn check_bounds(
         return Ok(());
     }
     let nearest = actual.clamp(*bounds.start(), *bounds.end());
-    Err(Rejection::OutOfBounds(what.into(), nearest as u64, actual as u64))
+    Err(Rejection::OutOfBounds { what: what.into(), limit: nearest as u64, actual: actual as u64 })
 }

@@ -251,7 +251,7 @@ impl Txn<'_> {
         {
             if !bounds.contains(&actual) {
                 let nearest = actual.clamp(*bounds.start(), *bounds.end());
-                return Err(Rejection::OutOfBounds(what.into(), nearest, actual));
+                return Err(Rejection::OutOfBounds { what: what.into(), limit: nearest, actual });
             }
         }
         let policies = &self.state.version_policies;

@@ -22,7 +22,7 @@ pub enum Selection {
     /// Keys that start with these bytes. A resource type byte alone selects the whole type.
     Prefix(Vec<u8>),
     /// Keys in [start, end).
-    Range(Key, Key),
+    Range { start: Key, end: Key },
     /// A session, and every key that is attached to it, changes while attached, or is detached from it.
     Session(SessionId),
 }
@@ -34,7 +34,7 @@ impl Selection {
             Self::All => true,
             Self::Key(k) => k == key,
             Self::Prefix(p) => key.as_bytes().starts_with(p),
-            Self::Range(start, end) => start <= key && key < end,
+            Self::Range { start, end } => start <= key && key < end,
             Self::Session(id) => session::id_of(key) == Some(*id),
         }
     }
@@ -86,7 +86,7 @@ impl Watchers {
                 });
                 watchers.insert(id);
             }
-            Selection::Range(start, end) => {
+            Selection::Range { start, end } => {
                 self.ranges.insert(id, start.clone(), end.clone());
             }
             Selection::Session(session) => {
@@ -117,7 +117,7 @@ impl Watchers {
                     }
                 }
             }
-            Some(Selection::Range(start, _)) => {
+            Some(Selection::Range { start, .. }) => {
                 self.ranges.remove(id, &start);
             }
             Some(Selection::Session(session)) => {

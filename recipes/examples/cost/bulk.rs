@@ -43,7 +43,8 @@ pub fn crowds(count: usize, meter: &mut Meter) {
     measure_continuation(&mut fixture, meter, "go on letting them in");
     meter
         .measure("break their holds", 1, |_| {
-            fixture.run(&Operation::Lock(lock::Operation::Break("db".into(), "stuck".into())));
+            fixture
+                .run(&Operation::Lock(lock::Operation::Break { name: "db".into(), reason: "stuck".into() }));
         })
         .grows(GROWS);
     measure_continuation(&mut fixture, meter, "clear them away");

@@ -112,7 +112,7 @@ pub fn queues(count: usize, meter: &mut Meter) {
 pub fn fair(count: usize, meter: &mut Meter) {
     let mut queue = Queue { stage: Fixture::new() };
     let flow = FlowChange { fair: Some(true), group_concurrency: Some(2), ..FlowChange::default() };
-    queue.run(Operation::ConfigureFlow("q".into(), Box::default(), flow));
+    queue.run(Operation::ConfigureFlow { queue: "q".into(), config: Box::default(), flow });
     let group = |number: usize| format!("group-{number:07}");
     (0..count).for_each(|number| queue.send(2, Some(&group(number)), Millis(0)));
     queue.stage.discard_history();

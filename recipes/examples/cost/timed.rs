@@ -35,7 +35,12 @@ pub fn schedules(count: usize, meter: &mut Meter) {
         jitter: Millis(0),
     };
     let put = |number: usize| {
-        schedule::Operation::Put(format!("job-{number:07}").into(), definition.clone(), vec![due]).into()
+        schedule::Operation::Put {
+            name: format!("job-{number:07}").into(),
+            definition: definition.clone(),
+            times: vec![due],
+        }
+        .into()
     };
     fixture.repeat(count, |fixture, number| drop(fixture.run(&put(number))));
     fixture.now = due.0;

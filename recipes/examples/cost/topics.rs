@@ -37,7 +37,10 @@ fn keep(fixture: &mut Fixture, max_messages: Option<u64>) {
 
 fn subscribe(fixture: &mut Fixture, subject: &str, name: &str) -> SubscriptionName {
     let name = SubscriptionName { subject: subject.into(), name: name.into() };
-    run(fixture, Operation::Subscribe(name.clone(), Settings::default(), Start::First));
+    run(
+        fixture,
+        Operation::Subscribe { name: name.clone(), settings: Settings::default(), start: Start::First },
+    );
     name
 }
 
@@ -85,7 +88,7 @@ pub fn topics(count: usize, meter: &mut Meter) {
     });
     meter.measure("acknowledge", few, |_| {
         let receipts = vec![receipts.pop().expect("received")];
-        run(&mut fixture, Operation::Settle(name.clone(), receipts, Settle::Ack));
+        run(&mut fixture, Operation::Settle { name: name.clone(), receipts, how: Settle::Ack });
     });
 }
 

@@ -16,7 +16,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
     for number in 0..count {
         watchers.insert(Selection::Key(key(10 * number)));
         watchers.insert(Selection::Prefix(key(10 * number).as_bytes().to_vec()));
-        watchers.insert(Selection::Range(key(10 * number), key(10 * number + 10)));
+        watchers.insert(Selection::Range { start: key(10 * number), end: key(10 * number + 10) });
         watchers.insert(Selection::Session(SessionId(number as u64 + 1)));
     }
     let mut measure = |what, key: &dyn Fn(usize) -> Key, session: &dyn Fn(usize) -> Attach, how_many| {
@@ -53,7 +53,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
     );
     for (what, selection) in [
         ("begin and end a stream of a key", Selection::Key(key(5))),
-        ("begin and end a stream of a range", Selection::Range(key(5), key(6))),
+        ("begin and end a stream of a range", Selection::Range { start: key(5), end: key(6) }),
     ] {
         meter.measure(what, 5_000, |_| {
             let id = watchers.insert(selection.clone());

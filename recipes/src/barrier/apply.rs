@@ -60,21 +60,29 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
     let least = u64::from(config.kind != Kind::Gate);
     let most = if config.kind == Kind::Gate { 0 } else { MAX_PARTIES };
     if !(least..=most).contains(&config.parties) {
-        return Err(StoreRejection::OutOfBounds("parties".into(), most, config.parties));
+        return Err(StoreRejection::OutOfBounds {
+            what: "parties".into(),
+            limit: most,
+            actual: config.parties,
+        });
     }
     let timeout_fits = config.timeout.is_none_or(|timeout| (1..=MAX_TIMEOUT_MS).contains(&timeout.0));
     if !timeout_fits || (config.timeout.is_some() && config.kind != Kind::Cyclic) {
-        return Err(StoreRejection::OutOfBounds(
-            "timeout".into(),
-            MAX_TIMEOUT_MS,
-            config.timeout.map_or(0, |it| it.0),
-        ));
+        return Err(StoreRejection::OutOfBounds {
+            what: "timeout".into(),
+            limit: MAX_TIMEOUT_MS,
+            actual: config.timeout.map_or(0, |it| it.0),
+        });
     }
     if config.exact && config.kind != Kind::Double {
         return Err(StoreRejection::Malformed);
     }
     if !members.is_empty() && members.len() as u64 != config.parties {
-        return Err(StoreRejection::OutOfBounds("members".into(), config.parties, members.len() as u64));
+        return Err(StoreRejection::OutOfBounds {
+            what: "members".into(),
+            limit: config.parties,
+            actual: members.len() as u64,
+        });
     }
     let handle = BarrierHandle::new(name);
     if let Some(current) = handle.config(txn.view()) {
@@ -134,7 +142,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
         return Err(StoreRejection::SessionExpired(session));
     }
     if !wait && !is_admitted {
-        return Err(Rejection::Waiting(state.waiting, config.parties).into());
+        return Err(Rejection::Waiting { waiting: state.waiting, parties: config.parties }.into());
     }
     if !is_admitted && !is_waiting && state.waiting >= MAX_WAITERS {
         return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
@@ -165,7 +173,7 @@ fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection>
     if let Some(requested) = claim.generation.filter(|requested| *requested != state.generation) {
         return match state.outcome_of(requested) {
             None => Err(Rejection::NoSuchGeneration(state.generation).into()),
-            Some(_) => Ok(Outcome::Left(requested, 0)),
+            Some(_) => Ok(Outcome::Left { generation: requested, inside: 0 }),
         };
     }
     let found = handle.find(view, &claim.id);
@@ -176,7 +184,7 @@ fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection>
             Ok(Outcome::Withdrawn)
         }
         (PartyStage::Inside, party, session) => Ok(handle.leave(txn, config, &claim.id, session, &party)),
-        (PartyStage::Out, ..) => Ok(Outcome::Left(state.generation, state.inside)),
+        (PartyStage::Out, ..) => Ok(Outcome::Left { generation: state.generation, inside: state.inside }),
     }
 }
 
@@ -191,5 +199,5 @@ fn set_gate(txn: &mut Txn<'_>, name: &str, open: bool) -> Result<Outcome, StoreR
             handle.configure(txn, config, &[], None)?;
         }
     }
-    Ok(Outcome::GateSet(open, handle.set_open(txn, open)))
+    Ok(Outcome::GateSet { open, changed: handle.set_open(txn, open) })
 }

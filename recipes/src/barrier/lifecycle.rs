@@ -268,7 +268,7 @@ impl BarrierHandle {
         (state.inside, state.leaving) = (others, state.leaving + 1);
         self.finish_if_empty(txn, config, &mut state);
         self.write_state(txn, &state);
-        Outcome::Left(generation, others)
+        Outcome::Left { generation, inside: others }
     }
 
     /// Updates the barrier after the store has deleted the keys `gone` together with their sessions.

@@ -114,15 +114,25 @@ pub enum Outcome {
     Passed(#[n(0)] BarrierPassage),
     #[n(2)]
     Waiting(#[n(0)] PartyPosition),
-    /// The party has left. Contains the generation and the number of parties still inside (0 once all have left).
+    /// The party has left. `inside` is the number of parties that have not left yet.
     #[n(3)]
-    Left(#[n(0)] u64, #[n(1)] u64),
+    Left {
+        #[n(0)]
+        generation: u64,
+        #[n(1)]
+        inside: u64,
+    },
     /// The party has left the wait queue, or was not in it.
     #[n(4)]
     Withdrawn,
     /// Whether the gate is open, and whether this operation changed that.
     #[n(5)]
-    GateSet(#[n(0)] bool, #[n(1)] bool),
+    GateSet {
+        #[n(0)]
+        open: bool,
+        #[n(1)]
+        changed: bool,
+    },
     #[n(6)]
     Deleted,
     #[n(7)]
@@ -208,9 +218,14 @@ pub enum Rejection {
     /// The barrier has a different configuration and is in use.
     #[n(2)]
     InUse(#[n(0)] Config),
-    /// This is not the last party, and it did not ask to wait. Contains the numbers of waiting and required parties.
+    /// This is not the last of the required `parties`, and it did not ask to wait.
     #[n(3)]
-    Waiting(#[n(0)] u64, #[n(1)] u64),
+    Waiting {
+        #[n(0)]
+        waiting: u64,
+        #[n(1)]
+        parties: u64,
+    },
     /// The generation broke.
     #[n(4)]
     Broken(#[n(0)] u64, #[n(1)] BreakReason),

@@ -12,7 +12,14 @@ pub enum Operation {
     Campaign(#[n(0)] Campaign),
     /// Publishes a new value as the leader. The claim must be of the current term, so a former leader is rejected.
     #[n(1)]
-    Proclaim(#[n(0)] CandidateRef, #[n(1)] Value, #[n(2)] ContentType),
+    Proclaim {
+        #[n(0)]
+        claim: CandidateRef,
+        #[n(1)]
+        value: Value,
+        #[n(2)]
+        content_type: ContentType,
+    },
     /// Steps down or leaves the queue. If true, campaigns again, behind all candidates of the same priority.
     #[n(2)]
     Resign(#[n(0)] CandidateRef, #[n(1)] bool),

@@ -161,7 +161,7 @@ impl V2WatchFilter {
     pub fn past_events(&self, view: View<'_>) -> Result<Vec<Arc<Record>>, Reason> {
         let cleared = HistoryHead::read(view).cleared;
         if self.from <= cleared {
-            return Err(Reason::Cleared(cleared + 1, self.from));
+            return Err(Reason::Cleared { oldest: cleared + 1, requested: self.from });
         }
         let end = Key::after_prefix(Key::new(RESOURCE_TYPE, EVENT).as_bytes());
         let records = view.span(&key(self.from), end.as_ref()).map(|(_, record)| record);

@@ -194,7 +194,12 @@ pub enum Reason {
     Root,
     #[n(6)]
     NotEmpty(#[n(0)] Path),
-    /// The requested events are no longer kept. Contains the oldest available index and the requested one.
+    /// The requested events are no longer kept. `oldest` is the oldest available index.
     #[n(7)]
-    Cleared(#[n(0)] u64, #[n(1)] u64),
+    Cleared {
+        #[n(0)]
+        oldest: u64,
+        #[n(1)]
+        requested: u64,
+    },
 }

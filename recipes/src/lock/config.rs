@@ -69,7 +69,11 @@ pub(super) fn reopen(txn: &mut Txn<'_>, lock: &Lock) -> bool {
 pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result<Outcome, StoreRejection> {
     check_bounds("lock", name.len(), 1, NAME_BYTES)?;
     let most = |what: &str, Millis(actual): Millis, most: u64| {
-        if actual <= most { Ok(()) } else { Err(StoreRejection::OutOfBounds(what.into(), most, actual)) }
+        if actual <= most {
+            Ok(())
+        } else {
+            Err(StoreRejection::OutOfBounds { what: what.into(), limit: most, actual })
+        }
     };
     most("lock_delay", config.lock_delay, MAX_LOCK_DELAY_MS)?;
     most("min_hold", config.min_hold, MAX_HOLD_MS)?;

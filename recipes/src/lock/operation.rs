@@ -32,7 +32,12 @@ pub enum Operation {
     Transfer(#[n(0)] LockClaimRef, #[n(1)] SessionId),
     /// Ends every hold of the lock and grants the next waiters. The broken tokens are invalid at once. For operators.
     #[n(4)]
-    Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    Break {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        reason: Box<str>,
+    },
     /// Acquires several locks atomically.
     #[n(5)]
     AcquireMany(#[n(0)] AcquireMany),
@@ -126,7 +131,12 @@ pub enum Outcome {
     Waiting(#[n(0)] LockPosition),
     /// The result of a release, withdrawal, transfer or break: the holds that ended, and those granted as a result.
     #[n(2)]
-    Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
+    Freed {
+        #[n(0)]
+        ended: Vec<Hold>,
+        #[n(1)]
+        granted: Vec<Hold>,
+    },
     /// A reentrant hold was released once and continues.
     #[n(3)]
     StillHeld(#[n(0)] Hold),
@@ -138,7 +148,12 @@ pub enum Outcome {
     Configured(#[n(0)] Config, #[n(1)] bool),
     /// A break ended more holds than a reply lists. Contains the first of them, and the holds granted as a result.
     #[n(6)]
-    BrokenMany(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
+    BrokenMany {
+        #[n(0)]
+        ended: Vec<Hold>,
+        #[n(1)]
+        granted: Vec<Hold>,
+    },
 }
 
 /// A granted claim on a lock.

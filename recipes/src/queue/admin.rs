@@ -150,7 +150,7 @@ fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> {
     if let Some(dead_letter) = &config.dead_letter {
         check_queue(dead_letter)?;
         if **dead_letter == *queue {
-            return Err(StoreRejection::OutOfBounds("dead_letter".into(), 0, 0));
+            return Err(StoreRejection::OutOfBounds { what: "dead_letter".into(), limit: 0, actual: 0 });
         }
     }
     if let Some(Backoff { min, max, factor }) = config.retry {
@@ -159,7 +159,7 @@ fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> {
         check_bounds("factor", factor as usize, 1, 10)?;
     }
     if config.max_length == Some(0) {
-        return Err(StoreRejection::OutOfBounds("max_length".into(), 1, 0));
+        return Err(StoreRejection::OutOfBounds { what: "max_length".into(), limit: 1, actual: 0 });
     }
     match &config.barrier {
         Some(barrier) if config.kind == Kind::Barrier => check_barrier(barrier),

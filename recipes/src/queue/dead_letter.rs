@@ -80,7 +80,7 @@ impl QueueTxn<'_, '_> {
         // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
         while self.head.length() >= most && (gone < 2 || !self.is_over_budget()) {
             gone += 1;
-            let full = Rejection::Full(self.head.length(), most);
+            let full = Rejection::Full { length: self.head.length(), max_length: most };
             if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
                 return Err(full.into());
             }

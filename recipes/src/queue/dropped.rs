@@ -57,8 +57,8 @@ impl QueueTxn<'_, '_> {
         let retention = self.config.retention;
         match ttl {
             _ if !self.txn.level().checks_message_delay() => Ok(()),
-            _ if delay >= retention => Err(Rejection::DelayPastRetention(delay, retention)),
-            Some(ttl) if delay >= ttl => Err(Rejection::DelayPastTtl(delay, ttl)),
+            _ if delay >= retention => Err(Rejection::DelayPastRetention { delay, retention }),
+            Some(ttl) if delay >= ttl => Err(Rejection::DelayPastTtl { delay, ttl }),
             _ => Ok(()),
         }
     }

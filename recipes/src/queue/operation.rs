@@ -29,22 +29,45 @@ pub enum Operation {
     /// Removes one message in any state.
     #[n(7)]
     Remove(#[n(0)] Box<str>, #[n(1)] MessageId),
-    /// Removes one batch of the messages sent up to this revision. In-flight messages are included only if true.
+    /// Removes one batch of the messages sent up to revision `until`, optionally including those in flight.
     #[n(8)]
-    Purge(#[n(0)] Box<str>, #[n(1)] Revision, #[n(2)] bool),
-    /// Moves dead letters back to their original queues. The fields are the queue, an optional other destination, the
-    /// maximum number of messages, and the message after which to start.
+    Purge {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        until: Revision,
+        #[n(2)]
+        in_flight: bool,
+    },
+    /// Moves up to `limit` dead letters back to their original queues, or to the queue `to`. Starts after the message
+    /// `after`.
     #[n(9)]
-    Redrive(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] u32, #[n(3)] Option<MessageId>),
+    Redrive {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        to: Option<Box<str>>,
+        #[n(2)]
+        limit: u32,
+        #[n(3)]
+        after: Option<MessageId>,
+    },
     /// Sets the configuration, and keeps the stored flow control. `None` restores all defaults.
     #[n(10)]
     Configure(#[n(0)] Box<str>, #[n(1)] Option<Config>),
     /// Pauses (true) or resumes delivery.
     #[n(11)]
     Pause(#[n(0)] Box<str>, #[n(1)] bool),
-    /// Transfers the role of active consumer from the first session to the second, which must be alive.
+    /// Transfers the role of active consumer. The session `to` must be alive.
     #[n(12)]
-    Transfer(#[n(0)] Box<str>, #[n(1)] SessionId, #[n(2)] SessionId),
+    Transfer {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        from: SessionId,
+        #[n(2)]
+        to: SessionId,
+    },
     /// Signals, opens or breaks the filling generation of a barrier queue.
     #[n(13)]
     Control(#[n(0)] Control),
@@ -53,10 +76,24 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     /// Like [`Self::Redrive`], but moves only these 1..=100 dead letters. The IDs are those in the dead-letter queue.
     #[n(15)]
-    RedriveIds(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] Vec<MessageId>),
+    RedriveIds {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        to: Option<Box<str>>,
+        #[n(2)]
+        ids: Vec<MessageId>,
+    },
     /// Sets the configuration, and changes the flow control.
     #[n(16)]
-    ConfigureFlow(#[n(0)] Box<str>, #[n(1)] Box<Config>, #[n(2)] FlowChange),
+    ConfigureFlow {
+        #[n(0)]
+        queue: Box<str>,
+        #[n(1)]
+        config: Box<Config>,
+        #[n(2)]
+        flow: FlowChange,
+    },
     /// Changes only the flow control.
     #[n(17)]
     ChangeFlow(#[n(0)] Box<str>, #[n(1)] FlowChange),

@@ -11,10 +11,17 @@ pub enum Outcome {
     Sent(#[n(0)] Vec<Sent>),
     #[n(1)]
     Delivered(#[n(0)] Delivered),
-    /// The receiver is waiting, attached to the session. Poll it with [`receiver_state`], and then collect. The last
-    /// field reports which of the receive's `acks` were current.
+    /// The receiver is waiting, attached to the session. Poll it with [`receiver_state`], and then collect. `acked`
+    /// reports which of the receive's `acks` were current.
     #[n(2)]
-    Waiting(#[n(0)] Ticket, #[n(1)] SessionId, #[n(2)] Vec<bool>),
+    Waiting {
+        #[n(0)]
+        ticket: Ticket,
+        #[n(1)]
+        session: SessionId,
+        #[n(2)]
+        acked: Vec<bool>,
+    },
     /// Which receipts were current, in request order. Those deliveries were settled, or renewed for the given time.
     #[n(3)]
     Settled(#[n(0)] Vec<bool>, #[n(1)] Option<Millis>),
@@ -28,7 +35,14 @@ pub enum Outcome {
     Done,
     /// The generation that was signaled, opened or broken, whether this released it, and its number of items.
     #[n(7)]
-    Controlled(#[n(0)] u64, #[n(1)] bool, #[n(2)] u64),
+    Controlled {
+        #[n(0)]
+        generation: u64,
+        #[n(1)]
+        released: bool,
+        #[n(2)]
+        items: u64,
+    },
     /// The number of dead letters that were moved back and, if there may be more, the message to continue after.
     #[n(8)]
     Redriven(#[n(0)] u64, #[n(1)] Option<MessageId>),
@@ -170,9 +184,14 @@ pub struct DeadLetterOrigin {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
-    /// The queue is full. Contains its length and its maximum length.
+    /// The queue is full.
     #[n(0)]
-    Full(#[n(0)] u64, #[n(1)] u64),
+    Full {
+        #[n(0)]
+        length: u64,
+        #[n(1)]
+        max_length: u64,
+    },
     /// The delivery was already settled, has timed out, or never existed.
     #[n(1)]
     ReceiptStale(#[n(0)] Receipt),
@@ -204,10 +223,20 @@ pub enum Rejection {
     /// Only the current holder of the named lock or election may control the queue.
     #[n(11)]
     NotInCharge(#[n(0)] Box<str>),
-    /// The delay, and the retention that would drop the message before the delay ends.
+    /// The queue's retention would drop the message before its delay ends.
     #[n(12)]
-    DelayPastRetention(#[n(0)] Millis, #[n(1)] Millis),
-    /// The delay, and the message's TTL that would drop it before the delay ends.
+    DelayPastRetention {
+        #[n(0)]
+        delay: Millis,
+        #[n(1)]
+        retention: Millis,
+    },
+    /// The message's TTL would drop it before its delay ends.
     #[n(13)]
-    DelayPastTtl(#[n(0)] Millis, #[n(1)] Millis),
+    DelayPastTtl {
+        #[n(0)]
+        delay: Millis,
+        #[n(1)]
+        ttl: Millis,
+    },
 }

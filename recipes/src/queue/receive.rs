@@ -79,7 +79,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
         }
         let ticket = enqueue_receiver(&mut queue_txn, terms, session, owner.as_deref())?;
         queue_txn.finish();
-        return Ok(Outcome::Waiting(ticket, session, acked));
+        return Ok(Outcome::Waiting { ticket, session, acked });
     }
     queue_txn.finish();
     let session = session.filter(|_| terms.bound && !terms.at_most_once && !messages.is_empty());
@@ -121,7 +121,7 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
     let Some(assignment) = queue_txn.txn.get(&key).map(|record| decoded::<Assignment>(&record.value)) else {
         let waits = queue_txn.txn.get(&queue_txn.keys.waiter(ticket)).and_then(|record| record.session);
         return match waits {
-            Some(session) => Ok(Outcome::Waiting(ticket, session, Vec::new())),
+            Some(session) => Ok(Outcome::Waiting { ticket, session, acked: Vec::new() }),
             None => Err(Rejection::TicketGone.into()),
         };
     };

@@ -22,7 +22,7 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
             let ttl = open.ttl.0;
             if !TTL_MS.contains(&ttl) {
                 let bound = ttl.clamp(*TTL_MS.start(), *TTL_MS.end());
-                return Err(StoreRejection::OutOfBounds("ttl".into(), bound, ttl));
+                return Err(StoreRejection::OutOfBounds { what: "ttl".into(), limit: bound, actual: ttl });
             }
             for message in &mut messages {
                 message.ttl = None;

@@ -10,15 +10,34 @@ use crate::{DeletedBatch, NamePrefix};
 pub enum Operation {
     /// Creates or replaces a schedule, with its next times. They are ignored if its timing stays the same.
     #[n(0)]
-    Put(#[n(0)] Box<str>, #[n(1)] Definition, #[n(2)] Vec<Timestamp>),
+    Put {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        definition: Definition,
+        #[n(2)]
+        times: Vec<Timestamp>,
+    },
     #[n(1)]
     Pause(#[n(0)] Box<str>),
     /// Resumes a schedule with its next times, which were computed from this timing.
     #[n(2)]
-    Resume(#[n(0)] Box<str>, #[n(1)] Timing, #[n(2)] Vec<Timestamp>),
-    /// Sends the message now, in addition to the due times. Contains the current time as text for its header.
+    Resume {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        timing: Timing,
+        #[n(2)]
+        times: Vec<Timestamp>,
+    },
+    /// Sends the message now, in addition to the due times. `time` is the current time as text for its header.
     #[n(3)]
-    Trigger(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    Trigger {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        time: Box<str>,
+    },
     /// Only the leader proposes this.
     #[n(4)]
     Step(#[n(0)] Step),
@@ -56,7 +75,12 @@ pub struct Definition {
 pub enum Timing {
     /// A cron expression, and the name of its time zone.
     #[n(0)]
-    Cron(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    Cron {
+        #[n(0)]
+        expression: Box<str>,
+        #[n(1)]
+        zone: Box<str>,
+    },
     /// At each multiple of this duration since the Unix epoch.
     #[n(1)]
     Every(#[n(0)] Millis),
@@ -117,9 +141,16 @@ pub enum Action {
     /// Fires the due time. Contains that time as text for the message's headers, and the following times.
     #[n(0)]
     Fire(#[n(0)] Box<str>, #[n(1)] Vec<Timestamp>),
-    /// Records this many times as missed, from the due time up to the given one. Also contains the following times.
+    /// Records `count` times as missed, from the due time up to `last`. `following` are the times after that.
     #[n(1)]
-    Miss(#[n(0)] u64, #[n(1)] Timestamp, #[n(2)] Vec<Timestamp>),
+    Miss {
+        #[n(0)]
+        count: u64,
+        #[n(1)]
+        last: Timestamp,
+        #[n(2)]
+        following: Vec<Timestamp>,
+    },
     /// Keeps the due time for a later attempt, because it cannot fire for this reason.
     #[n(2)]
     Postpone(#[n(0)] Box<str>),

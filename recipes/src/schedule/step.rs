@@ -27,10 +27,10 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
             let id = run_id(&name, &time, None);
             (send(txn, principal, &name, &mut schedule, Labels { id: &id, time: &time }, due)?, following)
         }
-        Action::Miss(count, last, following) if (due..=now).contains(&last) => {
+        Action::Miss { count, last, following } if (due..=now).contains(&last) => {
             (Run { count, ..Run::new(last, RunState::Missed) }, following)
         }
-        Action::Miss(..) => return Ok(Outcome::Stale),
+        Action::Miss { .. } => return Ok(Outcome::Stale),
         Action::Postpone(_) if InjectedBug::BlockedTimeDropped.is_on() => {
             let following = schedule.state.upcoming[1..].to_vec();
             state::plan(txn, &name, schedule, following);

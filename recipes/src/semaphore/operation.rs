@@ -21,7 +21,12 @@ pub enum Operation {
     Transfer(#[n(0)] PermitClaimRef, #[n(1)] SessionId),
     /// Ends every hold and grants the next waiters. The limit is deleted once no claims remain. For operators.
     #[n(4)]
-    Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    Break {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        reason: Box<str>,
+    },
     /// Sets the limit permanently.
     #[n(5)]
     Configure(#[n(0)] Box<str>, #[n(1)] u64),
@@ -70,13 +75,30 @@ pub enum Outcome {
     Waiting(#[n(0)] SemaphorePosition),
     /// The holds that ended, and those granted as a result.
     #[n(2)]
-    Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
+    Freed {
+        #[n(0)]
+        ended: Vec<Hold>,
+        #[n(1)]
+        granted: Vec<Hold>,
+    },
     /// The limit, whether the semaphore had none before, and the holds granted as a result.
     #[n(3)]
-    Configured(#[n(0)] u64, #[n(1)] bool, #[n(2)] Vec<Hold>),
+    Configured {
+        #[n(0)]
+        limit: u64,
+        #[n(1)]
+        is_new: bool,
+        #[n(2)]
+        granted: Vec<Hold>,
+    },
     /// A break ended more holds than a reply lists. Contains the first of them, and the holds granted as a result.
     #[n(4)]
-    BrokenMany(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
+    BrokenMany {
+        #[n(0)]
+        ended: Vec<Hold>,
+        #[n(1)]
+        granted: Vec<Hold>,
+    },
 }
 
 /// The permits that one session holds.
@@ -101,10 +123,16 @@ pub struct Limit {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
-    /// Too few permits are free and the caller did not ask to wait. Contains up to 16 blockers, the number of free
-    /// permits and the number of waiters.
+    /// Too few permits are free and the caller did not ask to wait. Lists up to 16 blockers.
     #[n(0)]
-    Exhausted(#[n(0)] Vec<Hold>, #[n(1)] u64, #[n(2)] u64),
+    Exhausted {
+        #[n(0)]
+        blockers: Vec<Hold>,
+        #[n(1)]
+        free: u64,
+        #[n(2)]
+        waiting: u64,
+    },
     /// The session holds no permits, or not with that token.
     #[n(1)]
     NotHolder,

@@ -44,11 +44,11 @@ pub(crate) fn set(txn: &mut Txn<'_>, object: &Key, ttl: Option<Millis>) -> Resul
     clear(txn, object);
     let Some(ttl) = ttl else { return Ok(()) };
     if !TTL_RANGE_MS.contains(&ttl.0) {
-        return Err(StoreRejection::OutOfBounds(
-            "ttl".into(),
-            ttl.0.clamp(*TTL_RANGE_MS.start(), *TTL_RANGE_MS.end()),
-            ttl.0,
-        ));
+        return Err(StoreRejection::OutOfBounds {
+            what: "ttl".into(),
+            limit: ttl.0.clamp(*TTL_RANGE_MS.start(), *TTL_RANGE_MS.end()),
+            actual: ttl.0,
+        });
     }
     let used = txn.now();
     write(txn, object, IdleTtl { ttl, last_used: used, due: after(used, ttl) });

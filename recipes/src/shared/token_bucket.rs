@@ -31,7 +31,7 @@ impl Rate {
         ];
         match fields.into_iter().find(|(_, actual, max)| !(1..=*max).contains(actual)) {
             Some((what, actual, max)) => {
-                Err(Rejection::OutOfBounds(what.into(), actual.clamp(1, max), actual))
+                Err(Rejection::OutOfBounds { what: what.into(), limit: actual.clamp(1, max), actual })
             }
             None => Ok(()),
         }

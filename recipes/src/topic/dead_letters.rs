@@ -127,7 +127,7 @@ fn record_missed(
 }
 
 fn schedule_continuation(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
-    let alarm = TopicTimer::DeadLetter(keys.subject.into(), keys.name.into());
+    let alarm = TopicTimer::DeadLetter { subject: keys.subject.into(), name: keys.name.into() };
     timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &alarm.encode());
 }
 

@@ -20,13 +20,27 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     /// Creates a durable subscription, or changes the settings of an existing one.
     #[n(3)]
-    Subscribe(#[n(0)] SubscriptionName, #[n(1)] Settings, #[n(2)] Start),
+    Subscribe {
+        #[n(0)]
+        name: SubscriptionName,
+        #[n(1)]
+        settings: Settings,
+        #[n(2)]
+        start: Start,
+    },
     #[n(4)]
     Unsubscribe(#[n(0)] SubscriptionName),
     #[n(5)]
     Receive(#[n(0)] Receive),
     #[n(6)]
-    Settle(#[n(0)] SubscriptionName, #[n(1)] Vec<Receipt>, #[n(2)] Settle),
+    Settle {
+        #[n(0)]
+        name: SubscriptionName,
+        #[n(1)]
+        receipts: Vec<Receipt>,
+        #[n(2)]
+        how: Settle,
+    },
     #[n(7)]
     Seek(#[n(0)] SubscriptionName, #[n(1)] Start),
     /// Acknowledges one delivery, and rejects a stale receipt. For transactions. Requires feature level 4.
@@ -92,13 +106,25 @@ pub struct Message {
 pub enum Outcome {
     /// The first and last seq of the published messages. Their revision is that of the entry.
     #[n(0)]
-    Published(#[n(0)] u64, #[n(1)] u64),
+    Published {
+        #[n(0)]
+        first: u64,
+        #[n(1)]
+        last: u64,
+    },
     /// Whether the topic had no settings before, and its current settings.
     #[n(1)]
     Configured(#[n(0)] bool, #[n(1)] Retention),
     /// The numbers of deleted messages and subscriptions, and whether there are more.
     #[n(2)]
-    Deleted(#[n(0)] u64, #[n(1)] u64, #[n(2)] bool),
+    Deleted {
+        #[n(0)]
+        messages: u64,
+        #[n(1)]
+        subscriptions: u64,
+        #[n(2)]
+        more: bool,
+    },
     /// Whether the subscription is new, and its current state.
     #[n(3)]
     Subscribed(#[n(0)] bool, #[n(1)] Subscription),
@@ -121,7 +147,12 @@ pub enum Rejection {
     LastSeq(#[n(0)] u64),
     /// The publish exceeds the retention limits. Contains the numbers of messages and bytes that it would result in.
     #[n(2)]
-    Full(#[n(0)] u64, #[n(1)] u64),
+    Full {
+        #[n(0)]
+        messages: u64,
+        #[n(1)]
+        bytes: u64,
+    },
     #[n(3)]
     NoTopic,
     #[n(4)]

@@ -77,18 +77,46 @@ pub(super) enum TopicTimer {
     /// Continues to enforce count and size limits that were lowered.
     #[n(3)]
     Shrink(#[n(0)] Box<str>),
-    /// A delivery's visibility timeout or delay has ended. The fields are the subject, subscription and position.
+    /// The visibility timeout or delay of a delivery to the subscription `name` has ended.
     #[n(4)]
-    Delivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] MessagePosition),
+    Delivery {
+        #[n(0)]
+        subject: Box<str>,
+        #[n(1)]
+        name: Box<str>,
+        #[n(2)]
+        position: MessagePosition,
+    },
     /// The same as `Delivery`, for a numbered incarnation of the subscription.
     #[n(5)]
-    IncarnationDelivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] MessagePosition, #[n(3)] u64),
+    IncarnationDelivery {
+        #[n(0)]
+        subject: Box<str>,
+        #[n(1)]
+        name: Box<str>,
+        #[n(2)]
+        position: MessagePosition,
+        #[n(3)]
+        incarnation: u64,
+    },
     /// Continues to delete the deliveries of an incarnation of a subscription.
     #[n(6)]
-    DeleteDeliveries(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Option<u64>),
+    DeleteDeliveries {
+        #[n(0)]
+        subject: Box<str>,
+        #[n(1)]
+        name: Box<str>,
+        #[n(2)]
+        incarnation: Option<u64>,
+    },
     /// Continues to publish a subscription's pending dead letters.
     #[n(7)]
-    DeadLetter(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    DeadLetter {
+        #[n(0)]
+        subject: Box<str>,
+        #[n(1)]
+        name: Box<str>,
+    },
 }
 
 impl TopicTimer {
@@ -132,7 +160,7 @@ pub(super) fn enforce(
             break;
         }
         if retention.overflow == Overflow::Reject {
-            return Err(Rejection::Full(log.count, log.bytes).into());
+            return Err(Rejection::Full { messages: log.count, bytes: log.bytes }.into());
         }
         topic.drop_oldest(txn, log);
     }
@@ -198,17 +226,17 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
         | TopicTimer::Message(name, _)
         | TopicTimer::Sweep(name, _)
         | TopicTimer::Shrink(name) => name.clone(),
-        TopicTimer::Delivery(subject, name, place) => {
+        TopicTimer::Delivery { subject, name, position: place } => {
             return delivery::on_timer(txn, SubscriptionKeys::new(subject, name, None), *place);
         }
-        TopicTimer::IncarnationDelivery(subject, name, place, incarnation) => {
+        TopicTimer::IncarnationDelivery { subject, name, position: place, incarnation } => {
             return delivery::on_timer(txn, SubscriptionKeys::new(subject, name, Some(*incarnation)), *place);
         }
-        TopicTimer::DeleteDeliveries(subject, name, incarnation) => {
+        TopicTimer::DeleteDeliveries { subject, name, incarnation } => {
             SubscriptionKeys::new(subject, name, *incarnation).delete_deliveries(txn);
             return;
         }
-        TopicTimer::DeadLetter(subject, name) => {
+        TopicTimer::DeadLetter { subject, name } => {
             return dead_letters::on_timer(txn, &SubscriptionKeys::new(subject, name, None));
         }
     };
@@ -228,10 +256,10 @@ pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
         TopicTimer::Message(_, seq) => drop(topic.remove(txn, &mut log, seq)),
         TopicTimer::Sweep(_, place) => sweep(txn, &topic, &mut log, &retention, place.into()),
         TopicTimer::Shrink(_) => shrink(txn, &topic, &mut log, &retention),
-        TopicTimer::Delivery(..)
-        | TopicTimer::IncarnationDelivery(..)
-        | TopicTimer::DeleteDeliveries(..)
-        | TopicTimer::DeadLetter(..) => {}
+        TopicTimer::Delivery { .. }
+        | TopicTimer::IncarnationDelivery { .. }
+        | TopicTimer::DeleteDeliveries { .. }
+        | TopicTimer::DeadLetter { .. } => {}
     }
     topic.save(txn, log);
 }

@@ -142,8 +142,8 @@ impl<'n> SubscriptionKeys<'n> {
     pub fn timer_payload(&self, position: MessagePosition) -> Vec<u8> {
         let (subject, name) = (self.subject.into(), self.name.into());
         match self.incarnation {
-            None => TopicTimer::Delivery(subject, name, position),
-            Some(incarnation) => TopicTimer::IncarnationDelivery(subject, name, position, incarnation),
+            None => TopicTimer::Delivery { subject, name, position },
+            Some(incarnation) => TopicTimer::IncarnationDelivery { subject, name, position, incarnation },
         }
         .encode()
     }
@@ -166,7 +166,11 @@ impl<'n> SubscriptionKeys<'n> {
         }
         let more = some.len() == most;
         if more {
-            let alarm = TopicTimer::DeleteDeliveries(self.subject.into(), self.name.into(), self.incarnation);
+            let alarm = TopicTimer::DeleteDeliveries {
+                subject: self.subject.into(),
+                name: self.name.into(),
+                incarnation: self.incarnation,
+            };
             timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &alarm.encode());
         }
         more

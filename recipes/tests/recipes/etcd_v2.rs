@@ -191,12 +191,15 @@ fn a_thousand_events_are_kept_however_old_but_only_so_many_bytes() {
     driver.action(coracle_store::Action::Compact(driver.store.revision())).unwrap();
     assert_eq!(recalled(&driver, first).unwrap().len(), 1_000);
     set(&mut driver, "/k", None);
-    assert_eq!(recalled(&driver, first), Err(Reason::Cleared(first + 1, first)));
+    assert_eq!(recalled(&driver, first), Err(Reason::Cleared { oldest: first + 1, requested: first }));
 
     // Each has its value and the one before.
     let large = TreeOperation::Set(write(&vec![b'x'; 1_000_000], None));
     let last = (0..20).map(|_| run(&mut driver, "/k", large.clone()).unwrap().index).max().unwrap();
-    assert_eq!(recalled(&driver, last - 16), Err(Reason::Cleared(last - 15, last - 16)));
+    assert_eq!(
+        recalled(&driver, last - 16),
+        Err(Reason::Cleared { oldest: last - 15, requested: last - 16 })
+    );
 }
 
 #[test]
@@ -209,7 +212,7 @@ fn at_the_quota_events_give_way_and_a_delete_makes_room() {
     };
     let taken = (0..20).take_while(|number| put(&mut driver, *number).is_ok()).count();
     assert_eq!(taken, 8, "room for nine values, one of which is in the newest event");
-    assert!(matches!(put(&mut driver, 8), Err(DriverError::Store(StoreRejection::QuotaExceeded(..)))));
+    assert!(matches!(put(&mut driver, 8), Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))));
     let refresh = Write { is_refresh: true, ..write(b"", Some(1_000)) };
     run(&mut driver, "/k1", TreeOperation::Update(refresh)).unwrap();
     run(&mut driver, "/k0", TreeOperation::Delete(DeleteScope::Value)).unwrap();
@@ -225,7 +228,7 @@ fn a_restore_keeps_the_tree_and_gives_no_index_again() {
     driver.store.begin_epoch(epoch);
     let mut driver = Driver::from_rows(&driver.store.rows(), driver.now);
     assert_eq!(etcd_v2::find(driver.store.view(), &before.path).ok(), before.node);
-    assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared(..))));
+    assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared { .. })));
     driver.wait(1_000);
     let expired = recalled(&driver, epoch.long_start().0 + 1).unwrap();
     assert_eq!((expired[0].action, expired[0].index), (Action::Expire, epoch.long_start().0 + 1));
@@ -244,7 +247,10 @@ fn nothing_is_taken_below_its_level_or_beyond_its_limits() {
         (format!("/{}", "b".repeat(etcd_v2::MAX_PATH_BYTES - 1)), "b"),
     ] {
         let refused = run(&mut driver, &format!("{most}{more}"), verb());
-        assert!(matches!(refused, Err(DriverError::Store(StoreRejection::OutOfBounds(..)))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(DriverError::Store(StoreRejection::OutOfBounds { .. }))),
+            "{refused:?}"
+        );
         run(&mut driver, &most, verb()).unwrap();
     }
     let rejection = etcd_v2::Rejection { reason: Reason::Root, index: 3 };

@@ -101,14 +101,16 @@ fn every_entry_is_judged() {
     let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
     let verbs = Verb::ALL.into_iter().filter(|verb| *verb != Verb::Admin).collect();
     let limits = RoleLimits { bytes: Some(u64::MAX / 2), ..RoleLimits::default() };
-    let role = |name: &str, rule| {
-        AuthChange::Role(name.into(), Role { rules: vec![rule], limits }, Precondition::None)
+    let role = |name: &str, rule| AuthChange::Role {
+        name: name.into(),
+        role: Role { rules: vec![rule], limits },
+        precondition: Precondition::None,
     };
     let user = |name: &str, roles: &[&str]| {
         let roles = roles.iter().map(|role| (*role).into()).collect();
-        AuthChange::User(
-            name.into(),
-            User {
+        AuthChange::User {
+            name: name.into(),
+            user: User {
                 roles,
                 password: Some(PasswordHash {
                     memory_kib: 1,
@@ -117,8 +119,8 @@ fn every_entry_is_judged() {
                     hash: [0; 32].into(),
                 }),
             },
-            Precondition::None,
-        )
+            precondition: Precondition::None,
+        }
     };
     let store = |is_closed| {
         let roles = [
@@ -158,8 +160,8 @@ fn every_entry_is_judged() {
             let (expected, actual) =
                 (open.apply(entry.time, &submitted.encode()), closed.apply(entry.time, &submitted.encode()));
             // That key has another size.
-            if matches!(expected.result, Err(Rejection::QuotaExceeded(..)))
-                || matches!(actual.result, Err(Rejection::QuotaExceeded(..)))
+            if matches!(expected.result, Err(Rejection::QuotaExceeded { .. }))
+                || matches!(actual.result, Err(Rejection::QuotaExceeded { .. }))
             {
                 break;
             }
@@ -264,13 +266,13 @@ fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
 fn kind_at_level_7(command: &Command) -> Option<&'static str> {
     Some(match &command.action {
         Action::Auth(changes) => match changes.first()? {
-            AuthChange::Rotate(..) => "rotate",
-            AuthChange::IssueOwn(..) => "issue",
+            AuthChange::Rotate { .. } => "rotate",
+            AuthChange::IssueOwn { .. } => "issue",
             AuthChange::RevokeOwn(_) => "revoke",
             _ => return None,
         },
         Action::One(Operation::Program(bytes)) => match RecipeOperation::decode(bytes).ok()? {
-            RecipeOperation::Queue(queue::Operation::RedriveIds(..)) => "redrive",
+            RecipeOperation::Queue(queue::Operation::RedriveIds { .. }) => "redrive",
             RecipeOperation::Queue(queue::Operation::Receive(it)) if it.owner.is_some() => "owner",
             _ => {
                 let Guard::Program(guard) = command.guards.last()? else { return None };

@@ -60,7 +60,7 @@ impl AuthState {
     /// Counts the reply to a proposal if a write rate rejected it.
     pub(crate) fn count_reply(&self, reply: &Reply) {
         if let Err(Rejection::Denied(denial)) = &reply.result
-            && matches!(**denial, Denial::WriteRateExceeded(..))
+            && matches!(**denial, Denial::WriteRateExceeded { .. })
         {
             self.write_rate_limited.fetch_add(1, Ordering::Relaxed);
         }
@@ -156,7 +156,7 @@ pub fn denial_error(denial: &Denial) -> ApiError {
             ApiError::new(Code::LimitReached, detail).with("limit", limit).with("max", max)
         }
         Denial::LimitExceeded(limit, max) => role_limit_error(limit, *max),
-        Denial::WriteRateExceeded(role, max, wait) => {
+        Denial::WriteRateExceeded { role, rate: max, wait } => {
             let seconds = wait.0.div_ceil(1000);
             let detail = format!(
                 "a role of the caller has written more bytes per second than it may; wait before you retry limit=write_rate role={role} max={max} retry_after={seconds}s"

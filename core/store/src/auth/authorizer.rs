@@ -213,10 +213,10 @@ impl Authorizer<'_> {
     fn check_conditions(self, conditions: &mut [Condition]) -> AuthzResult {
         conditions.iter_mut().try_for_each(|condition| match condition {
             Condition::Exists(key, _)
-            | Condition::ModRevision(key, ..)
-            | Condition::CreateRevision(key, ..)
-            | Condition::Version(key, ..)
-            | Condition::Value(key, ..) => self.require(Verb::Read.on(NameSet::One(key.clone()))),
+            | Condition::ModRevision { key, .. }
+            | Condition::CreateRevision { key, .. }
+            | Condition::Version { key, .. }
+            | Condition::Value { key, .. } => self.require(Verb::Read.on(NameSet::One(key.clone()))),
             Condition::Alive(id) => {
                 if self.check_session_id(*id, SessionAccess::Read).is_err() {
                     *id = SessionId(0);

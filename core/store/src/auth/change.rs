@@ -26,36 +26,84 @@ pub enum AuthChange {
     SetEnabled(#[n(0)] bool),
     /// Create or replace a role.
     #[n(1)]
-    Role(#[n(0)] Box<str>, #[n(1)] Role, #[n(2)] Precondition),
+    Role {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        role: Role,
+        #[n(2)]
+        precondition: Precondition,
+    },
     /// Create or replace a user. A new password ends the user's logins and the tokens that it created for itself.
     #[n(2)]
-    User(#[n(0)] Box<str>, #[n(1)] User, #[n(2)] Precondition),
+    User {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        user: User,
+        #[n(2)]
+        precondition: Precondition,
+    },
     /// Create or replace a token, with a TTL that starts now. Creating a token that already exists in identical form
     /// succeeds without a change, so the request can be retried.
     #[n(3)]
-    Token(#[n(0)] Box<str>, #[n(1)] AccessToken, #[n(2)] Option<Millis>, #[n(3)] Precondition),
+    Token {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        token: AccessToken,
+        #[n(2)]
+        ttl: Option<Millis>,
+        #[n(3)]
+        precondition: Precondition,
+    },
     /// Delete a role, user or token. A role is removed from all users and tokens. A user's tokens are deleted with it.
     #[n(4)]
     Remove(#[n(0)] AuthKeyKind, #[n(1)] Box<str>),
-    /// Issue a login token for the calling user, provided that this is still its password.
+    /// Issue a login token for the calling user, provided that `password` is still its password.
     #[n(5)]
-    Login(#[n(0)] PasswordHash, #[n(1)] Digest, #[n(2)] Millis),
+    Login {
+        #[n(0)]
+        password: PasswordHash,
+        #[n(1)]
+        digest: Digest,
+        #[n(2)]
+        ttl: Millis,
+    },
     /// End the caller's login that has this digest.
     #[n(6)]
     Logout(#[n(0)] Digest),
-    /// Change the calling user's password to the second hash, provided that it is still the first.
+    /// Change the calling user's password to `new`, provided that it is still `current`.
     #[n(7)]
-    Password(#[n(0)] PasswordHash, #[n(1)] PasswordHash),
+    Password {
+        #[n(0)]
+        current: PasswordHash,
+        #[n(1)]
+        new: PasswordHash,
+    },
     /// Changes nothing, but is rejected if any principal exists.
     #[n(8)]
     RequireNoPrincipals,
-    /// Replace the secret of the caller's token: the current secret, the new one, and how long the current one stays
-    /// valid.
+    /// Replace the secret of the caller's token. The current secret stays valid for `overlap`.
     #[n(9)]
-    Rotate(#[n(0)] Digest, #[n(1)] Digest, #[n(2)] Millis),
-    /// Create a token for the calling user: its label, secret and lifetime.
+    Rotate {
+        #[n(0)]
+        current: Digest,
+        #[n(1)]
+        new: Digest,
+        #[n(2)]
+        overlap: Millis,
+    },
+    /// Create a token for the calling user.
     #[n(10)]
-    IssueOwn(#[n(0)] Box<str>, #[n(1)] Digest, #[n(2)] Millis),
+    IssueOwn {
+        #[n(0)]
+        label: Box<str>,
+        #[n(1)]
+        digest: Digest,
+        #[n(2)]
+        ttl: Millis,
+    },
     /// Revoke the token with this label that the calling user created for itself.
     #[n(11)]
     RevokeOwn(#[n(0)] Box<str>),
@@ -66,11 +114,11 @@ impl AuthChange {
     pub(super) fn is_self_service(&self) -> bool {
         matches!(
             self,
-            Self::Login(..)
+            Self::Login { .. }
                 | Self::Logout(_)
-                | Self::Password(..)
-                | Self::Rotate(..)
-                | Self::IssueOwn(..)
+                | Self::Password { .. }
+                | Self::Rotate { .. }
+                | Self::IssueOwn { .. }
                 | Self::RevokeOwn(_)
         )
     }
@@ -78,7 +126,7 @@ impl AuthChange {
     /// Whether the state machine accepts the change. Every level accepts any role, so for roles only the proposing node
     /// checks [`Self::required_level`].
     pub(crate) fn applies_at(&self, level: FeatureLevel) -> bool {
-        matches!(self, Self::Role(..)) || level >= self.required_level()
+        matches!(self, Self::Role { .. }) || level >= self.required_level()
     }
 
     /// The feature level that this change needs.
@@ -86,9 +134,9 @@ impl AuthChange {
     pub fn required_level(&self) -> FeatureLevel {
         let is_privilege = |rule: &super::Rule| rule.names.first().resource_type() == ResourceType::AUTH;
         match self {
-            Self::Rotate(..) | Self::IssueOwn(..) | Self::RevokeOwn(_) => FeatureLevel::WAITER_EVICTION,
-            Self::Role(_, role, _) if role.limits.write_rate.is_some() => FeatureLevel::HISTORY_ARCHIVE,
-            Self::Role(_, role, _) if role.rules.iter().any(is_privilege) => FeatureLevel::WAITER_EVICTION,
+            Self::Rotate { .. } | Self::IssueOwn { .. } | Self::RevokeOwn(_) => FeatureLevel::WAITER_EVICTION,
+            Self::Role { role, .. } if role.limits.write_rate.is_some() => FeatureLevel::HISTORY_ARCHIVE,
+            Self::Role { role, .. } if role.rules.iter().any(is_privilege) => FeatureLevel::WAITER_EVICTION,
             _ => FeatureLevel::ACCESS_CONTROL,
         }
     }
@@ -130,20 +178,20 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
         AuthChange::RequireNoPrincipals => return Err(Denial::Conflict(AuthKeyKind::Enabled, "".into())),
         AuthChange::SetEnabled(true) => put_if_changed(txn, AuthKeyKind::Enabled.key(""), &()),
         AuthChange::SetEnabled(false) => drop(txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command)),
-        AuthChange::Role(name, mut role, precondition) => {
+        AuthChange::Role { name, mut role, precondition } => {
             // Versions that do not know the field drop it when they decode the role.
             role.limits.write_rate.take_if(|_| !txn.level().limits_write_rates());
             let key = checked_key(txn, AuthKeyKind::Role, &name, precondition)?;
             put_if_changed(txn, key, &role);
         }
-        AuthChange::User(name, user, precondition) => {
+        AuthChange::User { name, user, precondition } => {
             checked_key(txn, AuthKeyKind::User, &name, precondition)?;
             user.roles
                 .iter()
                 .try_for_each(|role| require_existing(txn, AuthKeyKind::Role, role).map(drop))?;
             put_user(txn, &name, &user);
         }
-        AuthChange::Token(name, token, ttl, precondition) => {
+        AuthChange::Token { name, token, ttl, precondition } => {
             if txn.state.policy.token(&token.digest).is_some_and(|it| it.key != AuthKeyKind::Token.key(&name))
             {
                 return Err(Denial::Conflict(AuthKeyKind::Login, name));
@@ -175,12 +223,14 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
             );
         }
         AuthChange::Remove(kind, name) => remove(txn, kind, &name)?,
-        AuthChange::Rotate(current, new, overlap) => {
+        AuthChange::Rotate { current, new, overlap } => {
             self_service::rotate(txn, principal, current, new, overlap)?;
         }
-        AuthChange::IssueOwn(label, digest, ttl) => self_service::issue(txn, principal, &label, digest, ttl)?,
+        AuthChange::IssueOwn { label, digest, ttl } => {
+            self_service::issue(txn, principal, &label, digest, ttl)?;
+        }
         AuthChange::RevokeOwn(label) => self_service::revoke(txn, principal, &label)?,
-        AuthChange::Login(password, digest, ttl) => {
+        AuthChange::Login { password, digest, ttl } => {
             login(txn, verify_password(txn, principal, password)?, digest, ttl);
         }
         AuthChange::Logout(digest) => {
@@ -190,7 +240,7 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
                 txn.delete(&key, Cause::Command);
             }
         }
-        AuthChange::Password(before, password) => {
+        AuthChange::Password { current: before, new: password } => {
             let name = verify_password(txn, principal, before)?;
             let roles = txn.state.policy.roles_of(principal).map(|(name, _)| name.into()).collect();
             put_user(txn, name, &User { roles, password: Some(password) });

@@ -120,11 +120,11 @@ impl State {
         let roles =
             policy.write_rates(principal).map(|(role, rate)| (rates.ahead(role, rate, now), role, rate));
         if let Some((ahead, role, rate)) = roles.max().filter(|(ahead, ..)| is_limited && *ahead >= BURST) {
-            return Err(Denial::WriteRateExceeded(
-                role.into(),
+            return Err(Denial::WriteRateExceeded {
+                role: role.into(),
                 rate,
-                Millis((ahead - BURST) / NANOS_PER_MILLI + 1),
-            ));
+                wait: Millis((ahead - BURST) / NANOS_PER_MILLI + 1),
+            });
         }
         for (role, rate) in policy.write_rates(principal) {
             let cost = (u128::from(bytes) * u128::from(NANOS_PER_SECOND)).div_ceil(rate.max(1).into());

@@ -124,12 +124,24 @@ pub enum Rejection {
     /// A transaction has more operations or conditions than this limit.
     #[n(5)]
     TooManyOperations(#[n(0)] u64),
-    /// A field is outside its bounds, or a key is not a plain key: the field's name, the limit and the actual value.
+    /// The field named `what` is outside its bounds, or a key is not a plain key.
     #[n(6)]
-    OutOfBounds(#[n(0)] Box<str>, #[n(1)] u64, #[n(2)] u64),
-    /// The write would exceed the quota: the live bytes and the quota.
+    OutOfBounds {
+        #[n(0)]
+        what: Box<str>,
+        #[n(1)]
+        limit: u64,
+        #[n(2)]
+        actual: u64,
+    },
+    /// The write would exceed the quota. Both numbers are live bytes.
     #[n(7)]
-    QuotaExceeded(#[n(0)] u64, #[n(1)] u64),
+    QuotaExceeded {
+        #[n(0)]
+        used: u64,
+        #[n(1)]
+        quota: u64,
+    },
     /// The idempotency key was already used for a different request.
     #[n(8)]
     IdempotencyKeyReused,
@@ -142,9 +154,14 @@ pub enum Rejection {
     /// A recipe's rejection, in the program's encoding.
     #[n(11)]
     Program(#[n(0)] ByteVec),
-    /// The idempotency key may have been evicted: its embedded timestamp, and that of the newest evicted key.
+    /// The idempotency key may have been evicted. Contains its embedded timestamp and that of the newest evicted key.
     #[n(12)]
-    IdempotencyKeyExpired(#[n(0)] Timestamp, #[n(1)] Timestamp),
+    IdempotencyKeyExpired {
+        #[n(0)]
+        created: Timestamp,
+        #[n(1)]
+        newest_evicted: Timestamp,
+    },
     /// The first call with this idempotency key was applied at this revision, but its reply is no longer stored.
     #[n(13)]
     ReplyForgotten(#[n(0)] Revision),
@@ -187,15 +204,18 @@ impl fmt::Display for Rejection {
             Self::SessionExists(id) => write!(f, "session exists session={id}"),
             Self::DuplicateKey(key) => write!(f, "key written twice in one transaction key={key:?}"),
             Self::TooManyOperations(limit) => write!(f, "too many operations limit={limit}"),
-            Self::OutOfBounds(what, limit, actual) => {
+            Self::OutOfBounds { what, limit, actual } => {
                 write!(f, "{what} out of bounds limit={limit} actual={actual}")
             }
-            Self::QuotaExceeded(used, quota) => write!(f, "quota exceeded used={used} quota={quota}"),
+            Self::QuotaExceeded { used, quota } => write!(f, "quota exceeded used={used} quota={quota}"),
             Self::IdempotencyKeyReused => write!(f, "idempotency key reused for another call"),
             Self::GuardFailed(position) => write!(f, "guard failed position={position}"),
             Self::TooManyHolds(id, limit) => write!(f, "too many holds session={id} limit={limit}"),
             Self::Program(_) => write!(f, "rejected by a recipe"),
-            Self::IdempotencyKeyExpired(Timestamp(carried), Timestamp(forgotten)) => {
+            Self::IdempotencyKeyExpired {
+                created: Timestamp(carried),
+                newest_evicted: Timestamp(forgotten),
+            } => {
                 write!(f, "idempotency key expired carried={carried}ms forgotten={forgotten}ms")
             }
             Self::ReplyForgotten(revision) => {

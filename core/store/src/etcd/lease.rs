@@ -28,7 +28,7 @@ pub(super) fn grant(
 ) -> Result<(), Rejection> {
     let nearest = ttl.0.clamp(*TTL_MS.start(), MAX_LEASE_TTL.0);
     if nearest != ttl.0 {
-        return Err(Rejection::OutOfBounds("ttl".into(), nearest, ttl.0));
+        return Err(Rejection::OutOfBounds { what: "ttl".into(), limit: nearest, actual: ttl.0 });
     }
     if id.0 == 0 || txn.view().session(id).is_some() {
         return Err(Rejection::SessionExists(id));

@@ -97,7 +97,7 @@ impl ScanCounter<'_> {
         if self.scanned > TRANSACTION_SCAN_KEYS + self.state.keys.len() {
             // It names the published limit: the caller may not be allowed to know how many keys there are.
             let (max, actual) = (TRANSACTION_SCAN_KEYS as u64, self.scanned as u64);
-            return Err(Rejection::OutOfBounds("transaction_scan_keys".into(), max, actual));
+            return Err(Rejection::OutOfBounds { what: "transaction_scan_keys".into(), limit: max, actual });
         }
         Ok(())
     }

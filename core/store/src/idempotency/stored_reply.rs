@@ -9,9 +9,16 @@ use crate::ids::{Revision, SessionId};
 /// The stored form of a reply.
 #[derive(Encode, Decode)]
 enum StoredReply {
-    /// A successful put: its revision, and the key's version and session. The key is taken from the retry.
+    /// A successful put. The key is taken from the retry.
     #[n(0)]
-    Put(#[n(0)] Revision, #[n(1)] u64, #[n(2)] Option<SessionId>),
+    Put {
+        #[n(0)]
+        revision: Revision,
+        #[n(1)]
+        version: u64,
+        #[n(2)]
+        session: Option<SessionId>,
+    },
     #[n(1)]
     Whole(#[n(0)] Reply),
     /// The command was applied at this revision, but its reply was too long to keep.
@@ -31,7 +38,7 @@ pub(super) fn write(reply: &Reply, out: &mut Vec<u8>) {
 pub(super) fn write_short(reply: &Reply, out: &mut Vec<u8>) {
     let revision = reply.revision;
     let stored = match &reply.result {
-        Ok(Outcome::Put(put)) => StoredReply::Put(revision, put.version, put.session),
+        Ok(Outcome::Put(put)) => StoredReply::Put { revision, version: put.version, session: put.session },
         Ok(Outcome::Deleted(deleted)) => {
             let result = Ok(Outcome::Deleted(DeleteOutcome { previous: None, ..*deleted }));
             StoredReply::Whole(Reply { revision, replayed: false, result })
@@ -54,7 +61,7 @@ pub(super) fn read(bytes: &[u8], action: &Action) -> Option<Reply> {
     let (revision, result) = match minicbor::decode(bytes).ok()? {
         StoredReply::Whole(reply) => return Some(reply),
         StoredReply::Done(revision) => (revision, Err(Rejection::ReplyForgotten(revision))),
-        StoredReply::Put(revision, version, session) => {
+        StoredReply::Put { revision, version, session } => {
             let key = match action {
                 Action::One(Operation::Put(put)) => put.key.clone(),
                 Action::One(Operation::Append(append)) => appended_key(&append.directory, revision),

@@ -44,7 +44,7 @@ impl Txn<'_> {
             return Ok(());
         }
         if live > quota {
-            return Err(Rejection::QuotaExceeded(before, quota));
+            return Err(Rejection::QuotaExceeded { used: before, quota });
         }
         Ok(self.state.policy.check_byte_limit(self.principal, 0)?)
     }

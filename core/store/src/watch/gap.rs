@@ -66,7 +66,7 @@ impl GapCheck {
     pub fn new(selection: &Selection, from: Revision) -> Option<Self> {
         let (start, end) = match selection {
             Selection::Key(key) => (key.clone(), key.extended(&[&[0]])),
-            Selection::Range(start, end) if start < end => (start.clone(), end.clone()),
+            Selection::Range { start, end } if start < end => (start.clone(), end.clone()),
             _ => return None,
         };
         let check = Self { start, end, from, quiet_until: from, next_key: None, events: Vec::new() };

@@ -81,11 +81,11 @@ fn restarted(store: &Store) -> Store {
 }
 
 fn user(name: &str, roles: &[&str], password: Option<PasswordHash>) -> AuthChange {
-    AuthChange::User(
-        name.into(),
-        User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
-        Precondition::None,
-    )
+    AuthChange::User {
+        name: name.into(),
+        user: User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
+        precondition: Precondition::None,
+    }
 }
 
 fn password() -> PasswordHash {
@@ -94,8 +94,10 @@ fn password() -> PasswordHash {
 
 fn closed(level: FeatureLevel) -> (Store, Result<(), Rejection>) {
     let mut store = Store::new(Box::new(NoProgram), level);
-    let role = |name: &str, rules| {
-        AuthChange::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None)
+    let role = |name: &str, rules| AuthChange::Role {
+        name: name.into(),
+        role: Role { rules, ..Role::default() },
+        precondition: Precondition::None,
     };
     let roles = [role("admin", vec![Rule::admin()]), role("0", Vec::new()), role("1", Vec::new())];
     let rest = [
@@ -146,7 +148,7 @@ proptest! {
     #[test]
     fn entries_are_judged_and_counted_by_the_rules_of_their_revision(steps in vec(step(), 0..40)) {
         let (mut store, mut roles) = (closed(FeatureLevel::NEWEST).0, [Role::default(), Role::default()]);
-        let set = |which: usize, role| AuthChange::Role(which.to_string().into(), role, Precondition::None);
+        let set = |which: usize, role| AuthChange::Role { name: which.to_string().into(), role, precondition: Precondition::None };
         for step in steps {
             match step {
                 Step::Role(which, role) => {
@@ -213,12 +215,13 @@ fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
     {
         let mut store = closed(level).0;
         // Level 6 stores any role, so the node waits for level 7 before it proposes this one.
-        let privileged = AuthChange::Role("backup".into(), role.clone(), Precondition::None);
+        let privileged =
+            AuthChange::Role { name: "backup".into(), role: role.clone(), precondition: Precondition::None };
         assert_eq!(privileged.required_level(), FeatureLevel::WAITER_EVICTION);
         assert_eq!(apply(&mut store, Principal::user("root"), Action::Auth(vec![privileged])), Ok(()));
         for (who, change) in [
-            ("ann", AuthChange::IssueOwn("laptop".into(), old, Millis(99))),
-            ("ann", AuthChange::Rotate(old, new, Millis(9))),
+            ("ann", AuthChange::IssueOwn { label: "laptop".into(), digest: old, ttl: Millis(99) }),
+            ("ann", AuthChange::Rotate { current: old, new, overlap: Millis(9) }),
         ] {
             assert_eq!(apply(&mut store, Principal::user(who), Action::Auth(vec![change])), expected);
         }
@@ -236,12 +239,20 @@ fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
         let action = Action::WithCredential(basis, Box::new(Action::Auth(vec![change])));
         apply(&mut store, Principal::user("root"), action)
     };
-    change(CredentialId::Password(password().salt), AuthChange::Login(password(), login, Millis(99)))
-        .unwrap();
-    change(CredentialId::Token(login), AuthChange::IssueOwn("laptop".into(), token, Millis(99))).unwrap();
-    for own in
-        [AuthChange::IssueOwn("copy".into(), copy, Millis(999)), AuthChange::RevokeOwn("laptop".into())]
-    {
+    change(
+        CredentialId::Password(password().salt),
+        AuthChange::Login { password: password(), digest: login, ttl: Millis(99) },
+    )
+    .unwrap();
+    change(
+        CredentialId::Token(login),
+        AuthChange::IssueOwn { label: "laptop".into(), digest: token, ttl: Millis(99) },
+    )
+    .unwrap();
+    for own in [
+        AuthChange::IssueOwn { label: "copy".into(), digest: copy, ttl: Millis(999) },
+        AuthChange::RevokeOwn("laptop".into()),
+    ] {
         assert_eq!(
             change(CredentialId::Token(token), own),
             Err(Denial::MissingPermission(RequiredPermission::admin()).into())
@@ -256,7 +267,8 @@ fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
     let password = password();
     apply(&mut store, Principal::cluster(), Action::Auth(vec![user("ann", &[], Some(password))])).unwrap();
     let digest = |n: usize| std::array::from_fn(|place| n.to_le_bytes()[place % 8]).into();
-    let login = |password, n| Action::Auth(vec![AuthChange::Login(password, digest(n), Millis(9))]);
+    let login =
+        |password, n| Action::Auth(vec![AuthChange::Login { password, digest: digest(n), ttl: Millis(9) }]);
     (0..=MAX_LOGINS).for_each(|n| apply(&mut store, Principal::user("ann"), login(password, n)).unwrap());
     let other = login(PasswordHash { salt: [1; 16].into(), ..password }, 0);
     assert_eq!(apply(&mut store, Principal::user("ann"), other), Err(Denial::Unauthenticated.into()));

@@ -168,12 +168,22 @@ fn condition() -> impl Strategy<Value = Condition> {
     };
     prop_oneof![
         (key(), any::<bool>()).prop_map(|(key, exists)| Condition::Exists(key, exists)),
-        (key(), comparison(), 0..20_u64)
-            .prop_map(|(key, sign, than)| { Condition::ModRevision(key, sign, Revision(than)) }),
-        (key(), comparison(), 0..20_u64)
-            .prop_map(|(key, sign, than)| { Condition::CreateRevision(key, sign, Revision(than)) }),
-        (key(), comparison(), 0..4_u64).prop_map(|(key, sign, than)| Condition::Version(key, sign, than)),
-        (key(), comparison(), value()).prop_map(|(key, sign, than)| Condition::Value(key, sign, than)),
+        (key(), comparison(), 0..20_u64).prop_map(|(key, sign, than)| {
+            Condition::ModRevision { key, comparison: sign, than: Revision(than) }
+        }),
+        (key(), comparison(), 0..20_u64).prop_map(|(key, sign, than)| {
+            Condition::CreateRevision { key, comparison: sign, than: Revision(than) }
+        }),
+        (key(), comparison(), 0..4_u64).prop_map(|(key, sign, than)| Condition::Version {
+            key,
+            comparison: sign,
+            than
+        }),
+        (key(), comparison(), value()).prop_map(|(key, sign, than)| Condition::Value {
+            key,
+            comparison: sign,
+            than
+        }),
         session().prop_map(Condition::Alive),
     ]
 }

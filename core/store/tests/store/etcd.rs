@@ -113,7 +113,7 @@ fn within(items: &Items, keys: &EtcdKeyRange) -> Vec<(Key, Item)> {
 #[derive(Debug, PartialEq)]
 enum Seen {
     Branch(bool),
-    Items(Vec<(Key, Item)>, u64, bool),
+    Items { items: Vec<(Key, Item)>, count: u64, more: bool },
 }
 
 fn seen(done: &coracle_store::etcd::EtcdTxnResult, all: &mut Vec<Seen>) {
@@ -121,13 +121,21 @@ fn seen(done: &coracle_store::etcd::EtcdTxnResult, all: &mut Vec<Seen>) {
     for (_, stepped) in &done.results {
         match stepped {
             EtcdOpResult::Range(found) => {
-                all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more));
+                all.push(Seen::Items {
+                    items: found.items.iter().map(item).collect(),
+                    count: found.count,
+                    more: found.more,
+                });
             }
             EtcdOpResult::Put(previous) => {
-                all.push(Seen::Items(previous.iter().map(item).collect(), 0, false));
+                all.push(Seen::Items { items: previous.iter().map(item).collect(), count: 0, more: false });
             }
             EtcdOpResult::Delete(count, previous) => {
-                all.push(Seen::Items(previous.iter().map(item).collect(), *count, false));
+                all.push(Seen::Items {
+                    items: previous.iter().map(item).collect(),
+                    count: *count,
+                    more: false,
+                });
             }
             EtcdOpResult::Nested(done) => seen(done, all),
         }
@@ -195,7 +203,7 @@ impl Model {
         let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap());
         let more = limit > 0 && items.len() > limit;
         items.truncate(limit);
-        Some(Seen::Items(items, count, more))
+        Some(Seen::Items { items, count, more })
     }
 
     /// Returns `None` if the transaction is rejected.
@@ -217,12 +225,16 @@ impl Model {
                         before.as_ref().map_or((next, 1), |it| (it.1, it.3 + u64::from(it.2 != next)));
                     self.has_put = true;
                     now.insert(key.clone(), (value, created, next, version, *lease));
-                    all.push(Seen::Items(before.map(|it| (key.clone(), it)).into_iter().collect(), 0, false));
+                    all.push(Seen::Items {
+                        items: before.map(|it| (key.clone(), it)).into_iter().collect(),
+                        count: 0,
+                        more: false,
+                    });
                 }
                 EtcdOp::Delete(keys, _) => {
                     let gone = within(now, keys);
                     now.retain(|key, _| !keys.selection().contains(key));
-                    all.push(Seen::Items(gone.clone(), gone.len() as u64, false));
+                    all.push(Seen::Items { items: gone.clone(), count: gone.len() as u64, more: false });
                 }
                 EtcdOp::Nested(nested) => self.transact(nested, now, all)?,
             }

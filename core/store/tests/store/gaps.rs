@@ -20,7 +20,7 @@ fn key(name: &str) -> Key {
 }
 
 fn prefix(name: &str) -> Selection {
-    Selection::Range(key(name), Key::after_prefix(key(name).as_bytes()).unwrap())
+    Selection::Range { start: key(name), end: Key::after_prefix(key(name).as_bytes()).unwrap() }
 }
 
 fn apply(store: &mut Store, action: Action) -> Revision {
@@ -84,7 +84,7 @@ proptest! {
         let mut keys: Vec<_> = keys.filter(|key| key.resource_type() == ResourceType::KV).collect();
         keys.sort();
         keys.dedup();
-        let ranges = keys.windows(3).map(|keys| Selection::Range(keys[0].clone(), keys[2].clone()));
+        let ranges = keys.windows(3).map(|keys| Selection::Range { start: keys[0].clone(), end: keys[2].clone() });
         for selection in keys.iter().cloned().map(Selection::Key).chain(ranges) {
             let events_at = |at| all[&at].events.iter().filter(|event| selection.contains(&event.key));
             for from in (store.etcd_compact_revision().0.max(1)..=store.compact_revision().0).map(Revision) {

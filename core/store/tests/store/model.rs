@@ -194,16 +194,16 @@ fn holds(keys: &Keys, condition: &Condition) -> bool {
     };
     match condition {
         Condition::Exists(key, exists) => keys.contains_key(key) == *exists,
-        Condition::ModRevision(key, sign, than) => {
+        Condition::ModRevision { key, comparison: sign, than } => {
             compare(keys.get(key).map_or(0, |record| record.mod_revision.0), sign, than.0)
         }
-        Condition::CreateRevision(key, sign, than) => {
+        Condition::CreateRevision { key, comparison: sign, than } => {
             compare(keys.get(key).map_or(0, |record| record.create_revision.0), sign, than.0)
         }
-        Condition::Version(key, sign, than) => {
+        Condition::Version { key, comparison: sign, than } => {
             compare(keys.get(key).map_or(0, |record| record.version), sign, *than)
         }
-        Condition::Value(key, sign, than) => keys.get(key).is_some_and(|record| match sign {
+        Condition::Value { key, comparison: sign, than } => keys.get(key).is_some_and(|record| match sign {
             Comparison::Equal => record.value == *than,
             Comparison::NotEqual => record.value != *than,
             Comparison::Less => record.value < *than,
@@ -392,7 +392,7 @@ impl Work {
     fn room(&self, after: u64, before: u64) -> Result<(), Rejection> {
         let live = live_bytes(&self.keys);
         if after > before && live + (after - before) > self.quota {
-            return Err(Rejection::QuotaExceeded(live, self.quota));
+            return Err(Rejection::QuotaExceeded { used: live, quota: self.quota });
         }
         Ok(())
     }

@@ -88,7 +88,10 @@ fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
         "a name without a time is new again"
     );
     let refused = ask(&mut store, late, &keys[1], put(b"1", false)).result;
-    assert_eq!(refused, Err(Rejection::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
+    assert_eq!(
+        refused,
+        Err(Rejection::IdempotencyKeyExpired { created: Timestamp(BEGIN), newest_evicted: Timestamp(BEGIN) })
+    );
     assert!(
         ask(&mut store, late, &timed(late, 2), put(b"1", false)).result.is_ok(),
         "a new one is none of these"
@@ -157,7 +160,7 @@ fn the_oldest_go_for_want_of_room_and_are_refused() {
     let newest = BEGIN + room + 199;
     assert!(ask(&mut store, newest, &timed(newest - room / 2, 0), nothing()).replayed);
     let refused = ask(&mut store, newest, &timed(BEGIN, 0), nothing()).result;
-    assert!(matches!(refused, Err(Rejection::IdempotencyKeyExpired(..))), "{refused:?}");
+    assert!(matches!(refused, Err(Rejection::IdempotencyKeyExpired { .. })), "{refused:?}");
 }
 
 #[test]
@@ -177,7 +180,10 @@ fn what_a_former_level_remembered_is_known_when_it_has_risen() {
         noop(&mut store, BEGIN + IDEMPOTENCY_MS + second * 1_000);
     }
     let refused = ask(&mut restarted(&store), BEGIN, &timed(BEGIN, 1), put(b"1", false)).result;
-    assert_eq!(refused, Err(Rejection::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
+    assert_eq!(
+        refused,
+        Err(Rejection::IdempotencyKeyExpired { created: Timestamp(BEGIN), newest_evicted: Timestamp(BEGIN) })
+    );
 }
 
 /// Regression test: a delta with only level 1 replies was treated as empty, so a retry after a restart applied twice.

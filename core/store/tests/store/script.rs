@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use coracle_store::command::{
-    Append, Comparison, Delete, DeleteRange, Expiry, OnExpire, OpenSession, Put, Transaction, UpdateSession,
+    Append, Delete, DeleteRange, Expiry, OnExpire, OpenSession, Put, Transaction, UpdateSession,
 };
 use coracle_store::program::NoProgram;
 use coracle_store::{
@@ -21,7 +21,7 @@ use coracle_store::{
 use datadriven::TestCase;
 
 use crate::rows_of;
-use crate::words::{Words, fingerprint, kv, precondition, range, value};
+use crate::words::{Words, comparison, fingerprint, kv, precondition, range, value};
 
 pub struct Script {
     store: Store,
@@ -139,7 +139,7 @@ impl Script {
         } else if let Some(prefix) = words.maybe("prefix") {
             Selection::Prefix(kv(&prefix).as_bytes().to_vec())
         } else if let Some(start) = words.maybe("start") {
-            Selection::Range(kv(&start), kv(&words.text("end")))
+            Selection::Range { start: kv(&start), end: kv(&words.text("end")) }
         } else if words.flag("sessions") {
             Selection::Prefix(vec![ResourceType::SESSION.0])
         } else {
@@ -320,25 +320,23 @@ impl Script {
 
     fn condition(&mut self, line: &str) -> Condition {
         let words: Vec<_> = line.split_whitespace().collect();
-        let comparison = |sign: &str| match sign {
-            "=" => Comparison::Equal,
-            "!=" => Comparison::NotEqual,
-            "<" => Comparison::Less,
-            ">" => Comparison::Greater,
-            other => panic!("{other} is no comparison"),
-        };
         let number = |text: &str| text.parse().expect("a number");
+        let revision = |text| Revision(number(text));
         match words[..] {
             ["exists", key] => Condition::Exists(kv(key), true),
             ["absent", key] => Condition::Exists(kv(key), false),
             ["mod", key, sign, than] => {
-                Condition::ModRevision(kv(key), comparison(sign), Revision(number(than)))
+                Condition::ModRevision { key: kv(key), comparison: comparison(sign), than: revision(than) }
             }
             ["create", key, sign, than] => {
-                Condition::CreateRevision(kv(key), comparison(sign), Revision(number(than)))
+                Condition::CreateRevision { key: kv(key), comparison: comparison(sign), than: revision(than) }
             }
-            ["version", key, sign, than] => Condition::Version(kv(key), comparison(sign), number(than)),
-            ["value", key, sign, than] => Condition::Value(kv(key), comparison(sign), than.as_bytes().into()),
+            ["version", key, sign, than] => {
+                Condition::Version { key: kv(key), comparison: comparison(sign), than: number(than) }
+            }
+            ["value", key, sign, than] => {
+                Condition::Value { key: kv(key), comparison: comparison(sign), than: than.as_bytes().into() }
+            }
             ["alive", name] => Condition::Alive(self.id(name)),
             ["program"] => Condition::Program(Vec::new().into()),
             _ => panic!("{line} is no condition"),

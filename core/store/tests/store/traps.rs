@@ -171,7 +171,7 @@ fn keys_of_other_families_are_out_of_reach() {
     ] {
         let rejection = apply(&mut store, Action::One(operation)).result.unwrap_err();
         assert!(
-            matches!(rejection, Rejection::OutOfBounds(ref what, ..) if &**what == "family"),
+            matches!(rejection, Rejection::OutOfBounds { ref what, .. } if &**what == "family"),
             "{rejection}"
         );
     }

@@ -117,7 +117,7 @@ fn a_prefix_cannot_be_versioned_again_until_its_old_versions_are_removed() {
 #[test]
 fn limits_reject_the_whole_command() {
     let limit_of = |result| match result {
-        Err(Rejection::OutOfBounds(what, ..)) => what.into_string(),
+        Err(Rejection::OutOfBounds { what, .. }) => what.into_string(),
         other => panic!("{other:?}"),
     };
     let mut store = filled(limits::ROLLBACK_KEYS + 1, 1);
@@ -162,12 +162,12 @@ fn versions_count_towards_the_byte_limit_of_a_role() {
         Some(PasswordHash { memory_kib: 1, iterations: 1, salt: [0; 16].into(), hash: [0; 32].into() });
     let mut changes = Vec::new();
     for (name, role) in [("ann", limited), ("root", Role { rules: vec![Rule::admin()], ..Role::default() })] {
-        changes.push(AuthChange::Role(name.into(), role, Precondition::None));
-        changes.push(AuthChange::User(
-            name.into(),
-            User { roles: vec![name.into()], password },
-            Precondition::None,
-        ));
+        changes.push(AuthChange::Role { name: name.into(), role, precondition: Precondition::None });
+        changes.push(AuthChange::User {
+            name: name.into(),
+            user: User { roles: vec![name.into()], password },
+            precondition: Precondition::None,
+        });
     }
     changes.push(AuthChange::SetEnabled(true));
     apply(&mut store, Action::Auth(changes)).unwrap();

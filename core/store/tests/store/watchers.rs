@@ -19,7 +19,7 @@ fn selection() -> impl Strategy<Value = Selection> {
         4 => (key(), 0..5_usize).prop_map(|(key, length)| {
             Selection::Prefix(key.as_bytes()[..length.min(key.as_bytes().len())].to_vec())
         }),
-        2 => (key(), key()).prop_map(|(start, end)| Selection::Range(start, end)),
+        2 => (key(), key()).prop_map(|(start, end)| Selection::Range { start, end }),
         3 => session().prop_map(Selection::Session),
     ]
 }

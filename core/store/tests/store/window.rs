@@ -117,7 +117,7 @@ enum Query {
     Prefix(Key, Vec<bool>),
     Forward(Key),
     Seek(Key, Vec<bool>),
-    Span(Key, Key, Vec<bool>),
+    Span { start: Key, end: Key, ends: Vec<bool> },
     Session(SessionId),
     Sessions(Option<SessionId>, Vec<bool>),
     Attached(SessionId, Vec<bool>),
@@ -135,7 +135,7 @@ fn query() -> impl Strategy<Value = Query> {
         (start.clone(), ends()).prop_map(|(prefix, ends)| Query::Prefix(prefix, ends)),
         start.clone().prop_map(Query::Forward),
         (start.clone(), ends()).prop_map(|(start, ends)| Query::Seek(start, ends)),
-        (start.clone(), key(), ends()).prop_map(|(start, end, ends)| Query::Span(start, end, ends)),
+        (start.clone(), key(), ends()).prop_map(|(start, end, ends)| Query::Span { start, end, ends }),
         session().prop_map(Query::Session),
         (prop::option::of(session()), ends()).prop_map(|(after, ends)| Query::Sessions(after, ends)),
         (session(), ends()).prop_map(|(id, ends)| Query::Attached(id, ends)),
@@ -158,7 +158,7 @@ impl Query {
                 format!("{:?}", view.forward_from_prefix(prefix.clone()).collect::<Vec<_>>())
             }
             Self::Seek(start, ends) => take(view.seek(start), ends),
-            Self::Span(start, end, ends) => take(view.span(start, Some(end)), ends),
+            Self::Span { start, end, ends } => take(view.span(start, Some(end)), ends),
             Self::Session(id) => format!("{:?}", view.session(*id)),
             Self::Sessions(after, ends) => take(view.sessions(*after), ends),
             Self::Attached(id, ends) => take(view.attached(*id), ends),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use coracle_store::command::Precondition;
+use coracle_store::command::{Comparison, Precondition};
 use coracle_store::{Action, Key, Order, RangeRead, ResourceType, Revision, Value};
 use datadriven::TestCase;
 
@@ -103,4 +103,14 @@ fn milliseconds(text: &str) -> u64 {
     let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
     let parse = |(unit, scale): (&str, u64)| Some(text.strip_suffix(unit)?.parse::<u64>().ok()? * scale);
     units.into_iter().find_map(parse).unwrap_or_else(|| panic!("{text} is no span of time"))
+}
+
+pub fn comparison(sign: &str) -> Comparison {
+    match sign {
+        "=" => Comparison::Equal,
+        "!=" => Comparison::NotEqual,
+        "<" => Comparison::Less,
+        ">" => Comparison::Greater,
+        other => panic!("{other} is no comparison"),
+    }
 }

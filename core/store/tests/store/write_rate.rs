@@ -26,7 +26,7 @@ fn apply(store: &mut Store, at: u64, user: &str, action: Action) -> Result<(), R
 fn role(name: &str, write_rate: Option<u64>) -> AuthChange {
     let role =
         Role { rules: vec![Rule::admin()], limits: RoleLimits { write_rate, ..RoleLimits::default() } };
-    AuthChange::Role(name.into(), role, Precondition::None)
+    AuthChange::Role { name: name.into(), role, precondition: Precondition::None }
 }
 
 /// `ann` and `bob` share 1000 bytes per second. `cat` has 100,000, and `dan` has all roles.
@@ -35,7 +35,11 @@ fn cluster(level: FeatureLevel) -> Store {
         Some(PasswordHash { memory_kib: 1, iterations: 1, salt: [0; 16].into(), hash: [0; 32].into() });
     let user = |name: &str, roles: &[&str]| {
         let roles = roles.iter().map(|role| (*role).into()).collect();
-        AuthChange::User(name.into(), User { roles, password }, Precondition::None)
+        AuthChange::User {
+            name: name.into(),
+            user: User { roles, password },
+            precondition: Precondition::None,
+        }
     };
     let changes = vec![
         role("free", None),
@@ -74,7 +78,7 @@ fn delete(name: &str) -> Action {
 }
 
 fn exceeded(role: &str, rate: u64, wait: u64) -> Result<(), Rejection> {
-    Err(Denial::WriteRateExceeded(role.into(), rate, Millis(wait)).into())
+    Err(Denial::WriteRateExceeded { role: role.into(), rate, wait: Millis(wait) }.into())
 }
 
 fn restarted(store: &Store) -> Store {

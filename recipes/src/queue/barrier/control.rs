@@ -50,7 +50,7 @@ pub(crate) fn control(txn: &mut Txn<'_>, request: Control) -> Result<Outcome, St
     }
     let released = queue_txn.released_just_now(slot);
     queue_txn.finish();
-    Ok(Outcome::Controlled(number, released, count))
+    Ok(Outcome::Controlled { generation: number, released, items: count })
 }
 
 /// Checks that the caller holds the queue's guard, if it has one.

@@ -109,7 +109,11 @@ impl QueueTxn<'_, '_> {
     /// Rejects a new item if the filling generation is full.
     pub fn check_items(&self) -> Result<(), StoreRejection> {
         let live = self.stored_generation(self.head.filling).map_or(0, |generation| generation.live);
-        if live >= MAX_ITEMS { Err(Rejection::Full(live, MAX_ITEMS).into()) } else { Ok(()) }
+        if live >= MAX_ITEMS {
+            Err(Rejection::Full { length: live, max_length: MAX_ITEMS }.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds an item to the filling generation, and releases the generation if its condition is then met.

@@ -29,8 +29,8 @@ pub struct BarrierProgress {
 /// The state of a producer's own item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OwnItemState {
-    /// The item is in the filling generation. Contains the generation's number and its number of items.
-    Filling(u64, u64),
+    /// The item is in the filling generation, which has `items` items.
+    Filling { generation: u64, items: u64 },
     Released {
         generation: u64,
         ordinal: u64,
@@ -104,7 +104,9 @@ pub fn own_item_state(view: View<'_>, queue: &str, id: MessageId) -> OwnItemStat
     };
     let Some(found) = generation(view, &keys, arrival.slot) else { return OwnItemState::Gone };
     match (found.stage, found.released) {
-        (GenerationStage::Filling, _) => OwnItemState::Filling(found.number, found.live),
+        (GenerationStage::Filling, _) => {
+            OwnItemState::Filling { generation: found.number, items: found.live }
+        }
         (GenerationStage::Released, Some(released)) => {
             let (head, config) = (head(view, &keys), read::config(view, &keys, queue));
             OwnItemState::Released {

@@ -123,12 +123,12 @@ impl GoldenCommands for Commands {
                 format!("passed {} by={who} generation={}{index}", passed.id, passed.generation)
             }
             barrier::Outcome::Waiting(place) => waiting(place),
-            barrier::Outcome::Left(generation, 0) => format!("all out generation={generation}"),
-            barrier::Outcome::Left(generation, inside) => {
+            barrier::Outcome::Left { generation, inside: 0 } => format!("all out generation={generation}"),
+            barrier::Outcome::Left { generation, inside } => {
                 format!("out generation={generation} inside={inside}")
             }
             barrier::Outcome::Withdrawn => "withdrawn".into(),
-            barrier::Outcome::GateSet(open, changed) => {
+            barrier::Outcome::GateSet { open, changed } => {
                 format!("{} changed={changed}", if *open { "open" } else { "closed" })
             }
             barrier::Outcome::Deleted => "deleted".into(),
@@ -136,8 +136,11 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, _: &Script, _: &Rejection) -> Option<String> {
-        None
+    fn rejection(&self, _: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Barrier(barrier::Rejection::Waiting { waiting, parties }) = rejection else {
+            return None;
+        };
+        Some(format!("Barrier(Waiting({waiting}, {parties}))"))
     }
 
     fn condition(&self, _: &[&str]) -> Option<Condition> {

@@ -20,8 +20,12 @@ const TIMEOUT: u64 = 1_000;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// The option holds a session and whether it is private; `None` means no session. The flag is whether to wait.
-    Enter(usize, Option<(u64, bool)>, bool),
+    /// `session` also says whether the session is private.
+    Enter {
+        id: usize,
+        session: Option<(u64, bool)>,
+        wait: bool,
+    },
     Leave(usize, Option<u64>),
     Withdraw(usize),
     Expire(Vec<u64>),
@@ -39,7 +43,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         3 => session.clone().prop_map(Step::Open),
-        14 => (id.clone(), live, prop::bool::weighted(0.85)).prop_map(|(id, live, wait)| Step::Enter(id, live, wait)),
+        14 => (id.clone(), live, prop::bool::weighted(0.85)).prop_map(|(id, live, wait)| Step::Enter { id, session: live, wait }),
         6 => (id.clone(), prop::option::weighted(0.2, session.clone())).prop_map(|(id, s)| Step::Leave(id, s)),
         1 => id.prop_map(Step::Withdraw),
         2 => vec(session.clone(), 1..3).prop_map(Step::Expire),
@@ -140,7 +144,7 @@ impl Model {
                 self.sessions.entry(*id).or_insert(false);
                 if fresh { ExpectedResult::Done } else { ExpectedResult::No }
             }
-            Step::Enter(id, live, wait) => self.enter(IDS[*id], *live, *wait, now),
+            Step::Enter { id, session: live, wait } => self.enter(IDS[*id], *live, *wait, now),
             Step::Leave(id, session) => {
                 let id = IDS[*id];
                 let own = |(other, live): &&Party| *other == id && (session.is_none() || *live == *session);
@@ -240,7 +244,7 @@ fn said(outcome: Option<Outcome>) -> (ExpectedResult, Option<PartyPosition>) {
         None => (ExpectedResult::No, None),
         Some(Outcome::Passed(passed)) => (ExpectedResult::Passed(passed.generation), None),
         Some(Outcome::Waiting(place)) => (ExpectedResult::Waiting(place.position), Some(place)),
-        Some(Outcome::Left(_, inside)) => (ExpectedResult::Left(inside), None),
+        Some(Outcome::Left { inside, .. }) => (ExpectedResult::Left(inside), None),
         Some(Outcome::Withdrawn) => (ExpectedResult::Withdrawn, None),
         Some(other) => panic!("{other:?}"),
     }
@@ -261,7 +265,7 @@ fn run(driver: &mut Driver, operation: barrier::Operation) -> Option<Outcome> {
 fn take(driver: &mut Driver, step: &Step) -> (ExpectedResult, Option<PartyPosition>) {
     match step {
         Step::Open(id) => done(driver.open(*id)),
-        Step::Enter(id, live, wait) => {
+        Step::Enter { id, session: live, wait } => {
             let attach = live.map_or(Attach::None, |(session, private)| attach(session, private));
             let (barrier, id) = (NAME.into(), IDS[*id].into());
             let enter = Enter { barrier, id, attach, wait: *wait, generation: None };

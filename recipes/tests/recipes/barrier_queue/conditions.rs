@@ -286,7 +286,7 @@ impl Run {
         prop_assert_eq!(seen.missing, missing.collect::<Vec<_>>(), "who is missing");
         prop_assert!(model.items.is_empty() || !model.holds(), "nothing waits that need not");
         for item in &model.items {
-            let own = OwnItemState::Filling(model.number, model.items.len() as u64);
+            let own = OwnItemState::Filling { generation: model.number, items: model.items.len() as u64 };
             prop_assert_eq!(queue::own_item_state(view, QUEUE, item.id), own);
         }
         // All of it, at once, in the order of arrival.

@@ -185,7 +185,12 @@ impl Run {
                 self.model.evaluate(revision);
             }
             Step::Purge(in_flight) => {
-                self.queue(Operation::Purge(QUEUE.into(), Revision(u64::MAX), *in_flight)).unwrap();
+                self.queue(Operation::Purge {
+                    queue: QUEUE.into(),
+                    until: Revision(u64::MAX),
+                    in_flight: *in_flight,
+                })
+                .unwrap();
                 self.model.purge(*in_flight);
                 if *in_flight {
                     self.receipts.clear();
@@ -352,7 +357,10 @@ impl Run {
             prop_assert_eq!(progress.waiting, (self.model.released.len() as u64).saturating_sub(1));
         }
         for item in &self.model.filling {
-            let own = OwnItemState::Filling(self.model.number, self.model.filling.len() as u64);
+            let own = OwnItemState::Filling {
+                generation: self.model.number,
+                items: self.model.filling.len() as u64,
+            };
             prop_assert_eq!(queue::own_item_state(view, QUEUE, item.id), own);
         }
         for released in &self.model.released {
@@ -385,7 +393,12 @@ impl Run {
         self.apply(Action::Expire((1..=SESSIONS).map(expiry).collect())).unwrap();
         for _ in 0..100 {
             for name in [QUEUE, "b.dead"] {
-                self.queue(Operation::Purge(name.into(), Revision(u64::MAX), true)).unwrap();
+                self.queue(Operation::Purge {
+                    queue: name.into(),
+                    until: Revision(u64::MAX),
+                    in_flight: true,
+                })
+                .unwrap();
             }
             self.now += 1_000;
             self.apply(Action::Advance).unwrap();

@@ -43,14 +43,14 @@ impl GoldenCommands for Commands {
     }
 
     fn outcome(&self, _: &Script, outcome: &Outcome) -> Option<String> {
-        let Outcome::Counter(counter::Outcome::Value(value, previous)) = outcome else { return None };
+        let Outcome::Counter(counter::Outcome::Value { value, previous }) = outcome else { return None };
         Some(format!("{value} previous={previous}"))
     }
 
     fn rejection(&self, _: &Script, rejection: &Rejection) -> Option<String> {
         let Rejection::Counter(rejection) = rejection else { return None };
         Some(match rejection {
-            counter::Rejection::OutOfRange(value, min, max) => {
+            counter::Rejection::OutOfRange { value, min, max } => {
                 format!("out of range value={value} min={min} max={max}")
             }
             counter::Rejection::Changed(value, revision) => {
@@ -69,7 +69,11 @@ impl GoldenCommands for Commands {
             ">" => Comparison::Greater,
             other => panic!("{other} is no comparison"),
         };
-        Some(Condition::Counter((*name).into(), is, than.parse().expect("a number")))
+        Some(Condition::Counter {
+            name: (*name).into(),
+            comparison: is,
+            than: than.parse().expect("a number"),
+        })
     }
 }
 

@@ -15,8 +15,8 @@ const NAMES: [&str; 3] = ["a", "a\0", "ab"];
 
 #[derive(Debug, Clone)]
 enum Step {
-    Add(usize, i64, Option<i64>, Option<i64>),
-    Set(usize, i64, PreconditionChoice),
+    Add { name: usize, delta: i64, min: Option<i64>, max: Option<i64> },
+    Set { name: usize, value: i64, precondition: PreconditionChoice },
     Delete(usize, PreconditionChoice),
     Compact,
     Restart,
@@ -47,8 +47,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let name = 0..NAMES.len();
     let bound = || prop::option::weighted(0.4, number());
     let step = prop_oneof![
-        10 => (name.clone(), number(), bound(), bound()).prop_map(|(n, d, min, max)| Step::Add(n, d, min, max)),
-        5 => (name.clone(), number(), known()).prop_map(|(name, value, known)| Step::Set(name, value, known)),
+        10 => (name.clone(), number(), bound(), bound()).prop_map(|(n, d, min, max)| Step::Add { name: n, delta: d, min, max }),
+        5 => (name.clone(), number(), known()).prop_map(|(name, value, known)| Step::Set { name, value, precondition: known }),
         2 => (name, known()).prop_map(|(name, known)| Step::Delete(name, known)),
         1 => Just(Step::Compact),
         1 => Just(Step::Restart),
@@ -80,7 +80,7 @@ proptest! {
         for step in steps {
             let next = driver.store.revision().0 + 1;
             match step {
-                Step::Add(name, delta, min, max) => {
+                Step::Add { name, delta, min, max } => {
                     let previous = model.get(&name).map_or(0, |(value, _)| *value);
                     let sum = i128::from(previous) + i128::from(delta);
                     let (least, most) = (min.unwrap_or(MIN).max(MIN), max.unwrap_or(MAX).min(MAX));
@@ -89,13 +89,13 @@ proptest! {
                         if delta != 0 {
                             model.insert(name, (sum, next));
                         }
-                        Ok(Outcome::Counter(counter::Outcome::Value(sum, previous)))
+                        Ok(Outcome::Counter(counter::Outcome::Value { value: sum, previous }))
                     } else {
-                        Err(DriverError::Recipe(Rejection::Counter(counter::Rejection::OutOfRange(previous, least, most))))
+                        Err(DriverError::Recipe(Rejection::Counter(counter::Rejection::OutOfRange { value: previous, min: least, max: most })))
                     };
                     prop_assert_eq!(driver.run(&counter::add(NAMES[name], delta, min, max)), expect);
                 }
-                Step::Set(name, value, known) => {
+                Step::Set { name, value, precondition: known } => {
                     let (precondition, holds) = precondition(&model, name, known);
                     let set = Set { counter: NAMES[name].into(), value, precondition };
                     let done = driver.run(&Operation::Counter(counter::Operation::Set(set))).is_ok();

@@ -73,8 +73,9 @@ fn thousands_of_broken_holds_are_over_at_once() {
     driver.wait(0);
     let before = driver.store.revision();
     let held = tokens(&driver);
-    let reason = lock::Operation::Break("db".into(), "stuck".into());
-    let Outcome::Lock(lock::Outcome::BrokenMany(broken, _)) = driver.run(&Operation::Lock(reason)).unwrap()
+    let reason = lock::Operation::Break { name: "db".into(), reason: "stuck".into() };
+    let Outcome::Lock(lock::Outcome::BrokenMany { ended: broken, .. }) =
+        driver.run(&Operation::Lock(reason)).unwrap()
     else {
         panic!("more than are named")
     };
@@ -131,7 +132,7 @@ fn permits_of_thousands_come_back_at_once_when_they_are_broken() {
     (1..=MANY).for_each(|id| acquire(&mut driver, MANY + id, 1));
     let before = driver.store.revision();
     let run = |driver: &mut Driver, operation| driver.run(&Operation::Semaphore(operation)).unwrap();
-    run(&mut driver, semaphore::Operation::Break("pool".into(), "".into()));
+    run(&mut driver, semaphore::Operation::Break { name: "pool".into(), reason: "".into() });
     let snapshot = semaphore::read(driver.store.view(), "pool", 9).unwrap();
     assert_eq!(snapshot.free + snapshot.holders.len() as u64, MANY, "only who was granted since has any");
     driver.expire(&[1, 2, 3]);

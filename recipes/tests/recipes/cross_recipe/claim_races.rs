@@ -58,7 +58,7 @@ fn locks() -> Recipe {
         ask,
         release: Release(of(OURS)).into(),
         line: Some([ask(AHEAD, false), Release(of(AHEAD)).into(), Withdraw(of(OURS)).into()]),
-        take_away: Break("x".into(), "".into()).into(),
+        take_away: Break { name: "x".into(), reason: "".into() }.into(),
         is_exclusive: true,
     }
 }
@@ -77,7 +77,7 @@ fn semaphores() -> Recipe {
         ask,
         release: Release(of(OURS)).into(),
         line: Some([ask(AHEAD, false), Release(of(AHEAD)).into(), Withdraw(of(OURS)).into()]),
-        take_away: Break("x".into(), "".into()).into(),
+        take_away: Break { name: "x".into(), reason: "".into() }.into(),
         is_exclusive: true,
     }
 }

@@ -29,7 +29,8 @@ impl Source {
             Self::Subscription => {
                 let settings =
                     topic::Settings { max_deliveries: max_deliveries.into(), ..Default::default() };
-                topic::Operation::Subscribe(subscription(), settings, topic::Start::First).into()
+                topic::Operation::Subscribe { name: subscription(), settings, start: topic::Start::First }
+                    .into()
             }
         };
         driver.run(&configure).unwrap();
@@ -89,7 +90,11 @@ impl Source {
             }
             Outcome::Topic(topic::Outcome::Received(received)) => {
                 let job = |it: &topic::Delivery| {
-                    let ack = topic::Operation::Settle(subscription(), vec![it.receipt], topic::Settle::Ack);
+                    let ack = topic::Operation::Settle {
+                        name: subscription(),
+                        receipts: vec![it.receipt],
+                        how: topic::Settle::Ack,
+                    };
                     (*it.message.body == *POISON, ack.into())
                 };
                 received.deliveries.iter().map(job).collect()

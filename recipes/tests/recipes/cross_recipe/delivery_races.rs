@@ -51,7 +51,12 @@ fn subscriptions(driver: &mut Driver) -> Receive {
     fn name() -> topic::SubscriptionName {
         topic::SubscriptionName { subject: "t".into(), name: "s".into() }
     }
-    driver.run(&Subscribe(name(), topic::Settings::default(), topic::Start::First).into()).unwrap();
+    driver
+        .run(
+            &Subscribe { name: name(), settings: topic::Settings::default(), start: topic::Start::First }
+                .into(),
+        )
+        .unwrap();
     let (headers, content_type, body) = (Vec::new(), ContentType::Text, Vec::new().into());
     let messages =
         vec![topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None }];
@@ -71,7 +76,7 @@ fn subscriptions(driver: &mut Driver) -> Receive {
             panic!("refused")
         };
         let receipt = got.deliveries.first()?.receipt;
-        let settle = |how| Settle(name(), vec![receipt], how).into();
+        let settle = |how| Settle { name: name(), receipts: vec![receipt], how }.into();
         let give_back =
             settle(topic::Settle::Nack(topic::Nack { uncounted: true, ..topic::Nack::default() }));
         Some(Delivery {

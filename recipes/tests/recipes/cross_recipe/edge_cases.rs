@@ -163,7 +163,8 @@ fn quota_full_then_ack() {
         dead_letter: None,
         filter: None,
     };
-    driver.run(&Operation::Topic(topic::Operation::Subscribe(news.clone(), settings, Start::New))).unwrap();
+    let subscribe = topic::Operation::Subscribe { name: news.clone(), settings, start: Start::New };
+    driver.run(&Operation::Topic(subscribe)).unwrap();
     let grow = |thing: &str| {
         [acquire(thing), permits(thing), campaign(thing), publish(thing), join(thing), register(thing)]
     };
@@ -190,15 +191,16 @@ fn quota_full_then_ack() {
     let quota_bytes = driver.store.live_bytes();
     driver.action(Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
     let full = |result: Result<Outcome, DriverError>| {
-        assert!(matches!(result, Err(DriverError::Store(StoreRejection::QuotaExceeded(..)))), "{result:?}");
+        assert!(
+            matches!(result, Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))),
+            "{result:?}"
+        );
     };
     for operation in grow("more") {
         full(driver.run(&operation));
     }
-    assert!(matches!(
-        send(&mut driver, message(None)),
-        Err(DriverError::Store(StoreRejection::QuotaExceeded(..)))
-    ));
+    let sent = send(&mut driver, message(None));
+    assert!(matches!(sent, Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))));
     // Fatal: a dead letter is as large as what died; nothing is lost for want of room.
     let fatal = Nack { fatal: true, ..Nack::default() };
     let claim = |name: &str| (Box::<str>::from(name), ANN, None);
@@ -208,12 +210,16 @@ fn quota_full_then_ack() {
         Operation::Queue(queue::Operation::Nack(receipts(held[1]), fatal)),
         Operation::Queue(queue::Operation::Nack(receipts(held[2]), Nack::default())),
         Operation::Queue(queue::Operation::Remove("q".into(), held[3].id)),
-        Operation::Queue(queue::Operation::Purge("q".into(), Revision(u64::MAX), true)),
-        Operation::Topic(topic::Operation::Settle(
-            news.clone(),
-            vec![received.deliveries[0].receipt],
-            Settle::Ack,
-        )),
+        Operation::Queue(queue::Operation::Purge {
+            queue: "q".into(),
+            until: Revision(u64::MAX),
+            in_flight: true,
+        }),
+        Operation::Topic(topic::Operation::Settle {
+            name: news.clone(),
+            receipts: vec![received.deliveries[0].receipt],
+            how: Settle::Ack,
+        }),
         Operation::Lock(lock::Operation::Release(lock::LockClaimRef { lock: name.clone(), session, token })),
         Operation::Semaphore(semaphore::Operation::Release(semaphore::PermitClaimRef {
             semaphore: name.clone(),
@@ -278,7 +284,13 @@ fn a_duplicate_is_known_after_a_purge_and_a_restart() {
     let config = Config { dedup_window: Millis(10_000), ..Config::default() };
     driver.run(&Operation::Queue(queue::Operation::Configure("q".into(), Some(config)))).unwrap();
     let first = send(&mut driver, message(Some("once"))).unwrap();
-    driver.run(&Operation::Queue(queue::Operation::Purge("q".into(), Revision(u64::MAX), true))).unwrap();
+    driver
+        .run(&Operation::Queue(queue::Operation::Purge {
+            queue: "q".into(),
+            until: Revision(u64::MAX),
+            in_flight: true,
+        }))
+        .unwrap();
     let known = |driver: &mut Driver, id: MessageId| {
         let sent = send(driver, message(Some("once"))).unwrap();
         sent.duplicate && sent.id == id

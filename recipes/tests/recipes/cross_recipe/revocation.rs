@@ -35,7 +35,7 @@ fn change(driver: &mut Driver, change: AuthChange) {
 
 fn token(who: u8, digest: u8, ttl: Option<Millis>) -> AuthChange {
     let token = AccessToken::new([digest; 32].into(), None, vec!["admin".into()]);
-    AuthChange::Token(who.to_string().into(), token, ttl, Precondition::None)
+    AuthChange::Token { name: who.to_string().into(), token, ttl, precondition: Precondition::None }
 }
 
 fn revoke(driver: &mut Driver, who: u8) {
@@ -45,7 +45,10 @@ fn revoke(driver: &mut Driver, who: u8) {
 fn cluster(level: FeatureLevel) -> Driver {
     let mut driver = Driver::at(level);
     let admin = Role { rules: vec![Rule::admin()], ..Role::default() };
-    change(&mut driver, AuthChange::Role("admin".into(), admin, Precondition::None));
+    change(
+        &mut driver,
+        AuthChange::Role { name: "admin".into(), role: admin, precondition: Precondition::None },
+    );
     for who in [HOLDER, OLD, NEXT] {
         change(&mut driver, token(who, who, (who == OLD).then_some(Millis(TTL))));
         by(&mut driver, who, Action::One(coracle_store::Operation::OpenSession(open(who.into()))));
@@ -207,7 +210,10 @@ fn a_role_with_a_byte_limit_costs_the_same_however_many_there_are() {
         let mut role = Role { rules: (0..10).map(grant).collect(), ..Role::default() };
         role.limits.bytes = Some(1 << 20);
         let before = work_counter::taken().rows;
-        change(&mut driver, AuthChange::Role(number.to_string().into(), role, Precondition::None));
+        change(
+            &mut driver,
+            AuthChange::Role { name: number.to_string().into(), role, precondition: Precondition::None },
+        );
         work_counter::taken().rows - before
     };
     let costs: Vec<u64> = (0..1_000).map(&mut add).collect();

@@ -28,7 +28,10 @@ enum Step {
     },
     GiveUp(u64),
     Withdraw(u64),
-    Transfer(u64, u64),
+    Transfer {
+        from: u64,
+        to: u64,
+    },
     /// Sets a semaphore's limit. In an election, resigns and campaigns again.
     Change(u64),
     /// Breaks all holds. In an election, the nth session proclaims, with either the term's token or a wrong one.
@@ -54,7 +57,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         12 => claim,
         5 => session.clone().prop_map(Step::GiveUp),
         2 => session.clone().prop_map(Step::Withdraw),
-        2 => (session.clone(), session.clone()).prop_map(|(from, to)| Step::Transfer(from, to)),
+        2 => (session.clone(), session.clone()).prop_map(|(from, to)| Step::Transfer { from, to }),
         2 => (1..6_u64).prop_map(Step::Change),
         2 => (session.clone(), any::<bool>()).prop_map(|(session, right)| Step::Break(session, right)),
         2 => vec(session.clone(), 1..4).prop_map(Step::Expire),
@@ -234,7 +237,7 @@ proptest! {
                     }
                     (semaphore::Operation::Withdraw(claim(*session)), true)
                 }
-                Step::Transfer(from, to) => {
+                Step::Transfer { from, to } => {
                     let line = &mut run.line;
                     let waits = line.waiters.iter().find(|(id, _)| id == to).map(|(_, permits)| *permits);
                     let has = line.holds(*from);
@@ -257,7 +260,7 @@ proptest! {
                     limit = limit.map(|(most, _)| (most, false));
                     run.line.holders.clear();
                     let reason = if *reason { "stuck" } else { "" };
-                    (semaphore::Operation::Break("s".into(), reason.into()), there)
+                    (semaphore::Operation::Break { name: "s".into(), reason: reason.into() }, there)
                 }
                 _ => (semaphore::Operation::Withdraw(claim(0)), true),
             };
@@ -286,7 +289,7 @@ proptest! {
         }
         run.finish(seen, |view| semaphore::read(view, "s", 100));
         // A limit that was set by itself is forgotten when it is broken.
-        run.does(&Operation::Semaphore(semaphore::Operation::Break("s".into(), "".into())));
+        run.does(&Operation::Semaphore(semaphore::Operation::Break { name: "s".into(), reason: "".into() }));
         prop_assert_eq!(run.driver.store.live_bytes(), 0, "no ghosts");
     }
 
@@ -347,7 +350,7 @@ proptest! {
                     }
                     (election::Operation::Withdraw(claim(*session, None)), true)
                 }
-                Step::Transfer(from, to) => {
+                Step::Transfer { from, to } => {
                     let line = &mut run.line;
                     let leads = line.holds(*from);
                     let accepted = leads.is_some() && run.alive.contains_key(to);
@@ -365,7 +368,7 @@ proptest! {
                         proclaimed = Some((newest.0, b"w"));
                     }
                     let value = coracle_store::Value::from(&b"w"[..]);
-                    (election::Operation::Proclaim(claim(*session, Some(token)), value, ContentType::Text), accepted)
+                    (election::Operation::Proclaim { claim: claim(*session, Some(token)), value, content_type: ContentType::Text }, accepted)
                 }
                 _ => (election::Operation::Withdraw(claim(0, None)), true),
             };

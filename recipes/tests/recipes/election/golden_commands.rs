@@ -58,7 +58,11 @@ impl GoldenCommands for Commands {
             }),
             "proclaim" => {
                 let value = words.text("value").into_bytes().into();
-                election::Operation::Proclaim(claim(script, words), value, ContentType::Text)
+                election::Operation::Proclaim {
+                    claim: claim(script, words),
+                    value,
+                    content_type: ContentType::Text,
+                }
             }
             "resign" => {
                 let again = words.flag("rejoin");

@@ -168,7 +168,7 @@ impl Generator {
         let user: Option<Box<str>> = self.chance(30).then(|| self.pick(&USERS).into());
         let roles = if user.is_some() { Vec::new() } else { vec![self.pick(&ROLES).into()] };
         let token = AccessToken::new([self.byte(4); 32].into(), user, roles);
-        AuthChange::Token("ci".into(), token, self.ttl(), Precondition::None)
+        AuthChange::Token { name: "ci".into(), token, ttl: self.ttl(), precondition: Precondition::None }
     }
 
     fn initial_policy(&mut self) -> Vec<AuthChange> {
@@ -182,8 +182,12 @@ impl Generator {
         ];
         let mut changes = vec![AuthChange::RequireNoPrincipals];
         for (name, user, role) in roles {
-            changes.push(AuthChange::Role(name.into(), role, Precondition::None));
-            changes.push(AuthChange::User(user.into(), self.user(name), Precondition::None));
+            changes.push(AuthChange::Role { name: name.into(), role, precondition: Precondition::None });
+            changes.push(AuthChange::User {
+                name: user.into(),
+                user: self.user(name),
+                precondition: Precondition::None,
+            });
         }
         changes.extend([self.token(), AuthChange::SetEnabled(self.chance(85))]);
         changes
@@ -193,8 +197,14 @@ impl Generator {
         let (user, role) = (self.pick(&USERS), self.pick(&ROLES));
         match self.below(14) {
             0 => AuthChange::SetEnabled(self.chance(70)),
-            1 | 2 => AuthChange::Role(role.into(), self.role(), self.precondition()),
-            3 | 4 => AuthChange::User(user.into(), self.user(role), self.precondition()),
+            1 | 2 => {
+                AuthChange::Role { name: role.into(), role: self.role(), precondition: self.precondition() }
+            }
+            3 | 4 => AuthChange::User {
+                name: user.into(),
+                user: self.user(role),
+                precondition: self.precondition(),
+            },
             5 | 6 => self.token(),
             7 | 8 => {
                 let all = [
@@ -206,9 +216,13 @@ impl Generator {
                 let (kind, name) = self.pick(&all);
                 AuthChange::Remove(kind, name.into())
             }
-            9 | 10 => AuthChange::Login(self.password(), [self.byte(4); 32].into(), Millis(5_000)),
+            9 | 10 => AuthChange::Login {
+                password: self.password(),
+                digest: [self.byte(4); 32].into(),
+                ttl: Millis(5_000),
+            },
             11 => AuthChange::Logout([self.byte(4); 32].into()),
-            12 => AuthChange::Password(self.password(), self.password()),
+            12 => AuthChange::Password { current: self.password(), new: self.password() },
             _ => AuthChange::RequireNoPrincipals,
         }
     }

@@ -64,8 +64,12 @@ impl GoldenCommands for Commands {
     fn outcome(&self, _: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Group(outcome) = outcome else { return None };
         Some(match outcome {
-            group::Outcome::Joined(seen, _, true) => format!("joined size={} view={}", seen.size, seen.view),
-            group::Outcome::Joined(seen, _, false) => format!("there size={} view={}", seen.size, seen.view),
+            group::Outcome::Joined { group: seen, is_new: true, .. } => {
+                format!("joined size={} view={}", seen.size, seen.view)
+            }
+            group::Outcome::Joined { group: seen, is_new: false, .. } => {
+                format!("there size={} view={}", seen.size, seen.view)
+            }
             group::Outcome::Left(seen, true) => format!("left size={} view={}", seen.size, seen.view),
             group::Outcome::Left(seen, false) => format!("not there size={} view={}", seen.size, seen.view),
         })

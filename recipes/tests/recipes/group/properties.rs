@@ -17,9 +17,18 @@ const SESSIONS: u64 = 5;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// The option holds a session and whether it is private. `None` keeps the member's current session.
-    Join(usize, usize, Option<(u64, bool)>, u8),
-    Leave(usize, usize, Option<u64>),
+    /// `session` also says whether the session is private. `None` keeps the member's current session.
+    Join {
+        name: usize,
+        id: usize,
+        session: Option<(u64, bool)>,
+        data: u8,
+    },
+    Leave {
+        name: usize,
+        id: usize,
+        session: Option<u64>,
+    },
     Expire(Vec<u64>),
     Close(BTreeSet<u64>),
     Compact,
@@ -34,8 +43,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         4 => session.clone().prop_map(Step::Open),
-        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, member_data)| Step::Join(n, id, s, member_data)),
-        4 => (name, id, prop::option::of(session.clone())).prop_map(|(n, id, s)| Step::Leave(n, id, s)),
+        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, member_data)| Step::Join { name: n, id, session: s, data: member_data }),
+        4 => (name, id, prop::option::of(session.clone())).prop_map(|(n, id, s)| Step::Leave { name: n, id, session: s }),
         2 => vec(session.clone(), 1..4).prop_map(Step::Expire),
         1 => btree_set(session, 1..3).prop_map(Step::Close),
         1 => Just(Step::Compact),
@@ -76,7 +85,7 @@ impl Model {
                 self.sessions.entry(*id).or_insert(false);
                 fresh
             }
-            Step::Join(name, id, live, member_data) => {
+            Step::Join { name, id, session: live, data: member_data } => {
                 let group = &mut self.groups[*name];
                 let current = group.members.get(IDS[*id]).map(|(session, _)| *session);
                 let session = match live {
@@ -96,7 +105,7 @@ impl Model {
                 }
                 session.is_some()
             }
-            Step::Leave(name, id, session) => {
+            Step::Leave { name, id, session } => {
                 let group = &mut self.groups[*name];
                 let holder = group.members.get(IDS[*id]).map(|(session, _)| *session);
                 let may = holder.is_none() || session.is_none() || *session == holder;
@@ -139,7 +148,7 @@ proptest! {
             let revision = driver.store.revision().0 + 1;
             let accepted = match &step {
                 Step::Open(id) => driver.open(*id),
-                Step::Join(name, id, live, member_data) => {
+                Step::Join { name, id, session: live, data: member_data } => {
                     let attach = live.map_or(Attach::Keep, |(session, private)| attach(session, private));
                     let join = Join {
                         group: NAMES[*name].into(),
@@ -151,7 +160,7 @@ proptest! {
                     };
                     driver.run(&Operation::Group(group::Operation::Join(join))).is_ok()
                 }
-                Step::Leave(name, id, session) => {
+                Step::Leave { name, id, session } => {
                     let session = session.map(SessionId);
                     let leave = Leave { group: NAMES[*name].into(), id: IDS[*id].into(), session };
                     let there = model.groups[*name].members.contains_key(IDS[*id]);

@@ -15,8 +15,8 @@ const IDS: [&str; 6] = ["api", "db", "d", "web", "l", "\0"];
 
 #[derive(Debug, Clone)]
 enum Step {
-    Create(usize, u64, BTreeSet<usize>),
-    Down(usize, usize),
+    Create { name: usize, count: u64, members: BTreeSet<usize> },
+    Down { name: usize, id: usize },
     Delete(usize),
     Compact,
     Restart,
@@ -26,8 +26,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let (name, id) = (0..NAMES.len(), 0..IDS.len());
     let members = prop_oneof![2 => Just(BTreeSet::new()), 1 => btree_set(id.clone(), 1..4)];
     let step = prop_oneof![
-        3 => (name.clone(), 0_u64..5, members).prop_map(|(name, count, members)| Step::Create(name, count, members)),
-        12 => (name.clone(), id).prop_map(|(name, id)| Step::Down(name, id)),
+        3 => (name.clone(), 0_u64..5, members).prop_map(|(name, count, members)| Step::Create { name, count, members }),
+        12 => (name.clone(), id).prop_map(|(name, id)| Step::Down { name, id }),
         1 => name.prop_map(Step::Delete),
         1 => Just(Step::Compact),
         1 => Just(Step::Restart),
@@ -58,7 +58,7 @@ proptest! {
         for step in steps {
             let before = driver.store.revision();
             match step {
-                Step::Create(name, count, members) => {
+                Step::Create { name, count, members } => {
                     let members: BTreeSet<_> = members.into_iter().map(|id| IDS[id]).collect();
                     let count = if members.is_empty() { count } else { members.len() as u64 };
                     let expect = match models.get(&name) {
@@ -77,7 +77,7 @@ proptest! {
                     let expect = expect.map(|made| Outcome::Latch(latch::Outcome::Latch(latch.unwrap(), made)));
                     prop_assert_eq!(outcome, expect);
                 }
-                Step::Down(name, id) => {
+                Step::Down { name, id } => {
                     let down = CountDown { latch: NAMES[name].into(), id: IDS[id].into() };
                     let outcome = driver.run(&Operation::Latch(latch::Operation::CountDown(down))).ok();
                     let expect = models.get_mut(&name).and_then(|model| {

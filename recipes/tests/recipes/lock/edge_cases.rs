@@ -71,7 +71,7 @@ fn a_full_line_moves_without_touching_those_behind() {
     );
     assert_eq!(store.sessions().count() as u64, MAX_WAITERS + 1, "the refused one left no session");
     for id in 1..50 {
-        let Outcome::Freed(ended, granted) = run(&mut store, release("deploy", id)).unwrap() else {
+        let Outcome::Freed { ended, granted } = run(&mut store, release("deploy", id)).unwrap() else {
             panic!()
         };
         assert_eq!((ended[0].session.0, granted[0].session.0), (id, id + 1));
@@ -164,7 +164,7 @@ fn names_of_any_text_do_not_run_into_each_other() {
     assert_eq!(store.live_bytes(), 0);
     for bad in ["", &"x".repeat(513)] {
         let rejection = run(&mut store, private(bad, 1)).unwrap_err();
-        assert!(matches!(rejection, StoreRejection::OutOfBounds(..)), "{rejection}");
+        assert!(matches!(rejection, StoreRejection::OutOfBounds { .. }), "{rejection}");
     }
 }
 
@@ -177,10 +177,10 @@ fn quota_full_then_release() {
     let quota_bytes = store.live_bytes();
     apply(&mut store, Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
     let rejection = run(&mut store, private("deploy", 4)).unwrap_err();
-    assert!(matches!(rejection, StoreRejection::QuotaExceeded(..)), "{rejection}");
+    assert!(matches!(rejection, StoreRejection::QuotaExceeded { .. }), "{rejection}");
     let rejection =
         run(&mut store, acquire("other", Attach::Session(SessionId(1)), Mode::Shared)).unwrap_err();
-    assert!(matches!(rejection, StoreRejection::QuotaExceeded(..)), "{rejection}");
+    assert!(matches!(rejection, StoreRejection::QuotaExceeded { .. }), "{rejection}");
     // What frees, and the grants that follow from it, always work.
     let transfer = LockClaimRef { lock: "deploy".into(), session: SessionId(1), token: None };
     run(&mut store, Operation::Transfer(transfer, SessionId(3))).unwrap();

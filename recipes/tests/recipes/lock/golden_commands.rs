@@ -86,7 +86,10 @@ impl GoldenCommands for Commands {
                 let to = script.id(&words.text("to"));
                 lock::Operation::Transfer(claim(script, words), to)
             }
-            "break" => lock::Operation::Break(words.text("lock").into(), words.text("reason").into()),
+            "break" => lock::Operation::Break {
+                name: words.text("lock").into(),
+                reason: words.text("reason").into(),
+            },
             "configure" => {
                 let mut span = |name: &str| Millis(words.number(name).unwrap_or(0) * 1_000);
                 let config = lock::Config {
@@ -105,7 +108,7 @@ impl GoldenCommands for Commands {
         Some(match outcome {
             lock::Outcome::Held(held) => format!("held {}", hold(script, held)),
             lock::Outcome::Waiting(place) => waiting(script, place),
-            lock::Outcome::Freed(ended, granted) => {
+            lock::Outcome::Freed { ended, granted } => {
                 format!("freed ended=[{}] granted=[{}]", holds(script, ended), holds(script, granted))
             }
             lock::Outcome::StillHeld(held) => format!("still held {}", hold(script, held)),
@@ -121,7 +124,7 @@ impl GoldenCommands for Commands {
                     lock_delay.0, min_hold.0, max_hold.0
                 )
             }
-            other @ lock::Outcome::BrokenMany(..) => format!("{other:?}"),
+            other @ lock::Outcome::BrokenMany { .. } => format!("{other:?}"),
         })
     }
 

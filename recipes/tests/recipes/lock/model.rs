@@ -10,7 +10,10 @@ pub const SESSIONS: u64 = 6;
 #[derive(Debug, Clone)]
 pub enum Step {
     /// Opens a session with this lock delay.
-    Open(u64, u64),
+    Open {
+        session: u64,
+        lock_delay: u64,
+    },
     Acquire {
         lock: usize,
         session: u64,
@@ -33,9 +36,17 @@ pub enum Step {
         private: bool,
     },
     /// Releases with the hold's token, a wrong token, or no token.
-    Release(usize, u64, Option<bool>),
+    Release {
+        lock: usize,
+        session: u64,
+        token: Option<bool>,
+    },
     Withdraw(usize, u64),
-    Transfer(usize, u64, u64),
+    Transfer {
+        lock: usize,
+        from: u64,
+        to: u64,
+    },
     Break(usize, &'static str),
     Configure(usize, Config),
     Wait(u64),
@@ -223,7 +234,7 @@ impl Model {
 
     fn accept(&mut self, step: &Step) -> bool {
         match step {
-            Step::Open(session, lock_delay) => {
+            Step::Open { session, lock_delay } => {
                 let fresh = !self.sessions.contains_key(session);
                 self.sessions.entry(*session).or_insert((false, *lock_delay));
                 fresh
@@ -267,7 +278,7 @@ impl Model {
                 };
                 self.join(&all, claim, *wait) && self.attach(session, *private)
             }
-            Step::Release(lock, session, token) => {
+            Step::Release { lock, session, token } => {
                 let (now, line) = (self.now, &mut self.lines[*lock]);
                 match line.holders.iter_mut().find(|hold| hold.session == *session) {
                     Some(_) if *token == Some(false) => return false,
@@ -281,7 +292,7 @@ impl Model {
                 self.leave(*lock, *session);
                 true
             }
-            Step::Transfer(lock, from, to) => self.transfer(*lock, *from, *to),
+            Step::Transfer { lock, from, to } => self.transfer(*lock, *from, *to),
             Step::Break(lock, _) => {
                 let line = &mut self.lines[*lock];
                 let held: Vec<u64> = line.holders.iter().map(|hold| hold.session).collect();

@@ -62,10 +62,10 @@ fn steps(mostly: StepBias) -> impl Strategy<Value = Vec<Step>> {
         if timed { Config { lock_delay, min_hold, max_hold } } else { Config::default() }
     });
     let release = (lock.clone(), session.clone(), prop::option::weighted(0.3, prop::bool::weighted(0.7)))
-        .prop_map(|(lock, session, token)| Step::Release(lock, session, token));
+        .prop_map(|(lock, session, token)| Step::Release { lock, session, token });
     let withdraw = (lock.clone(), session.clone()).prop_map(|(lock, session)| Step::Withdraw(lock, session));
     let transfer = (lock.clone(), session.clone(), session.clone())
-        .prop_map(|(lock, from, to)| Step::Transfer(lock, from, to));
+        .prop_map(|(lock, from, to)| Step::Transfer { lock, from, to });
     let reason = prop_oneof![Just(""), Just("stuck")];
     let (time, back) = match mostly {
         StepBias::All => (1, 4),
@@ -74,7 +74,7 @@ fn steps(mostly: StepBias) -> impl Strategy<Value = Vec<Step>> {
     };
     let delay = move |millis: Millis| if timed { millis.0 } else { 0 };
     let step = prop_oneof![
-        4 => (session.clone(), millis(2_000)).prop_map(move |(id, wanted)| Step::Open(id, delay(wanted))),
+        4 => (session.clone(), millis(2_000)).prop_map(move |(id, wanted)| Step::Open { session: id, lock_delay: delay(wanted) }),
         12 => acquire,
         5 => convert,
         5 => together,
@@ -90,7 +90,7 @@ fn steps(mostly: StepBias) -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Step::Restart),
     ];
     // Some are there from the beginning, or most steps would be those of nobody.
-    let opened = (1..=4).map(|session| Step::Open(session, 0)).collect::<Vec<_>>();
+    let opened = (1..=4).map(|session| Step::Open { session, lock_delay: 0 }).collect::<Vec<_>>();
     vec(step, 1..80).prop_map(move |steps| [opened.clone(), steps].concat())
 }
 
@@ -127,7 +127,7 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
             wait: *wait,
             within: None,
         }),
-        Step::Release(lock, session, token) => {
+        Step::Release { lock, session, token } => {
             let current = match lock::poll(store.view(), LOCKS[*lock], SessionId(*session)) {
                 LockClaimState::Granted(hold) => hold.token.0,
                 _ => 0,
@@ -136,8 +136,8 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
             Operation::Release(claim(lock, session, token))
         }
         Step::Withdraw(lock, session) => Operation::Withdraw(claim(lock, session, None)),
-        Step::Transfer(lock, from, to) => Operation::Transfer(claim(lock, from, None), SessionId(*to)),
-        Step::Break(lock, reason) => Operation::Break(LOCKS[*lock].into(), (*reason).into()),
+        Step::Transfer { lock, from, to } => Operation::Transfer(claim(lock, from, None), SessionId(*to)),
+        Step::Break(lock, reason) => Operation::Break { name: LOCKS[*lock].into(), reason: (*reason).into() },
         Step::Configure(lock, config) => Operation::Configure(LOCKS[*lock].into(), *config),
         _ => return None,
     })
@@ -154,7 +154,7 @@ fn run(driver: &mut Driver, step: &Step) -> Result<Option<lock::Outcome>, Option
         };
     }
     let done = match step {
-        Step::Open(id, delay) => {
+        Step::Open { session: id, lock_delay: delay } => {
             let lock_delay = (*delay > 0).then_some(Millis(*delay));
             let open = OpenSession { lock_delay, ..open(*id) };
             driver.action(Action::One(coracle_store::Operation::OpenSession(open))).is_ok()

@@ -22,7 +22,9 @@ fn owners_and_redrives_by_id_are_rejected_until_the_level_is_raised() {
     let receive =
         Receive { queue: "q".into(), terms, attach: Attach::None, wait: false, acks: Vec::new(), owner };
     let id = MessageId { revision: Revision(1), number: 0 };
-    for operation in [Operation::Receive(receive), Operation::RedriveIds("q".into(), None, vec![id])] {
+    for operation in
+        [Operation::Receive(receive), Operation::RedriveIds { queue: "q".into(), to: None, ids: vec![id] }]
+    {
         let mut driver = Driver::at(FeatureLevel::ACCESS_CONTROL);
         apply(&mut driver, send()).unwrap();
         assert_eq!(apply(&mut driver, operation.clone()), Err(Rejection::Malformed));

@@ -22,7 +22,7 @@ fn run(driver: &mut Driver, operation: Operation) -> Outcome {
 
 fn configure(change: FlowChange) -> Operation {
     let config = Config { max_deliveries: 0, visibility: Millis(3_600_000), ..Config::default() };
-    Operation::ConfigureFlow("q".into(), config.into(), change)
+    Operation::ConfigureFlow { queue: "q".into(), config: config.into(), flow: change }
 }
 
 fn send(driver: &mut Driver, messages: Vec<Message>) -> queue::Sent {
@@ -284,7 +284,7 @@ fn urgent_messages_without_a_group_do_not_starve_the_others_without_one() {
     let mut driver = Driver::new();
     let config = Config { kind: queue::Kind::Priority, ..Config::default() };
     let flow = FlowChange { fair: Some(true), group_concurrency: Some(0), ..FlowChange::default() };
-    run(&mut driver, Operation::ConfigureFlow("q".into(), config.into(), flow));
+    run(&mut driver, Operation::ConfigureFlow { queue: "q".into(), config: config.into(), flow });
     send(&mut driver, (0..10).map(|n| in_group(Some(n % 2))).collect());
     let low = send(&mut driver, vec![message()]).id;
     let mut after_an_urgent_one = || {
@@ -300,7 +300,7 @@ fn concurrent_messages_of_a_group_get_their_last_delivery_in_turn() {
     let mut driver = Driver::new();
     let config = Config { max_deliveries: 3, visibility: Millis(1_000), ..Config::default() };
     let flow = FlowChange { group_concurrency: Some(5), ..FlowChange::default() };
-    run(&mut driver, Operation::ConfigureFlow("q".into(), config.into(), flow));
+    run(&mut driver, Operation::ConfigureFlow { queue: "q".into(), config: config.into(), flow });
     send(&mut driver, vec![in_group(Some(0)); 4]);
     let rounds = [(); 3].map(|()| {
         driver.wait(1_000);

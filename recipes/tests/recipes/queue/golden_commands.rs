@@ -59,7 +59,7 @@ impl GoldenCommands for Commands {
             "own" => {
                 let id = words.text("id").parse().expect("an id");
                 match queue::own_item_state(script.store.view(), &words.text("queue"), id) {
-                    queue::OwnItemState::Filling(generation, items) => {
+                    queue::OwnItemState::Filling { generation, items } => {
                         format!("filling generation={generation} items={items}")
                     }
                     queue::OwnItemState::Released { generation, ordinal, size, delivery, turn } => {
@@ -123,12 +123,12 @@ impl GoldenCommands for Commands {
             "remove" => queue::Operation::Remove(name, words.text("id").parse().expect("an id")),
             "purge" => {
                 let until = Revision(words.number("until").unwrap_or(u64::MAX));
-                queue::Operation::Purge(name, until, words.flag("in_flight"))
+                queue::Operation::Purge { queue: name, until, in_flight: words.flag("in_flight") }
             }
             "redrive" => {
                 let limit = words.number("limit").unwrap_or(1000).try_into().expect("small");
                 let after = words.maybe("after").map(|id| id.parse().expect("an id"));
-                queue::Operation::Redrive(name, words.maybe("to").map(Into::into), limit, after)
+                queue::Operation::Redrive { queue: name, to: words.maybe("to").map(Into::into), limit, after }
             }
             "configure" => queue::Operation::Configure(name, Some(config(words))),
             "delete" => queue::Operation::Delete(name),
@@ -143,7 +143,7 @@ impl GoldenCommands for Commands {
             "resume" => queue::Operation::Pause(name, false),
             "transfer" => {
                 let (from, to) = (script.id(&words.text("from")), script.id(&words.text("to")));
-                queue::Operation::Transfer(name, from, to)
+                queue::Operation::Transfer { queue: name, from, to }
             }
             other => panic!("{other} is nothing that a queue does"),
         }))
@@ -169,7 +169,7 @@ impl GoldenCommands for Commands {
                 }
                 text
             }
-            queue::Outcome::Waiting(place, session, acks) => {
+            queue::Outcome::Waiting { ticket: place, session, acked: acks } => {
                 format!("waiting {} {}{}", ticket(*place), script.who(*session), acked(acks))
             }
             queue::Outcome::Settled(settled, span) => {
@@ -189,7 +189,7 @@ impl GoldenCommands for Commands {
             }
             queue::Outcome::Configured(fresh) => if *fresh { "configured" } else { "configured anew" }.into(),
             queue::Outcome::Done => "done".into(),
-            queue::Outcome::Controlled(number, released, count) => {
+            queue::Outcome::Controlled { generation: number, released, items: count } => {
                 format!("generation={number} items={count}{}", if *released { " released" } else { "" })
             }
         })
@@ -201,6 +201,11 @@ impl GoldenCommands for Commands {
             queue::Rejection::ReceiptStale(receipt) => {
                 format!("receipt stale {}.{}", receipt.id, receipt.delivery)
             }
+            queue::Rejection::Full { length, max_length } => format!("Full({length}, {max_length})"),
+            queue::Rejection::DelayPastRetention { delay, retention } => {
+                format!("DelayPastRetention({delay:?}, {retention:?})")
+            }
+            queue::Rejection::DelayPastTtl { delay, ttl } => format!("DelayPastTtl({delay:?}, {ttl:?})"),
             queue::Rejection::MessageNotFound(id) => format!("no message {id}"),
             queue::Rejection::NotActive(active) => {
                 format!("not the consumer, which is {}", active.map_or("nobody", |id| script.who(id)))

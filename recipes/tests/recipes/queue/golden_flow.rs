@@ -34,6 +34,13 @@ impl GoldenCommands for Commands {
             rate: rate.or(words.flag("unlimited").then_some(RateChange::Unlimited)),
             dedup_while_waiting: words.maybe("dedup").map(|dedup| dedup == "while_waiting"),
         };
-        Some(queue::Operation::ConfigureFlow(words.text("queue").into(), config(words).into(), change).into())
+        Some(
+            queue::Operation::ConfigureFlow {
+                queue: words.text("queue").into(),
+                config: config(words).into(),
+                flow: change,
+            }
+            .into(),
+        )
     }
 }

@@ -59,9 +59,10 @@ fn purged(level: FeatureLevel, count: usize) -> (Driver, Receipt) {
     run(&mut driver, Operation::Configure(QUEUE.into(), Some(config)));
     send(&mut driver, count);
     let first = receive(&mut driver).expect("released");
-    while let Outcome::Moved(_, true) =
-        run(&mut driver, Operation::Purge(QUEUE.into(), Revision(u64::MAX), false))
-    {}
+    while let Outcome::Moved(_, true) = run(
+        &mut driver,
+        Operation::Purge { queue: QUEUE.into(), until: Revision(u64::MAX), in_flight: false },
+    ) {}
     (driver, first)
 }
 
@@ -221,7 +222,7 @@ fn many_receivers_are_served_in_their_order() {
             &mut driver,
             Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }),
         );
-        let Outcome::Waiting(ticket, ..) = outcome else { panic!("{outcome:?}") };
+        let Outcome::Waiting { ticket, .. } = outcome else { panic!("{outcome:?}") };
         tickets.push(ticket);
     }
     run(&mut driver, Operation::Pause(QUEUE.into(), false));

@@ -25,8 +25,11 @@ enum Step {
     Receive(u32),
     /// Acknowledges the nth receipt ever issued, counting from the newest.
     Ack(usize),
-    /// The flags are whether the nack is fatal and whether it counts.
-    Nack(usize, bool, bool),
+    Nack {
+        delivery: usize,
+        fatal: bool,
+        counted: bool,
+    },
     Redrive(u32),
     Purge(bool),
     Seconds(u64),
@@ -40,7 +43,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         8 => (1..4_u32).prop_map(Step::Receive),
         5 => (0..9_usize).prop_map(Step::Ack),
         5 => (0..9_usize, prop::bool::weighted(0.2), prop::bool::weighted(0.7))
-            .prop_map(|(n, fatal, counted)| Step::Nack(n, fatal, counted)),
+            .prop_map(|(n, fatal, counted)| Step::Nack { delivery: n, fatal, counted }),
         2 => (1..4_u32).prop_map(Step::Redrive),
         1 => any::<bool>().prop_map(Step::Purge),
         6 => (1..7_u64).prop_map(Step::Seconds),
@@ -188,7 +191,7 @@ impl Run {
                 prop_assert_eq!(self.queue(Operation::Ack(of(receipt))).is_some(), at.is_some());
                 at.map(|at| self.model.messages.remove(at));
             }
-            Step::Nack(n, fatal, counted) => {
+            Step::Nack { delivery: n, fatal, counted } => {
                 let Some(receipt) = receipt(*n) else { return Ok(()) };
                 let at = self.model.current(receipt);
                 let nack = Nack { fatal: *fatal, uncounted: !counted, ..Nack::default() };
@@ -200,7 +203,12 @@ impl Run {
             Step::Redrive(limit) => {
                 let limit = *limit as usize;
                 let most = u32::try_from(limit).unwrap();
-                let moved = self.queue(Operation::Redrive(QUEUE.into(), None, most, None));
+                let moved = self.queue(Operation::Redrive {
+                    queue: QUEUE.into(),
+                    to: None,
+                    limit: most,
+                    after: None,
+                });
                 let back = self.model.dead.len().min(limit);
                 prop_assert!(matches!(moved, Some(Outcome::Redriven(moved, _)) if moved == back as u64));
                 self.model.dead.drain(..back);
@@ -217,7 +225,12 @@ impl Run {
                 }
             }
             Step::Purge(in_flight) => {
-                self.queue(Operation::Purge(QUEUE.into(), Revision(u64::MAX), *in_flight)).unwrap();
+                self.queue(Operation::Purge {
+                    queue: QUEUE.into(),
+                    until: Revision(u64::MAX),
+                    in_flight: *in_flight,
+                })
+                .unwrap();
                 let remains = |sent: &Sent| !in_flight && matches!(sent.state, State::Flight { .. });
                 self.model.messages.retain(remains);
             }
@@ -339,7 +352,7 @@ proptest! {
             run.step(step)?;
         }
         for name in [QUEUE, "q.dead"] {
-            run.queue(Operation::Purge(name.into(), Revision(u64::MAX), true)).unwrap();
+            run.queue(Operation::Purge { queue: name.into(), until: Revision(u64::MAX), in_flight: true }).unwrap();
         }
         run.queue(Operation::Configure(QUEUE.into(), None)).unwrap();
         run.driver.wait(if run.model.dropped > 0 { 14 * 24 * 3_600 * SECOND } else { 10 * SECOND });
@@ -369,7 +382,11 @@ fn a_configuration_is_in_force_with_messages_and_without() {
             assert!(!send(&mut driver), "full");
             queue(&mut driver, Operation::Configure(QUEUE.into(), None)).unwrap();
             assert!(send(&mut driver), "an ordinary queue again");
-            queue(&mut driver, Operation::Purge(QUEUE.into(), Revision(u64::MAX), true)).unwrap();
+            queue(
+                &mut driver,
+                Operation::Purge { queue: QUEUE.into(), until: Revision(u64::MAX), in_flight: true },
+            )
+            .unwrap();
             assert_eq!(driver.store.live_bytes(), 0, "no ghosts");
         }
     }

@@ -120,7 +120,7 @@ impl Run {
                     self.model.end(&[*id], false, revision);
                 }
             }
-            Step::Send(count, priority, group, delay) => {
+            Step::Send { count, priority, group, delay } => {
                 let message = Message {
                     priority: *priority,
                     group: group.map(|group| format!("g{group}").into()),
@@ -142,7 +142,7 @@ impl Run {
                 }
                 self.model.assign(revision);
             }
-            Step::Receive(session, max, wait, timed) => {
+            Step::Receive { session, max, wait, timed } => {
                 self.receive(*session, *max, *wait, *timed, revision)?;
             }
             Step::Collect(n) => {
@@ -169,7 +169,7 @@ impl Run {
                         }
                         self.delivered(&delivered.messages, &expected)?;
                     }
-                    (Some(Outcome::Waiting(..)), None) => {
+                    (Some(Outcome::Waiting { .. }), None) => {
                         prop_assert!(self.model.line.iter().any(|waiter| waiter.ticket == ticket));
                     }
                     (None, None) => {
@@ -200,7 +200,7 @@ impl Run {
                     self.model.assign(revision);
                 }
             }
-            Step::Nack(n, fatal, counted, delay) => {
+            Step::Nack { delivery: n, fatal, counted, delay } => {
                 let receipt = self.receipt(*n);
                 let nack = Nack {
                     delay: Some(Millis(delay * 1_000)),
@@ -236,7 +236,9 @@ impl Run {
             }
             Step::Transfer(to) => {
                 let Some(from) = self.model.active else { return Ok(()) };
-                let done = self.queue(Operation::Transfer(name, SessionId(from), SessionId(*to))).is_some();
+                let done = self
+                    .queue(Operation::Transfer { queue: name, from: SessionId(from), to: SessionId(*to) })
+                    .is_some();
                 prop_assert_eq!(done, from == *to || self.model.sessions.contains_key(to));
                 if done && from != *to {
                     self.model.take_over(from, *to);
@@ -246,7 +248,12 @@ impl Run {
             Step::Redrive(limit) => self.redrive(*limit, revision)?,
             Step::RedriveIds(indexes) => self.redrive_ids(indexes, revision)?,
             Step::Purge(in_flight) => {
-                self.queue(Operation::Purge(name, Revision(u64::MAX), *in_flight)).unwrap();
+                self.queue(Operation::Purge {
+                    queue: name,
+                    until: Revision(u64::MAX),
+                    in_flight: *in_flight,
+                })
+                .unwrap();
                 self.model
                     .messages
                     .retain(|message| !in_flight && matches!(message.state, State::Flight { .. }));
@@ -334,7 +341,7 @@ impl Run {
                 prop_assert!(!ids.is_empty() || !wait);
                 self.delivered(&delivered.messages, &ids)?;
             }
-            Outcome::Waiting(ticket, owner, _) => {
+            Outcome::Waiting { ticket, session: owner, .. } => {
                 prop_assert!(ids.is_empty() && wait);
                 prop_assert_eq!(owner.0, session.unwrap_or(private));
                 if session.is_none() {
@@ -413,7 +420,8 @@ impl Run {
         let expiry = |id: &u64| Expiry { session: SessionId(*id), generation: 1 };
         self.apply(Action::Expire(ids.iter().map(expiry).collect())).unwrap();
         for name in ["q", "q.dead"] {
-            self.queue(Operation::Purge(name.into(), Revision(u64::MAX), true)).unwrap();
+            self.queue(Operation::Purge { queue: name.into(), until: Revision(u64::MAX), in_flight: true })
+                .unwrap();
         }
         self.queue(Operation::Configure(QUEUE.into(), None)).unwrap();
         prop_assert_eq!(self.store.view().scan(queue::RESOURCE_TYPE, &[]).count(), 0, "no ghosts");

@@ -10,18 +10,32 @@ pub enum Step {
     Open(u64),
     Expire(Vec<u64>),
     Close(u64),
-    /// The fields are the count, priority, group and delay in seconds.
-    Send(usize, u8, Option<u8>, u64),
-    /// The fields are the session, the count, whether to wait, and whether to use a visibility timeout with the
-    /// session.
-    Receive(Option<u64>, u32, bool, bool),
+    /// The delay is in seconds.
+    Send {
+        count: usize,
+        priority: u8,
+        group: Option<u8>,
+        delay: u64,
+    },
+    /// `timed` selects a visibility timeout in addition to the session.
+    Receive {
+        session: Option<u64>,
+        max: u32,
+        wait: bool,
+        timed: bool,
+    },
     /// Collects for the nth waiter or assignment.
     Collect(usize),
     Leave(usize),
     /// Acknowledges the nth known delivery.
     Ack(usize),
-    /// After the delivery, the fields are whether it is fatal, whether it counts, and the delay in seconds.
-    Nack(usize, bool, bool, u64),
+    /// The delay is in seconds.
+    Nack {
+        delivery: usize,
+        fatal: bool,
+        counted: bool,
+        delay: u64,
+    },
     Renew(usize),
     Remove(usize),
     /// Transfers the active consumer's role to this session.
@@ -45,14 +59,14 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => vec(session.clone(), 1..3).prop_map(Step::Expire),
         1 => session.clone().prop_map(Step::Close),
         10 => (1..4usize, 0..3u8, group, prop_oneof![3 => Just(0), 1 => 1..8u64])
-            .prop_map(|(count, priority, group, delay)| Step::Send(count, priority, group, delay)),
+            .prop_map(|(count, priority, group, delay)| Step::Send { count, priority, group, delay }),
         12 => (prop::option::weighted(0.7, session.clone()), 1..4u32, any::<bool>(), any::<bool>())
-            .prop_map(|(session, max, wait, timed)| Step::Receive(session, max, wait, timed)),
+            .prop_map(|(session, max, wait, timed)| Step::Receive { session, max, wait, timed }),
         6 => (0..8usize).prop_map(Step::Collect),
         2 => (0..8usize).prop_map(Step::Leave),
         7 => (0..12usize).prop_map(Step::Ack),
         6 => (0..12usize, prop::bool::weighted(0.2), any::<bool>(), prop_oneof![2 => Just(0), 1 => 1..8u64])
-            .prop_map(|(n, fatal, counted, delay)| Step::Nack(n, fatal, counted, delay)),
+            .prop_map(|(n, fatal, counted, delay)| Step::Nack { delivery: n, fatal, counted, delay }),
         2 => (0..12usize).prop_map(Step::Renew),
         1 => (0..12usize).prop_map(Step::Remove),
         1 => session.prop_map(Step::Transfer),

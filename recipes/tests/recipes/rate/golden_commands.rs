@@ -1,7 +1,7 @@
 //! The commands and output format of the golden tests for rate limits.
 
 use coracle_recipes::rate::{self, Rate, Take, Taken};
-use coracle_recipes::{Operation, Outcome};
+use coracle_recipes::{Operation, Outcome, Rejection};
 use coracle_store::Millis;
 
 use crate::golden::script::{CommandArgs, GoldenCommands, Script};
@@ -33,6 +33,11 @@ impl GoldenCommands for Commands {
         };
         let verdict = if *allowed { "allowed" } else { "denied" };
         Some(format!("{verdict} remaining={remaining} available_at={}ms", available_at.0))
+    }
+
+    fn rejection(&self, _: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Rate(rate::Rejection::ExceedsBurst { tokens, burst }) = rejection else { return None };
+        Some(format!("Rate(ExceedsBurst({tokens}, {burst}))"))
     }
 }
 

@@ -44,13 +44,22 @@ impl GoldenCommands for Commands {
         let time = |words: &mut CommandArgs, name| Timestamp(words.number(name).unwrap() * 1_000);
         let timing = Timing::Every(span(words, "every").unwrap_or(Millis(10_000)));
         let action = match words.verb.as_str() {
-            "define" => return Some(schedule::Operation::Put(name, definition(words, timing), next).into()),
+            "define" => {
+                return Some(
+                    schedule::Operation::Put { name, definition: definition(words, timing), times: next }
+                        .into(),
+                );
+            }
             "pause" => return Some(schedule::Operation::Pause(name).into()),
-            "resume" => return Some(schedule::Operation::Resume(name, timing, next).into()),
-            "trigger" => return Some(schedule::Operation::Trigger(name, "now".into()).into()),
+            "resume" => return Some(schedule::Operation::Resume { name, timing, times: next }.into()),
+            "trigger" => return Some(schedule::Operation::Trigger { name, time: "now".into() }.into()),
             "delete" => return Some(schedule::Operation::Delete(name).into()),
             "fire" => Action::Fire("due".into(), next),
-            "miss" => Action::Miss(words.number("count").unwrap(), time(words, "last"), next),
+            "miss" => Action::Miss {
+                count: words.number("count").unwrap(),
+                last: time(words, "last"),
+                following: next,
+            },
             "postpone" => Action::Postpone(words.text("reason").into()),
             other => panic!("{other} is no operation of a schedule"),
         };

@@ -34,7 +34,7 @@ fn times_after(time: Timestamp) -> Vec<Timestamp> {
 fn put(now: Timestamp, jitter: u64) -> coracle_recipes::Operation {
     let plain = plain_definition(Timing::Every(Millis(INTERVAL)));
     let definition = Definition { overlap: Overlap::Queue, jitter: Millis(jitter), ..plain };
-    Operation::Put("s".into(), definition, times_after(now)).into()
+    Operation::Put { name: "s".into(), definition, times: times_after(now) }.into()
 }
 
 fn plan(driver: &Driver) -> Step {

@@ -62,7 +62,9 @@ impl GoldenCommands for Commands {
                 let to = script.id(&words.text("to"));
                 semaphore::Operation::Transfer(claim(script, words), to)
             }
-            "break" => semaphore::Operation::Break(words.text("semaphore").into(), "".into()),
+            "break" => {
+                semaphore::Operation::Break { name: words.text("semaphore").into(), reason: "".into() }
+            }
             "limit" => {
                 let limit = words.number("to").expect("a limit");
                 semaphore::Operation::Configure(words.text("semaphore").into(), limit)
@@ -76,21 +78,21 @@ impl GoldenCommands for Commands {
         Some(match outcome {
             semaphore::Outcome::Held(held) => format!("held {}", hold(script, held)),
             semaphore::Outcome::Waiting(place) => waiting(script, place),
-            semaphore::Outcome::Freed(ended, granted) => {
+            semaphore::Outcome::Freed { ended, granted } => {
                 format!("freed ended=[{}] granted=[{}]", holds(script, ended), holds(script, granted))
             }
-            semaphore::Outcome::Configured(limit, is_new, granted) => {
+            semaphore::Outcome::Configured { limit, is_new, granted } => {
                 let new = if *is_new { "new " } else { "" };
                 format!("{new}limit={limit} granted=[{}]", holds(script, granted))
             }
-            other @ semaphore::Outcome::BrokenMany(..) => format!("{other:?}"),
+            other @ semaphore::Outcome::BrokenMany { .. } => format!("{other:?}"),
         })
     }
 
     fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
         let Rejection::Semaphore(rejection) = rejection else { return None };
         Some(match rejection {
-            semaphore::Rejection::Exhausted(by, free, waiting) => {
+            semaphore::Rejection::Exhausted { blockers: by, free, waiting } => {
                 format!("exhausted by=[{}] free={free} waiting={waiting}", holds(script, by))
             }
             other => format!("{other:?}"),

@@ -33,16 +33,30 @@ fn text(note: Note) -> Option<Box<str>> {
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// The last field is `unverified`.
-    Register(InstanceChoice, How, Status, Note, bool),
-    Renew(InstanceChoice, Option<Status>, Option<u16>, Note),
+    Register {
+        instance: InstanceChoice,
+        how: How,
+        status: Status,
+        note: Note,
+        unverified: bool,
+    },
+    Renew {
+        instance: InstanceChoice,
+        status: Option<Status>,
+        load: Option<u16>,
+        note: Note,
+    },
     Deregister(InstanceChoice),
     Drain(InstanceChoice, u64),
     Report(InstanceChoice, bool),
     /// Expires these sessions in one entry.
     Expire(Vec<u64>),
     Close(u64),
-    Configure(usize, u64, u16),
+    Configure {
+        service: usize,
+        after: u64,
+        errors: u16,
+    },
     Reset(usize),
     /// Advances time by this much and fires the due timers.
     Advance(u64),
@@ -72,16 +86,16 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         3 => session().prop_map(Step::Open),
         12 => (whom(), how, status(), note(), any::<bool>())
-            .prop_map(|(whom, how, status, note, unverified)| Step::Register(whom, how, status, note, unverified)),
+            .prop_map(|(whom, how, status, note, unverified)| Step::Register { instance: whom, how, status, note, unverified }),
         8 => (whom(), prop::option::of(status()), prop::option::of(0..=1_001_u16), note())
-            .prop_map(|(whom, status, load, note)| Step::Renew(whom, status, load, note)),
+            .prop_map(|(whom, status, load, note)| Step::Renew { instance: whom, status, load, note }),
         2 => whom().prop_map(Step::Deregister),
         3 => (whom(), prop_oneof![Just(0_u64), 1..100_000_u64]).prop_map(|(whom, span)| Step::Drain(whom, span)),
         6 => (whom(), prop::bool::weighted(0.2)).prop_map(|(whom, well)| Step::Report(whom, well)),
         4 => prop::collection::vec(session(), 1..3).prop_map(Step::Expire),
         1 => session().prop_map(Step::Close),
         1 => (0..SERVICES.len(), prop_oneof![Just(0_u64), Just(60_000)], 0..3_u16)
-            .prop_map(|(service, after, errors)| Step::Configure(service, after, errors)),
+            .prop_map(|(service, after, errors)| Step::Configure { service, after, errors }),
         1 => (0..SERVICES.len()).prop_map(Step::Reset),
         6 => (0..40_000_u64).prop_map(Step::Advance),
         1 => Just(Step::Restart),
@@ -168,10 +182,10 @@ impl Model {
                 }
                 self.sessions.insert(id, false);
             }
-            Step::Register(.., Some(0 | 257), _)
-            | Step::Renew(.., Some(0 | 257))
-            | Step::Renew(_, _, Some(1_001), _) => return Err(Answer::Refused),
-            Step::Register(whom, how, registration, note, unverified) => {
+            Step::Register { note: Some(0 | 257), .. }
+            | Step::Renew { note: Some(0 | 257), .. }
+            | Step::Renew { load: Some(1_001), .. } => return Err(Answer::Refused),
+            Step::Register { instance: whom, how, status: registration, note, unverified } => {
                 let was = match whom.2 {
                     0 => self.instances.get(&(whom.0, whom.1)).cloned(),
                     _ => Some(self.find(whom)?),
@@ -211,7 +225,7 @@ impl Model {
                 };
                 self.set(whom, it);
             }
-            Step::Renew(whom, status, load, note) => self.renew(whom, status, load, note)?,
+            Step::Renew { instance: whom, status, load, note } => self.renew(whom, status, load, note)?,
             Step::Deregister(whom) | Step::Drain(whom, 0) => {
                 self.find(whom)?;
                 self.remove((whom.0, whom.1));
@@ -233,7 +247,7 @@ impl Model {
                 }
                 self.end(id, false);
             }
-            Step::Configure(service, after, errors) => {
+            Step::Configure { service, after, errors } => {
                 let settings =
                     Settings { deregister_after: Millis(after), eject_errors: errors, ..Settings::default() };
                 self.settings[service] = Some(settings);
@@ -334,20 +348,22 @@ fn action(step: &Step, model: &Model) -> Action {
     };
     let operation = match step {
         Step::Open(id) => return Action::One(coracle_store::Operation::OpenSession(open(*id))),
-        Step::Register(whom, how, status, note, unverified) => Operation::Register(Box::new(Register {
-            named: named(whom),
-            description: description(),
-            status: *status,
-            note: text(*note),
-            unverified: Some(*unverified),
-            attach: match how {
-                How::Permanent => Attach::None,
-                How::Keep => Attach::Keep,
-                How::Session(id) => Attach::Session(SessionId(*id)),
-                How::Private(id) => Attach::Private(open(*id)),
-            },
-        })),
-        Step::Renew(whom, status, load, note) => Operation::Renew(
+        Step::Register { instance: whom, how, status, note, unverified } => {
+            Operation::Register(Box::new(Register {
+                named: named(whom),
+                description: description(),
+                status: *status,
+                note: text(*note),
+                unverified: Some(*unverified),
+                attach: match how {
+                    How::Permanent => Attach::None,
+                    How::Keep => Attach::Keep,
+                    How::Session(id) => Attach::Session(SessionId(*id)),
+                    How::Private(id) => Attach::Private(open(*id)),
+                },
+            }))
+        }
+        Step::Renew { instance: whom, status, load, note } => Operation::Renew(
             named(whom),
             InstanceUpdate { status: *status, weight: None, load: *load, note: text(*note) },
         ),
@@ -359,7 +375,7 @@ fn action(step: &Step, model: &Model) -> Action {
             return Action::Expire(ids.iter().map(expiry).collect());
         }
         Step::Close(id) => return Action::One(coracle_store::Operation::CloseSession(SessionId(*id))),
-        Step::Configure(service, after, errors) => {
+        Step::Configure { service, after, errors } => {
             let settings =
                 Settings { deregister_after: Millis(*after), eject_errors: *errors, ..Settings::default() };
             Operation::Configure(SERVICES[*service].into(), settings)

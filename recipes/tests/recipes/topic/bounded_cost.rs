@@ -44,7 +44,7 @@ fn name(subject: &str, name: &str) -> SubscriptionName {
 }
 
 fn subscribe(driver: &mut Driver, name: &SubscriptionName, settings: Settings, start: Start) {
-    run(driver, Operation::Subscribe(name.clone(), settings, start)).unwrap();
+    run(driver, Operation::Subscribe { name: name.clone(), settings, start }).unwrap();
 }
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, attach: Attach) -> Received {
@@ -126,11 +126,16 @@ fn what_was_handed_out_is_forgotten_in_slices() {
         old.extend(receive(&mut driver, &name, Attach::None).deliveries);
     }
     let settle = |driver: &mut Driver, receipt: Receipt, how: Settle| {
-        let outcome = run(driver, Operation::Settle(name.clone(), vec![receipt], how)).unwrap();
+        let outcome =
+            run(driver, Operation::Settle { name: name.clone(), receipts: vec![receipt], how }).unwrap();
         matches!(outcome, topic::Outcome::Settled(settled, _) if settled == [true])
     };
     let nacked: Vec<_> = old.iter().take(1_000).map(|delivery| delivery.receipt).collect();
-    run(&mut driver, Operation::Settle(name.clone(), nacked, Settle::Nack(Nack::default()))).unwrap();
+    run(
+        &mut driver,
+        Operation::Settle { name: name.clone(), receipts: nacked, how: Settle::Nack(Nack::default()) },
+    )
+    .unwrap();
     run(&mut driver, Operation::Seek(name.clone(), Start::First)).unwrap();
     let snapshot = topic::subscription(driver.store.view(), &name).unwrap();
     assert_eq!((snapshot.in_flight, snapshot.returned), (0, 0));
@@ -166,7 +171,9 @@ fn what_was_handed_out_is_forgotten_in_slices() {
     wait(&mut driver, 1_000);
     assert_eq!(topic::subscription(driver.store.view(), &name).unwrap().in_flight, 100);
     run(&mut driver, Operation::Unsubscribe(name.clone())).unwrap();
-    while let Ok(topic::Outcome::Deleted(_, _, true)) = run(&mut driver, Operation::Delete("jobs".into())) {}
+    while let Ok(topic::Outcome::Deleted { more: true, .. }) =
+        run(&mut driver, Operation::Delete("jobs".into()))
+    {}
     wait(&mut driver, 1_000);
     assert_eq!(driver.store.due(), None, "nothing waits");
     let mut left = driver.store.view().scan(topic::RESOURCE_TYPE, &[]);

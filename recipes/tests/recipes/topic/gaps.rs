@@ -29,7 +29,7 @@ fn publish(driver: &mut Driver, topic: &str, keys: impl Iterator<Item = String>)
 
 fn subscribe(driver: &mut Driver, subject: &str, settings: Settings) -> SubscriptionName {
     let name = SubscriptionName { subject: subject.into(), name: "s".into() };
-    run(driver, Operation::Subscribe(name.clone(), settings, Start::New));
+    run(driver, Operation::Subscribe { name: name.clone(), settings, start: Start::New });
     name
 }
 

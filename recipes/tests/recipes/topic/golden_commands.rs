@@ -118,7 +118,7 @@ impl GoldenCommands for Commands {
                     filter: words.maybe("filter").map(|filter| wild(&filter).into()),
                 };
                 let start = place(script, words);
-                topic::Operation::Subscribe(name(words), settings, start)
+                topic::Operation::Subscribe { name: name(words), settings, start }
             }
             "unsubscribe" => topic::Operation::Unsubscribe(name(words)),
             "seek" => {
@@ -137,7 +137,11 @@ impl GoldenCommands for Commands {
                 ack: words.flag("at_most_once"),
                 from: name(words),
             }),
-            "ack" => topic::Operation::Settle(name(words), receipts(words, "receipt"), Settle::Ack),
+            "ack" => topic::Operation::Settle {
+                name: name(words),
+                receipts: receipts(words, "receipt"),
+                how: Settle::Ack,
+            },
             "nack" => {
                 let nack = Nack {
                     delay: Millis(words.number("delay").unwrap_or(0) * 1_000),
@@ -145,11 +149,19 @@ impl GoldenCommands for Commands {
                     fatal: words.flag("fatal"),
                     reason: words.maybe("reason").unwrap_or_default().into(),
                 };
-                topic::Operation::Settle(name(words), receipts(words, "receipt"), Settle::Nack(nack))
+                topic::Operation::Settle {
+                    name: name(words),
+                    receipts: receipts(words, "receipt"),
+                    how: Settle::Nack(nack),
+                }
             }
             "renew" => {
                 let visibility = words.number("visibility").map(|seconds| Millis(seconds * 1_000));
-                topic::Operation::Settle(name(words), receipts(words, "receipt"), Settle::Renew(visibility))
+                topic::Operation::Settle {
+                    name: name(words),
+                    receipts: receipts(words, "receipt"),
+                    how: Settle::Renew(visibility),
+                }
             }
             _ => return None,
         }))
@@ -158,10 +170,10 @@ impl GoldenCommands for Commands {
     fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Topic(outcome) = outcome else { return None };
         Some(match outcome {
-            topic::Outcome::Published(first, last) if first == last => format!("published seq={first}"),
-            topic::Outcome::Published(first, last) => format!("published seq={first}..{last}"),
+            topic::Outcome::Published { first, last } if first == last => format!("published seq={first}"),
+            topic::Outcome::Published { first, last } => format!("published seq={first}..{last}"),
             topic::Outcome::Configured(created, _) => if *created { "configured" } else { "changed" }.into(),
-            topic::Outcome::Deleted(messages, subscriptions, more) => {
+            topic::Outcome::Deleted { messages, subscriptions, more } => {
                 let more = if *more { " and there is more" } else { "" };
                 format!("deleted messages={messages} subscriptions={subscriptions}{more}")
             }
@@ -179,6 +191,7 @@ impl GoldenCommands for Commands {
     fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
         let Rejection::Topic(rejection) = rejection else { return None };
         Some(match rejection {
+            topic::Rejection::Full { messages, bytes } => format!("Full({messages}, {bytes})"),
             topic::Rejection::Consumed(by, since) => {
                 format!("consumed by={} since=@{since}", script.who(*by))
             }

@@ -26,13 +26,24 @@ type Item = (Option<usize>, Option<u64>);
 #[derive(Debug, Clone)]
 enum Step {
     /// Publishes messages to a topic.
-    Publish(usize, Vec<Item>, Option<u64>),
+    Publish {
+        topic: usize,
+        items: Vec<Item>,
+        expect: Option<u64>,
+    },
     /// Publishes to several topics in one entry.
     Together(Vec<usize>),
-    Configure(usize, Option<[Option<u64>; 4]>, bool),
+    Configure {
+        topic: usize,
+        bounds: Option<[Option<u64>; 4]>,
+        reject: bool,
+    },
     Delete(usize),
-    /// The flags are whether to start from the first message and whether the subscription is exclusive.
-    Subscribe(usize, bool, bool),
+    Subscribe {
+        subscription: usize,
+        from_first: bool,
+        exclusive: bool,
+    },
     Unsubscribe(usize),
     Seek(usize, u64),
     Receive {
@@ -60,13 +71,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         .prop_map(|(age, bytes, count, key)| [age, bytes, count, key]);
     let step = prop_oneof![
         10 => (topic.clone(), vec(item, 1..4), prop::option::weighted(0.1, 0u64..6))
-            .prop_map(|(topic, items, expect)| Step::Publish(topic, items, expect)),
+            .prop_map(|(topic, items, expect)| Step::Publish { topic, items, expect }),
         2 => vec(topic.clone(), 1..4).prop_map(Step::Together),
         2 => (topic.clone(), prop::option::weighted(0.8, bounds), prop::bool::weighted(0.2))
-            .prop_map(|(topic, bounds, reject)| Step::Configure(topic, bounds, reject)),
+            .prop_map(|(topic, bounds, reject)| Step::Configure { topic, bounds, reject }),
         1 => topic.prop_map(Step::Delete),
         3 => (of.clone(), any::<bool>(), prop::bool::weighted(0.3))
-            .prop_map(|(of, first, exclusive)| Step::Subscribe(of, first, exclusive)),
+            .prop_map(|(of, first, exclusive)| Step::Subscribe { subscription: of, from_first: first, exclusive }),
         1 => of.clone().prop_map(Step::Unsubscribe),
         1 => (of.clone(), 0u64..12).prop_map(|(of, after)| Step::Seek(of, after)),
         10 => (of, prop::option::of(1..=SESSIONS), 1u64..4, prop::bool::weighted(0.1))
@@ -131,7 +142,7 @@ impl Run {
     fn step(&mut self, step: &Step) {
         let revision = self.store.revision().next().0;
         match step {
-            Step::Publish(topic, items, expect) => {
+            Step::Publish { topic, items, expect } => {
                 let topic = TOPICS[*topic];
                 let items = self.items(items);
                 let (topic_name, messages) = (topic.into(), items.iter().map(draft).collect());
@@ -156,7 +167,7 @@ impl Run {
                     return;
                 }
                 self.model.trim(topic);
-                assert_eq!(actual, Ok(topic::Outcome::Published(first, last)));
+                assert_eq!(actual, Ok(topic::Outcome::Published { first, last }));
             }
             Step::Together(topics) => {
                 let before = (self.model.all.clone(), self.model.logs.clone(), self.model.taken.clone());
@@ -181,7 +192,7 @@ impl Run {
                     (self.model.all, self.model.logs, self.model.taken) = before;
                 }
             }
-            Step::Configure(topic, bounds, reject) => {
+            Step::Configure { topic, bounds, reject } => {
                 let topic = TOPICS[*topic];
                 let retention = bounds.map(|[age, bytes, count, key]| Retention {
                     max_age: age.map(|age| Millis(age * 1_000)),
@@ -227,7 +238,7 @@ impl Run {
 
     fn subscribe_step(&mut self, step: &Step, revision: u64) {
         match step {
-            Step::Subscribe(of, first, exclusive) => {
+            Step::Subscribe { subscription: of, from_first: first, exclusive } => {
                 let (subject, _, max_deliveries, filter) = SUBSCRIPTIONS[*of];
                 let mode = if *exclusive { topic::Mode::Exclusive } else { topic::Mode::Shared };
                 let (visibility, filter) = (Millis(VISIBILITY * 1_000), filter.map(Into::into));
@@ -235,7 +246,7 @@ impl Run {
                 let start = if *first { Start::First } else { Start::New };
                 let view = self.store.view();
                 let cursor = if *first { topic::oldest(view, subject) } else { topic::newest(view, subject) };
-                self.operate(Operation::Subscribe(name(*of), settings, start)).unwrap();
+                self.operate(Operation::Subscribe { name: name(*of), settings, start }).unwrap();
                 self.model.filters |= SUBSCRIPTIONS[*of].3.is_some();
                 let fresh = Durable { cursor, heard: self.model.losses(), ..Durable::default() };
                 let durable = self.model.subscriptions.entry(*of).or_insert(fresh);
@@ -304,7 +315,8 @@ impl Run {
                 let topic = self.model.subscriptions.get(&of).and_then(|durable| {
                     durable.flying.get(&receipt.position).map(|flying| flying.message.topic.clone())
                 });
-                let actual = self.operate(Operation::Settle(name(of), vec![receipt], settle));
+                let actual =
+                    self.operate(Operation::Settle { name: name(of), receipts: vec![receipt], how: settle });
                 let expected = self.model.settle(of, receipt, *how, revision);
                 let visibility = (*how > 3).then_some(Millis(5_000));
                 assert_eq!(actual.ok(), expected.map(|ok| topic::Outcome::Settled(vec![ok], visibility)));

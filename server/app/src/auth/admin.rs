@@ -47,7 +47,7 @@ impl AuthRecord for Role {
 
     fn change(self, name: Box<str>, precondition: Precondition) -> Result<AuthChange, ApiError> {
         check_limit("rules_per_role", self.rules.len(), MAX_RULES)?;
-        Ok(AuthChange::Role(name, self, precondition))
+        Ok(AuthChange::Role { name, role: self, precondition })
     }
 }
 
@@ -59,7 +59,7 @@ impl AuthRecord for User {
     }
 
     fn change(self, name: Box<str>, precondition: Precondition) -> Result<AuthChange, ApiError> {
-        Ok(AuthChange::User(name, Self { roles: role_set(self.roles)?, ..self }, precondition))
+        Ok(AuthChange::User { name, user: Self { roles: role_set(self.roles)?, ..self }, precondition })
     }
 }
 
@@ -73,7 +73,12 @@ impl AuthRecord for AccessToken {
     /// In a token that is not stored yet, `expires` holds the lifetime instead of a point in time.
     fn change(self, name: Box<str>, precondition: Precondition) -> Result<AuthChange, ApiError> {
         let ttl = self.expires.map(|end| end.since(self.created_at));
-        Ok(AuthChange::Token(name, Self { roles: role_set(self.roles)?, ..self }, ttl, precondition))
+        Ok(AuthChange::Token {
+            name,
+            token: Self { roles: role_set(self.roles)?, ..self },
+            ttl,
+            precondition,
+        })
     }
 }
 
@@ -284,13 +289,13 @@ pub fn new_token(
 pub fn enable_auth_changes(digest: Digest) -> Vec<AuthChange> {
     let role = Role { rules: vec![Rule::admin()], ..Role::default() };
     vec![
-        AuthChange::Role(ADMIN.into(), role, Precondition::None),
-        AuthChange::Token(
-            ADMIN.into(),
-            new_token(digest, None, vec![ADMIN.into()], None),
-            None,
-            Precondition::None,
-        ),
+        AuthChange::Role { name: ADMIN.into(), role, precondition: Precondition::None },
+        AuthChange::Token {
+            name: ADMIN.into(),
+            token: new_token(digest, None, vec![ADMIN.into()], None),
+            ttl: None,
+            precondition: Precondition::None,
+        },
         AuthChange::SetEnabled(true),
     ]
 }
@@ -322,7 +327,11 @@ pub async fn login(
     let (token, mut may_be_behind) = (generate_token(), true);
     loop {
         let (caller, stored) = verify_login(app, client, user, password).await?;
-        let login = AuthChange::Login(stored, digest(&token), Millis(app.config.login_ttl.as_millis()));
+        let login = AuthChange::Login {
+            password: stored,
+            digest: digest(&token),
+            ttl: Millis(app.config.login_ttl.as_millis()),
+        };
         match propose(app, caller, vec![login]).await? {
             // The password was just set again, possibly to the same value.
             Err(Denial::Unauthenticated) if std::mem::take(&mut may_be_behind) => {
@@ -344,7 +353,7 @@ pub async fn change_password(
     [before, new]: [&Secret; 2],
 ) -> Result<AppReply<()>, ApiError> {
     let (caller, before) = verify_login(app, client, user, before).await?;
-    let password = AuthChange::Password(before, app.password_for(&fold(user), new).await?);
+    let password = AuthChange::Password { current: before, new: app.password_for(&fold(user), new).await? };
     change(app, caller.with_deadline(app.deadline()), vec![password]).await
 }
 

@@ -47,7 +47,8 @@ impl Redactor<'_> {
             (Operation::Etcd(asked), Outcome::Etcd(done)) => self.redact_etcd(asked, done),
             (Operation::Program(_), Outcome::Program(bytes)) if self.cannot_read_messages(operation) => {
                 if let Ok(recipes::Outcome::Topic(_)) = recipes::Outcome::decode(bytes) {
-                    *outcome = recipes::Outcome::Topic(topic::Outcome::Published(0, 0)).encode();
+                    *outcome =
+                        recipes::Outcome::Topic(topic::Outcome::Published { first: 0, last: 0 }).encode();
                 }
             }
             _ => {}
@@ -57,8 +58,12 @@ impl Redactor<'_> {
     fn redact_rejection(self, operation: &Operation, rejection: &mut Rejection) {
         let Rejection::Program(bytes) = rejection else { return };
         let without_counts = match recipes::Rejection::decode(bytes) {
-            Ok(recipes::Rejection::Queue(queue::Rejection::Full(..))) => queue::Rejection::Full(0, 0).into(),
-            Ok(recipes::Rejection::Topic(topic::Rejection::Full(..))) => topic::Rejection::Full(0, 0).into(),
+            Ok(recipes::Rejection::Queue(queue::Rejection::Full { .. })) => {
+                queue::Rejection::Full { length: 0, max_length: 0 }.into()
+            }
+            Ok(recipes::Rejection::Topic(topic::Rejection::Full { .. })) => {
+                topic::Rejection::Full { messages: 0, bytes: 0 }.into()
+            }
             _ => return,
         };
         if self.cannot_read_messages(operation) {

@@ -37,7 +37,7 @@ pub async fn rotate(
         let detail = "only an access token can be rotated, not a login, a password or a certificate; authenticate with the token itself";
         return Err(ApiError::new(Code::InvalidArgument, detail));
     };
-    let change = AuthChange::Rotate(current, new, Millis(overlap.unwrap_or(OVERLAP).as_millis()));
+    let change = AuthChange::Rotate { current, new, overlap: Millis(overlap.unwrap_or(OVERLAP).as_millis()) };
     match admin::propose(app, caller, vec![change]).await? {
         Ok(done) => Ok(done.map(|()| name)),
         Err(Denial::MissingPermission(_)) => Err(ApiError::new(
@@ -91,7 +91,7 @@ pub async fn issue(
             format!("ttl must be more than 0 and at most {TOKEN_TTL} for a user's own token ttl={ttl}");
         return Err(ApiError::new(Code::InvalidArgument, detail));
     }
-    let change = AuthChange::IssueOwn(label.into(), digest, Millis(ttl.as_millis()));
+    let change = AuthChange::IssueOwn { label: label.into(), digest, ttl: Millis(ttl.as_millis()) };
     Ok(admin::change(app, caller, vec![change]).await?.map(|()| name))
 }
 

@@ -22,7 +22,7 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let error = ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(config.kind));
             error.with("parties", config.parties)
         }
-        Rejection::Waiting(waiting, parties) => {
+        Rejection::Waiting { waiting, parties } => {
             let detail = format!("not all parties have arrived waiting={waiting} parties={parties}");
             ApiError::new(Code::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
         }

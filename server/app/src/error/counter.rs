@@ -8,7 +8,7 @@ use crate::ApiError;
 /// Converts a counter rejection into an API error.
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
-        Rejection::OutOfRange(value, min, max) => {
+        Rejection::OutOfRange { value, min, max } => {
             let detail = format!(
                 "the result would be out of range, so the counter was not changed value={value} min={min} max={max}"
             );

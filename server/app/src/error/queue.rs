@@ -12,8 +12,8 @@ use crate::ApiError;
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
         // The counts were redacted for a principal without read permission.
-        Rejection::Full(0, 0) => ApiError::new(Code::QueueFull, "the queue is full"),
-        Rejection::Full(length, max) => {
+        Rejection::Full { length: 0, max_length: 0 } => ApiError::new(Code::QueueFull, "the queue is full"),
+        Rejection::Full { length, max_length: max } => {
             let detail = format!("the queue is full length={length} max={max}");
             ApiError::new(Code::QueueFull, detail).with("length", length).with("max", max)
         }
@@ -66,8 +66,10 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
                 format!("only the holder of the configured claim can control the queue claim={claim}");
             ApiError::new(Code::FenceStale, detail).with("claim", claim)
         }
-        Rejection::DelayPastRetention(delay, most) => delay_too_long(*delay, "retention", *most),
-        Rejection::DelayPastTtl(delay, most) => delay_too_long(*delay, "ttl", *most),
+        Rejection::DelayPastRetention { delay, retention: most } => {
+            delay_too_long(*delay, "retention", *most)
+        }
+        Rejection::DelayPastTtl { delay, ttl: most } => delay_too_long(*delay, "ttl", *most),
         Rejection::NotFound => ApiError::new(Code::QueueNotFound, "no such queue"),
     }
 }

@@ -41,8 +41,8 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             ApiError::new(Code::TooManyOps, format!("the transaction has too many operations max={limit}"))
                 .with("max", limit)
         }
-        Rejection::OutOfBounds(what, max, actual) => too_large(what, *max, Some(*actual)),
-        Rejection::QuotaExceeded(used, quota) => {
+        Rejection::OutOfBounds { what, limit: max, actual } => too_large(what, *max, Some(*actual)),
+        Rejection::QuotaExceeded { used, quota } => {
             let detail = format!(
                 "the storage quota is exhausted; delete data, or raise it with `coracle cluster set --quota` used={used} quota={quota}"
             );
@@ -52,7 +52,7 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             Code::IdempotencyKeyReused,
             "this Idempotency-Key was already used for a different request; use a new key",
         ),
-        Rejection::IdempotencyKeyExpired(made, forgotten) => {
+        Rejection::IdempotencyKeyExpired { created: made, newest_evicted: forgotten } => {
             let (made, forgotten) = (Instant::from_unix_ms(made.0), Instant::from_unix_ms(forgotten.0));
             let detail = format!(
                 "the Idempotency-Key is too old to tell whether its request was applied; check the state before you retry with a new key made={made} forgotten_until={forgotten}"

@@ -9,7 +9,7 @@ use crate::ApiError;
 /// Converts a semaphore rejection into an API error.
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
-        Rejection::Exhausted(holders, free, waiting) => {
+        Rejection::Exhausted { blockers: holders, free, waiting } => {
             let blockers: Vec<_> = holders.iter().map(blocker).collect();
             let detail = format!("held by={} free={free} waiting={waiting}", blocker_name(&blockers));
             ApiError::new(Code::PermitsExhausted, detail)

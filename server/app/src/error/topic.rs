@@ -18,8 +18,8 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             ApiError::new(Code::SeqMismatch, detail).with("last_seq", actual)
         }
         // The counts were redacted for a principal without read permission.
-        Rejection::Full(0, 0) => ApiError::new(Code::TopicFull, "the topic is full: the publish would exceed its retention limits"),
-        Rejection::Full(messages, bytes) => {
+        Rejection::Full { messages: 0, bytes: 0 } => ApiError::new(Code::TopicFull, "the topic is full: the publish would exceed its retention limits"),
+        Rejection::Full { messages, bytes } => {
             let detail = format!("the topic is full: the publish would exceed its retention limits messages={messages} bytes={bytes}");
             ApiError::new(Code::TopicFull, detail).with("messages", messages).with("bytes", bytes)
         }

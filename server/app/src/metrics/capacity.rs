@@ -41,7 +41,7 @@ impl CapacityRejections {
     /// Count the result of a proposal, if it is a rejection.
     pub(crate) fn count_proposal(&self, result: &Result<Reply, Unavailable>) {
         let is_about_capacity = |rejection: &Rejection| match rejection {
-            Rejection::QuotaExceeded(..) => true,
+            Rejection::QuotaExceeded { .. } => true,
             // Rejections of etcd's v2 API have no error code.
             Rejection::Program(bytes) => {
                 !matches!(recipes::Rejection::decode(bytes), Ok(recipes::Rejection::V2(_)))

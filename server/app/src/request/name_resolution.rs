@@ -50,7 +50,7 @@ impl App {
     #[must_use]
     pub fn unnormalized_name_guard(&self, family: &str, name: &str) -> Option<Condition> {
         (fold(name) != name && self.node.read(Store::level).normalizes_names())
-            .then(|| recipes::Condition::Exists(family.into(), name.into()).encode())
+            .then(|| recipes::Condition::Exists { resource_type: family.into(), name: name.into() }.encode())
     }
 
     /// Ensures that this node normalizes names if any node does.

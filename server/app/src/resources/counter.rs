@@ -65,7 +65,7 @@ pub async fn delete(
 pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<AppReply<u64>, ApiError> {
     app.delete_prefix(caller, prefix, Operation::DeleteByPrefix, |outcome| match outcome {
         Outcome::DeletedByPrefix(forgotten) => Some(forgotten),
-        Outcome::Value(..) => None,
+        Outcome::Value { .. } => None,
     })
     .await
 }
@@ -76,7 +76,7 @@ async fn change(
     operation: Operation,
 ) -> Result<AppReply<CounterUpdate>, ApiError> {
     app.run_recipe(caller, operation).await?.and_then(|outcome| match outcome {
-        Outcome::Value(value, previous) => Ok(CounterUpdate { value, previous }),
+        Outcome::Value { value, previous } => Ok(CounterUpdate { value, previous }),
         Outcome::DeletedByPrefix(_) => Err(ApiError::unexpected_outcome(&outcome)),
     })
 }

@@ -48,7 +48,7 @@ pub async fn proclaim(
     value: Value,
     content_type: ContentType,
 ) -> Result<AppReply<RenewedHold>, ApiError> {
-    let done = app.run_recipe(caller, Operation::Proclaim(held, value, content_type)).await?;
+    let done = app.run_recipe(caller, Operation::Proclaim { claim: held, value, content_type }).await?;
     let Outcome::Elected(leader) = &done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };

@@ -189,7 +189,7 @@ pub async fn join(
         None
     };
     let (done, undo_guard) = app.claim_immediately(caller, resource, Operation::Join(join)).await?;
-    let Outcome::Joined(group, session, is_new) = done.outcome else {
+    let Outcome::Joined { group, session, is_new } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     if done.replayed {
@@ -207,7 +207,7 @@ pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<AppReply<G
     let resource = group::claimed_resource(&name, &leave.id, leave.session.unwrap_or(NO_SESSION));
     app.release_claim(caller, resource, Operation::Leave(leave)).await?.and_then(|outcome| match outcome {
         Some(Outcome::Left(group, was_there)) => Ok(GroupLeft { group, was_member: was_there }),
-        Some(Outcome::Joined(..)) => Err(ApiError::unexpected_outcome(&outcome)),
+        Some(Outcome::Joined { .. }) => Err(ApiError::unexpected_outcome(&outcome)),
         None => {
             Ok(GroupLeft { group: app.node.read(|store| group::read(store.view(), &name)), was_member: true })
         }

@@ -76,7 +76,7 @@ pub async fn transfer(
             granted_token(app.run_recipe(caller, lock::Operation::Transfer(from, to)).await?, |outcome| {
                 match outcome {
                     lock::Outcome::Held(hold) => Some(hold.token),
-                    lock::Outcome::Freed(_, granted) => {
+                    lock::Outcome::Freed { granted, .. } => {
                         Some(granted.iter().find(|it| it.session == to)?.token)
                     }
                     _ => None,
@@ -88,7 +88,7 @@ pub async fn transfer(
             granted_token(
                 app.run_recipe(caller, semaphore::Operation::Transfer(from, to)).await?,
                 |outcome| {
-                    let semaphore::Outcome::Freed(_, granted) = outcome else { return None };
+                    let semaphore::Outcome::Freed { granted, .. } = outcome else { return None };
                     Some(granted.iter().find(|it| it.session == to)?.token)
                 },
             )

@@ -62,7 +62,7 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<AppReply<
     let resource = lock::claimed_resource(&claim.lock, claim.session);
     app.release_claim(caller, resource, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
         None => Ok(LockReleased::Granted(Vec::new())),
-        Some(Outcome::Freed(_, granted)) => Ok(LockReleased::Granted(granted)),
+        Some(Outcome::Freed { granted, .. }) => Ok(LockReleased::Granted(granted)),
         Some(Outcome::StillHeld(hold)) => Ok(LockReleased::StillHeld(hold)),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
@@ -83,10 +83,12 @@ pub async fn break_all(
         app.require_level(coracle_store::FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
         caller.guards.push(coracle_recipes::Condition::LockTokensUpTo(name.into(), max_token).encode());
     }
-    app.run_recipe(caller, Operation::Break(name.into(), reason)).await?.and_then(|outcome| match outcome {
-        Outcome::Freed(ended, _) => Ok(LockBroken { ended, more: false }),
-        Outcome::BrokenMany(ended, _) => Ok(LockBroken { ended, more: true }),
-        other => Err(ApiError::unexpected_outcome(&other)),
+    app.run_recipe(caller, Operation::Break { name: name.into(), reason }).await?.and_then(|outcome| {
+        match outcome {
+            Outcome::Freed { ended, .. } => Ok(LockBroken { ended, more: false }),
+            Outcome::BrokenMany { ended, .. } => Ok(LockBroken { ended, more: true }),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        }
     })
 }
 

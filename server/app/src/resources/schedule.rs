@@ -49,7 +49,7 @@ pub async fn put(
     if !read(app, name).is_ok_and(is_checked) {
         check_jitter(definition.jitter, &times)?;
     }
-    let done = app.run_recipe(caller, Operation::Put(name.into(), definition, times)).await?;
+    let done = app.run_recipe(caller, Operation::Put { name: name.into(), definition, times }).await?;
     let is_new = done.outcome == Outcome::Put(true);
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))
 }
@@ -71,7 +71,9 @@ pub async fn resume(app: &App, caller: Caller, name: &str) -> Result<AppReply<Sc
     let now = current_time(app, &caller).await?;
     let Schedule { definition, .. } = read(app, name)?;
     let times = timetable(&definition)?.first_times(now, definition.grace);
-    let done = app.run_recipe(caller, Operation::Resume(name.into(), definition.timing, times)).await?;
+    let done = app
+        .run_recipe(caller, Operation::Resume { name: name.into(), timing: definition.timing, times })
+        .await?;
     read_after(app, done, name).await
 }
 
@@ -86,12 +88,13 @@ pub async fn trigger(app: &App, caller: Caller, name: &str) -> Result<AppReply<R
         Code::QueueFull | Code::TopicFull => ApiError::new(error.code, "the schedule's target is full"),
         _ => error,
     };
-    app.run_recipe(caller, Operation::Trigger(name.into(), time)).await.map_err(without_counts)?.and_then(
-        |outcome| match outcome {
+    app.run_recipe(caller, Operation::Trigger { name: name.into(), time })
+        .await
+        .map_err(without_counts)?
+        .and_then(|outcome| match outcome {
             Outcome::Triggered(run) => Ok(run),
             other => Err(ApiError::unexpected_outcome(&other)),
-        },
-    )
+        })
 }
 
 /// Deletes a schedule. The messages that it has sent stay in their queue.

@@ -46,7 +46,7 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<AppReply<
     let resource = semaphore::claimed_resource(&claim.semaphore, claim.session);
     app.release_claim(caller, resource, Operation::Release(claim)).await?.and_then(|outcome| match outcome {
         None => Ok(Vec::new()),
-        Some(Outcome::Freed(_, granted)) => Ok(granted),
+        Some(Outcome::Freed { granted, .. }) => Ok(granted),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }
@@ -61,10 +61,12 @@ pub async fn break_all(
     name: &str,
     reason: Box<str>,
 ) -> Result<AppReply<SemaphoreBroken>, ApiError> {
-    app.run_recipe(caller, Operation::Break(name.into(), reason)).await?.and_then(|outcome| match outcome {
-        Outcome::Freed(ended, _) => Ok(SemaphoreBroken { ended, more: false }),
-        Outcome::BrokenMany(ended, _) => Ok(SemaphoreBroken { ended, more: true }),
-        other => Err(ApiError::unexpected_outcome(&other)),
+    app.run_recipe(caller, Operation::Break { name: name.into(), reason }).await?.and_then(|outcome| {
+        match outcome {
+            Outcome::Freed { ended, .. } => Ok(SemaphoreBroken { ended, more: false }),
+            Outcome::BrokenMany { ended, .. } => Ok(SemaphoreBroken { ended, more: true }),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        }
     })
 }
 
@@ -81,7 +83,7 @@ pub async fn configure(
     let done = app.run_recipe(caller, Operation::Configure(name.into(), limit)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Configured(_, is_new, _) = outcome else {
+        let Outcome::Configured { is_new, .. } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
         };
         let now = app.node.read(|store| SEMAPHORES.read_for_list(store.view(), name));
@@ -137,7 +139,9 @@ impl Claim for SemaphoreClaim {
     }
 
     fn conflict_from_rejection(&self, rejection: recipes::Rejection) -> Option<ClaimConflict> {
-        let recipes::Rejection::Semaphore(Rejection::Exhausted(holders, _, waiting)) = rejection else {
+        let recipes::Rejection::Semaphore(Rejection::Exhausted { blockers: holders, waiting, .. }) =
+            rejection
+        else {
             return None;
         };
         Some(ClaimConflict::immediate(waiting, holders.iter().map(blocker).collect()))

@@ -68,7 +68,7 @@ pub async fn publish(
     publish: Publish,
 ) -> Result<AppReply<PublishedRange>, ApiError> {
     app.run_recipe(caller, Operation::Publish(publish)).await?.and_then(|outcome| match outcome {
-        Outcome::Published(first, last) => Ok(PublishedRange { first, last }),
+        Outcome::Published { first, last } => Ok(PublishedRange { first, last }),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
 }
@@ -107,7 +107,7 @@ pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<T
             Err(error) if part > 0 && error.code == Code::TopicNotFound => break,
             done => done?,
         };
-        let Outcome::Deleted(messages, subscriptions, more) = done.outcome else {
+        let Outcome::Deleted { messages, subscriptions, more } = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
         deleted.replayed |= done.replayed && part == 0;

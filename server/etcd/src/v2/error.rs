@@ -110,7 +110,7 @@ impl From<Rejection> for Error {
                 let indexes = indexes.map(|(expected, is)| format!("[{expected} != {is}]"));
                 (V2ErrorCode::CompareFailed, values.into_iter().chain(indexes).collect::<Vec<_>>().join(" "))
             }
-            Reason::Cleared(oldest, requested) => (
+            Reason::Cleared { oldest, requested } => (
                 V2ErrorCode::IndexCleared,
                 format!("the requested history has been cleared [{oldest}/{requested}]"),
             ),

@@ -37,8 +37,10 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     };
     Queue::configure(&load_context, QUEUE, config).await;
     let definition = Definition {
-        timing: rng
-            .pick(&[Timing::Every(Millis(INTERVAL)), Timing::Cron("* * * * * *".into(), "UTC".into())]),
+        timing: rng.pick(&[
+            Timing::Every(Millis(INTERVAL)),
+            Timing::Cron { expression: "* * * * * *".into(), zone: "UTC".into() },
+        ]),
         target: Target::Queue(QUEUE.into()),
         value: body(&owner, 0),
         content_type: ContentType::Text,
@@ -106,7 +108,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
         };
         let mut expected_sends = 0;
         match step {
-            Some((Operation::Put(_, _, times), Outcome::Put(true))) => next = Some(times[0].0),
+            Some((Operation::Put { times, .. }, Outcome::Put(true))) => next = Some(times[0].0),
             Some((Operation::Step(Step { due, action, .. }), Outcome::Done)) => {
                 let due = due.0;
                 ensure!(
@@ -117,7 +119,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                 );
                 match action {
                     Action::Fire(..) => (next, expected_sends) = (Some(due + INTERVAL), 1),
-                    Action::Miss(count, ..) => {
+                    Action::Miss { count, .. } => {
                         let last = due + (count - 1) * INTERVAL;
                         ensure!(
                             last + definition.grace.0 < now,

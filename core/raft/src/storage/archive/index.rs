@@ -122,7 +122,7 @@ impl KeyRange {
             Selection::All => return None,
             Selection::Key(key) => Self::single(key.as_bytes()),
             Selection::Session(id) => Self::single(session::key(*id).as_bytes()),
-            Selection::Range(start, end) => Self { start: bytes(start), end: Some(bytes(end)) },
+            Selection::Range { start, end } => Self { start: bytes(start), end: Some(bytes(end)) },
             Selection::Prefix(prefix) => {
                 Self { start: prefix.clone(), end: Key::after_prefix(prefix).as_ref().map(bytes) }
             }

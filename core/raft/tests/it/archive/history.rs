@@ -52,7 +52,7 @@ impl History {
         match random.random_range(0..8) {
             0 => Selection::All,
             1 => Selection::Session(random_session(random)),
-            2 => Selection::Range(self.random_key(random), self.random_key(random)),
+            2 => Selection::Range { start: self.random_key(random), end: self.random_key(random) },
             3 => Selection::Prefix(self.random_key(random).as_bytes()[..random.random_range(0..3)].to_vec()),
             4 => Selection::Key(key("never written")),
             _ => Selection::Key(self.random_key(random)),

@@ -72,7 +72,7 @@ fn selected<'a>(index: &'a [(Key, EventRef)], selection: &Selection) -> &'a [(Ke
     let start = match selection {
         Selection::Key(key) => key.as_bytes(),
         Selection::Prefix(prefix) => prefix,
-        Selection::All | Selection::Range(..) | Selection::Session(_) => return index,
+        Selection::All | Selection::Range { .. } | Selection::Session(_) => return index,
     };
     let rest = &index[index.partition_point(|(key, _)| key.as_bytes() < start)..];
     &rest[..rest.partition_point(|(key, _)| selection.contains(key))]

@@ -118,7 +118,11 @@ fn check_claim_limit(requesters: &[Requester], claim: ClaimId) -> Result<(), Rej
     if requesters.len() < CLAIMS || requesters.iter().any(|other| other.claim == claim) {
         return Ok(());
     }
-    Err(Rejection::OutOfBounds("claims_per_hold".into(), CLAIMS as u64, requesters.len() as u64 + 1))
+    Err(Rejection::OutOfBounds {
+        what: "claims_per_hold".into(),
+        limit: CLAIMS as u64,
+        actual: requesters.len() as u64 + 1,
+    })
 }
 
 /// Adds a requester at the end of the list, or moves it there.

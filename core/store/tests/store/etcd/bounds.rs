@@ -28,7 +28,10 @@ fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
 fn a_long_key_is_named_only_from_level_five_on() {
     let get = || Action::One(Operation::Get(kv(&"k".repeat(513))));
     let mut legacy = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
-    assert_eq!(legacy.act(get()).result, Err(Rejection::OutOfBounds("key".into(), 512, 513)));
+    assert_eq!(
+        legacy.act(get()).result,
+        Err(Rejection::OutOfBounds { what: "key".into(), limit: 512, actual: 513 })
+    );
     assert!(Node::new().act(get()).result.is_ok());
 }
 

@@ -30,7 +30,11 @@ impl Generator {
             15 => {
                 let mut role = self.role();
                 role.rules.push(self.pick(&Privilege::ALL).permission().into());
-                Action::Auth(vec![AuthChange::Role(self.pick(&ROLES).into(), role, Precondition::None)])
+                Action::Auth(vec![AuthChange::Role {
+                    name: self.pick(&ROLES).into(),
+                    role,
+                    precondition: Precondition::None,
+                }])
             }
             16 => Action::SetIncarnation(Incarnation(self.below(1_000))),
             17 => Action::BeginEpoch(Epoch(self.below(3))),
@@ -48,9 +52,9 @@ impl Generator {
     fn self_service(&mut self) -> AuthChange {
         let (label, span) = (self.pick(&["laptop", "phone"]).into(), self.ttl().unwrap_or(Millis(60_000)));
         match self.below(4) {
-            0 => AuthChange::IssueOwn(label, self.secret(), span),
+            0 => AuthChange::IssueOwn { label, digest: self.secret(), ttl: span },
             1 => AuthChange::RevokeOwn(label),
-            _ => AuthChange::Rotate(self.secret(), self.secret(), span),
+            _ => AuthChange::Rotate { current: self.secret(), new: self.secret(), overlap: span },
         }
     }
 
@@ -65,7 +69,7 @@ impl Generator {
         }
         let ids = [0, 1].map(|number| queue::MessageId { revision: self.store.revision(), number });
         let destination = self.chance(70).then(|| "other".into());
-        queue_action(queue::Operation::RedriveIds("short".into(), destination, ids.into()))
+        queue_action(queue::Operation::RedriveIds { queue: "short".into(), to: destination, ids: ids.into() })
     }
 }
 

@@ -14,7 +14,7 @@ impl Run {
     pub(super) fn redrive(&mut self, limit: u32, revision: u64) -> Result<(), TestCaseError> {
         let letters = self.dead_letters(limit as usize);
         let ids: Vec<_> = letters.iter().map(|letter| letter.death.as_ref().unwrap().id).collect();
-        let moved = self.queue(Operation::Redrive(QUEUE.into(), None, limit, None));
+        let moved = self.queue(Operation::Redrive { queue: QUEUE.into(), to: None, limit, after: None });
         let next = letters.last().filter(|_| self.model.dead.len() > ids.len()).map(|letter| letter.id);
         prop_assert_eq!(moved, Some(Outcome::Redriven(ids.len() as u64, next)));
         self.revive(ids, revision);
@@ -34,7 +34,7 @@ impl Run {
             }
             ids.push(id);
         }
-        let moved = self.queue(Operation::RedriveIds(QUEUE.into(), None, ids));
+        let moved = self.queue(Operation::RedriveIds { queue: QUEUE.into(), to: None, ids });
         prop_assert_eq!(moved, Some(Outcome::RedrivenIds(origins.len() as u64, skipped)));
         self.revive(origins, revision);
         Ok(())

@@ -134,7 +134,7 @@ async fn scan_archive(
     let mut reader = app.node.pinned_reader(Some(at));
     loop {
         if visitor.only_counts()
-            && let Selection::Range(start, end) = keys.selection()
+            && let Selection::Range { start, end } = keys.selection()
         {
             let count = app.node.count_archived(at, start, &end).await;
             app.node.read(|store| check_revision(store, at))?;

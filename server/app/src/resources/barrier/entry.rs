@@ -173,7 +173,7 @@ impl Claim for BarrierClaim {
         match rejection {
             // Without a session, an attempt that does not wait reports the state machine's rejection as it is.
             _ if self.session() == NO_SESSION => None,
-            recipes::Rejection::Barrier(Rejection::Waiting(waiting, _)) => {
+            recipes::Rejection::Barrier(Rejection::Waiting { waiting, .. }) => {
                 Some(ClaimConflict::immediate(waiting, Vec::new()))
             }
             _ => None,
@@ -276,7 +276,7 @@ pub async fn leave(
                 AppReply {
                     revision: app.revision(),
                     replayed: false,
-                    outcome: Outcome::Left(generation, inside),
+                    outcome: Outcome::Left { generation, inside },
                 }
             }
             (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
@@ -284,8 +284,10 @@ pub async fn leave(
     let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
     let generation = match done.outcome {
         Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
-        Outcome::Left(generation, 0) => return Ok(Deferred::Ready(done.map(|_| left(Some(generation), 0)))),
-        Outcome::Left(generation, _) => generation,
+        Outcome::Left { generation, inside: 0 } => {
+            return Ok(Deferred::Ready(done.map(|_| left(Some(generation), 0))));
+        }
+        Outcome::Left { generation, .. } => generation,
         other => return Err(ApiError::unexpected_outcome(&other)),
     };
     // The party has left, however the wait for the others ends.

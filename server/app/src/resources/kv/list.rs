@@ -54,10 +54,10 @@ impl KeySelector {
             Self::Prefix(prefix) => Selection::Prefix([&[ResourceType::KV.0], prefix.as_slice()].concat()),
             Self::Range(start, end) => {
                 let end = end.as_deref().map(name);
-                Selection::Range(
-                    name(start),
-                    end.unwrap_or_else(|| Key::new(ResourceType(ResourceType::KV.0 + 1), &[])),
-                )
+                Selection::Range {
+                    start: name(start),
+                    end: end.unwrap_or_else(|| Key::new(ResourceType(ResourceType::KV.0 + 1), &[])),
+                }
             }
         }
     }

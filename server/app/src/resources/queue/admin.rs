@@ -43,7 +43,7 @@ pub async fn configure(
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
         app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
-        Operation::ConfigureFlow(name.into(), config.clone().into(), flow)
+        Operation::ConfigureFlow { queue: name.into(), config: config.clone().into(), flow }
     };
     configured(app, app.run_recipe(caller, operation).await?, name, config).await
 }
@@ -108,7 +108,7 @@ pub async fn control(
     let done = app.run_recipe(caller, Operation::Control(control)).await?;
     app.catch_up(done.revision).await?;
     done.and_then(|outcome| {
-        let Outcome::Controlled(generation, is_released, count) = outcome else {
+        let Outcome::Controlled { generation, released: is_released, items: count } = outcome else {
             return Err(ApiError::unexpected_outcome(&outcome));
         };
         Ok(GenerationControlled {
@@ -130,8 +130,10 @@ pub async fn transfer(
     name: &str,
     (from, to): (SessionId, SessionId),
 ) -> Result<AppReply<Span>, ApiError> {
-    let done =
-        app.run_recipe(caller, Operation::Transfer(name.into(), from, to)).await?.and_then(expect_done)?;
+    let done = app
+        .run_recipe(caller, Operation::Transfer { queue: name.into(), from, to })
+        .await?
+        .and_then(expect_done)?;
     let valid_for = app.remaining_ttl(to).await;
     Ok(done.map(|()| valid_for))
 }
@@ -185,7 +187,7 @@ async fn purge_in_batches(
     let until = app.revision();
     let mut all = AppReply { revision: until, replayed: false, outcome: 0 };
     for part in first.. {
-        let purge = Operation::Purge(name.into(), until, in_flight);
+        let purge = Operation::Purge { queue: name.into(), until, in_flight };
         let done = moved(app.run_recipe(caller.part(part).with_deadline(app.deadline()), purge).await?)?;
         let (count, more) = done.outcome;
         all.outcome += count;

@@ -182,7 +182,7 @@ impl QueueConsumer {
                 undo_guard.disarm();
                 Ok(Some(delivered))
             }
-            Some(Outcome::Waiting(ticket, ..)) => {
+            Some(Outcome::Waiting { ticket, .. }) => {
                 (self.ticket, self.place) = (Some(ticket), Some(undo_guard));
                 Ok(None)
             }

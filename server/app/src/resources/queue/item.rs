@@ -141,7 +141,7 @@ async fn wait_for_release(
         match own {
             OwnItemState::Gone | OwnItemState::Released { turn: true, .. } => return Ok(own),
             _ if Instant::now() >= end => return Ok(own),
-            OwnItemState::Filling(..) | OwnItemState::Released { .. } => {}
+            OwnItemState::Filling { .. } | OwnItemState::Released { .. } => {}
         }
         if let WakeReason::Evicted(why) = app.wait_for_wakeup(watches.changed(), Some(end)).await {
             return Err(why.into());
@@ -193,7 +193,7 @@ impl HoldTarget for HeldItem {
             self.app.catch_up(self.revision).await?;
         }
         match self.app.node.read(|store| queue::own_item_state(store.view(), &self.queue, self.id)) {
-            OwnItemState::Filling(..) => {}
+            OwnItemState::Filling { .. } => {}
             OwnItemState::Released { generation, ordinal, size, delivery, turn } => {
                 let is_own = turn && has_delivery_mode(&self.app, &self.queue, DeliveryMode::Own);
                 let receipt = is_own.then_some(Receipt { id: self.id, delivery });
@@ -213,7 +213,7 @@ impl HoldTarget for HeldItem {
         let watches = watch_stable(&self.app, |view| item_selections(view, &self.queue, self.id));
         // The item may have been released between the last update and the registration of the watches.
         let own = self.app.node.read(|store| queue::own_item_state(store.view(), &self.queue, self.id));
-        if matches!(own, OwnItemState::Filling(..)) {
+        if matches!(own, OwnItemState::Filling { .. }) {
             watches.changed().await;
         }
     }

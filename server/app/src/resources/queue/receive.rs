@@ -157,13 +157,13 @@ pub(super) fn undo_receive(queue: Box<str>, is_private: bool) -> DeliveryUndo {
     Box::new(move |outcome| {
         let recipes::Outcome::Queue(outcome) = outcome else { return None };
         let operation = match outcome {
-            Outcome::Waiting(_, session, _)
+            Outcome::Waiting { session, .. }
             | Outcome::Delivered(Delivered { session: Some(session), .. })
                 if is_private =>
             {
                 return Some(Undo::Close(*session));
             }
-            Outcome::Waiting(ticket, ..) => Operation::Leave(queue, *ticket),
+            Outcome::Waiting { ticket, .. } => Operation::Leave(queue, *ticket),
             Outcome::Delivered(delivered) if !delivered.messages.is_empty() => {
                 requeue_uncounted(queue, delivered.messages.iter().map(receipt).collect())
             }

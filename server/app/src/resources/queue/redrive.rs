@@ -41,7 +41,7 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
         let slice = rate.map_or(MAX_MESSAGES_PER_ENTRY as u64, |rate| rate.div_ceil(10));
         let slice = slice.min(MAX_MESSAGES_PER_ENTRY as u64).min(most - all.outcome);
         let slice = u32::try_from(slice).unwrap_or(1);
-        let redrive = Operation::Redrive(queue.clone(), to.clone(), slice, after);
+        let redrive = Operation::Redrive { queue: queue.clone(), to: to.clone(), limit: slice, after };
         let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
         let (count, more) = match done.outcome {
             Outcome::Redriven(count, next) => {
@@ -81,7 +81,8 @@ pub async fn redrive_ids(
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: Redriven::default() };
     let mut remaining = &ids[..];
     for part in 0.. {
-        let redrive = Operation::RedriveIds(queue.into(), to.map(Into::into), remaining.to_vec());
+        let redrive =
+            Operation::RedriveIds { queue: queue.into(), to: to.map(Into::into), ids: remaining.to_vec() };
         let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await;
         // An earlier entry has already moved messages.
         let done = done.map_err(|error| if part > 0 { error.with_unknown_effect() } else { error })?;

@@ -33,7 +33,9 @@ pub(super) fn next_action(
     };
     match &late[..late.len().saturating_sub(saved)] {
         [] => Action::Fire(time_text(due), upcoming(due)),
-        missed @ [.., last] => Action::Miss(missed.len() as u64, *last, upcoming(*last)),
+        missed @ [.., last] => {
+            Action::Miss { count: missed.len() as u64, last: *last, following: upcoming(*last) }
+        }
     }
 }
 
@@ -72,7 +74,7 @@ mod tests {
                     fired.push(due.0 / HOUR);
                     following[0]
                 }
-                Action::Miss(count, _, following) => {
+                Action::Miss { count, following, .. } => {
                     missed += count;
                     following[0]
                 }

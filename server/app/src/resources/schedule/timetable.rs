@@ -18,7 +18,9 @@ impl Timetable {
     /// A message for the user if the cron expression or its zone is invalid.
     pub fn new(timing: &Timing) -> Result<Self, String> {
         Ok(match timing {
-            Timing::Cron(expression, zone) => Self::Cron(cron::parse(expression)?.into(), cron::zone(zone)?),
+            Timing::Cron { expression, zone } => {
+                Self::Cron(cron::parse(expression)?.into(), cron::zone(zone)?)
+            }
             Timing::Every(interval) => Self::Every(*interval),
             Timing::At(time) => Self::At(*time),
         })

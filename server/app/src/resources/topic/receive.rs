@@ -337,7 +337,7 @@ fn undo_receive(from: SubscriptionName, outcome: &recipes::Outcome) -> Option<Un
 
 /// The operation that requeues messages without counting their delivery.
 pub(super) fn requeue_uncounted(from: SubscriptionName, receipts: Vec<Receipt>) -> Operation {
-    Operation::Settle(from, receipts, Settle::Nack(Nack { uncounted: true, ..Nack::default() }))
+    Operation::Settle { name: from, receipts, how: Settle::Nack(Nack { uncounted: true, ..Nack::default() }) }
 }
 
 /// The name of a subscription's local queue of receivers.

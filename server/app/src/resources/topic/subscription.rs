@@ -123,7 +123,7 @@ pub async fn subscribe(
 ) -> Result<AppReply<Subscribed>, ApiError> {
     begin.check(app, &caller, &name.subject, "from").await?;
     let start = start(app, &caller, &name, begin).await?;
-    let done = app.run_recipe(caller, Operation::Subscribe(name.clone(), settings, start)).await?;
+    let done = app.run_recipe(caller, Operation::Subscribe { name: name.clone(), settings, start }).await?;
     let Outcome::Subscribed(is_new, _) = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
@@ -173,7 +173,7 @@ pub async fn settle(
 ) -> Result<AppReply<SubscriptionSettled>, ApiError> {
     let received = caller.received;
     let renewed = matches!(how, Settle::Renew(_)).then(|| (name.clone(), receipts.clone()));
-    let done = app.run_recipe(caller, Operation::Settle(name, receipts, how)).await?;
+    let done = app.run_recipe(caller, Operation::Settle { name, receipts, how }).await?;
     let AppReply { revision, replayed, outcome: Outcome::Settled(settled, visibility) } = done else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };

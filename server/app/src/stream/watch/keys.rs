@@ -379,7 +379,7 @@ fn records(view: View<'_>, selection: &Selection, behind: Option<&Key>) -> (Vec<
             return (view.get(key).map(|record| (key.clone(), record.clone())).into_iter().collect(), false);
         }
         Selection::Prefix(prefix) => (Key::from_bytes(prefix), Key::after_prefix(prefix)),
-        Selection::Range(start, end) => (Some(start.clone()), Some(end.clone())),
+        Selection::Range { start, end } => (Some(start.clone()), Some(end.clone())),
     };
     let (mut items, mut bytes) = (Vec::new(), 0);
     let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return (items, false) };

@@ -111,7 +111,7 @@ fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Response {
             body.receipt = turn.then(|| receipt::encode(&Receipt { id: sent.id, delivery: *delivery }));
             if *turn { StatusCode::CREATED } else { StatusCode::ACCEPTED }
         }
-        Some(OwnItemState::Filling(generation, _)) => {
+        Some(OwnItemState::Filling { generation, .. }) => {
             body.generation = Some(*generation);
             StatusCode::ACCEPTED
         }

@@ -54,7 +54,10 @@ fn timing(wanted: &api::ScheduleConfig) -> HandlerResult<Timing> {
     match (&wanted.cron, wanted.every, wanted.at) {
         (Some(cron), None, None) => {
             let zone = zone_name(wanted.zone.as_deref().unwrap_or("UTC")).map_err(bad_body)?;
-            Ok(Timing::Cron(cron.split_whitespace().collect::<Vec<_>>().join(" ").into(), zone.into()))
+            Ok(Timing::Cron {
+                expression: cron.split_whitespace().collect::<Vec<_>>().join(" ").into(),
+                zone: zone.into(),
+            })
         }
         (None, Some(_), None) | (None, None, Some(_)) if wanted.zone.is_some() => {
             Err(bad_body("zone: requires cron; `every` counts elapsed time, and `at` has its own offset"))
@@ -110,7 +113,9 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
     let span = |span: Millis| Some(Span::from_millis_saturating(span.0));
     let mut body = api::ScheduleConfig::default();
     match timing {
-        Timing::Cron(cron, zone) => (body.cron, body.zone) = (Some(cron.into()), Some(zone.into())),
+        Timing::Cron { expression: cron, zone } => {
+            (body.cron, body.zone) = (Some(cron.into()), Some(zone.into()));
+        }
         Timing::Every(every) => body.every = span(every),
         Timing::At(at) => body.at = Some(Instant::from_unix_ms(at.0)),
     }

@@ -75,7 +75,7 @@ fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {
 /// Appends the fields of a recipe operation's result. Operations not listed here report only their `op`.
 fn write_recipe_result(out: &mut Vec<u8>, outcome: &recipes::Outcome) {
     match outcome {
-        recipes::Outcome::Counter(counter::Outcome::Value(value, previous)) => {
+        recipes::Outcome::Counter(counter::Outcome::Value { value, previous }) => {
             json::field(out, "value");
             json::to_json(out, value);
             json::field(out, "previous");
@@ -87,7 +87,7 @@ fn write_recipe_result(out: &mut Vec<u8>, outcome: &recipes::Outcome) {
                 json::string(out, &sent.id.to_string());
             }
         }
-        recipes::Outcome::Topic(topic::Outcome::Published(_, last)) => {
+        recipes::Outcome::Topic(topic::Outcome::Published { last, .. }) => {
             json::number_field(out, "seq", *last);
         }
         _ => {}

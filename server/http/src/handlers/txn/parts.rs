@@ -50,17 +50,24 @@ pub fn condition(app: &App, compare: api::Compare) -> HandlerResult<Condition> {
             match condition {
                 api::Condition::Is(..) => return Err(bad_body("comparisons cannot be nested")),
                 api::Condition::Exists(exists) => Condition::Exists(key, exists),
-                api::Condition::CreateRevision(r) => Condition::CreateRevision(key, is, Revision(r)),
-                api::Condition::ModRevision(r) => Condition::ModRevision(key, is, Revision(r)),
-                api::Condition::Version(version) => Condition::Version(key, is, version),
-                api::Condition::Value(bytes) => Condition::Value(key, is, Value::from(&*bytes)),
+                api::Condition::CreateRevision(r) => {
+                    Condition::CreateRevision { key, comparison: is, than: Revision(r) }
+                }
+                api::Condition::ModRevision(r) => {
+                    Condition::ModRevision { key, comparison: is, than: Revision(r) }
+                }
+                api::Condition::Version(version) => Condition::Version { key, comparison: is, than: version },
+                api::Condition::Value(bytes) => {
+                    Condition::Value { key, comparison: is, than: Value::from(&*bytes) }
+                }
             }
         }
         api::Compare::Held { claim, token } => held_condition(app, &claim, token).map_err(bad_body)?,
         api::Compare::Session { session } => Condition::Alive(SessionId(session.value())),
         api::Compare::Counter { counter, is, value } => {
             let counter = object_name(app, counter::NAME, &counter)?;
-            recipes::Condition::Counter(counter.into(), comparison(is), value).encode()
+            recipes::Condition::Counter { name: counter.into(), comparison: comparison(is), than: value }
+                .encode()
         }
     })
 }

@@ -75,11 +75,11 @@ fn rejections_become_problems() {
             "400 too_many_ops never none [max] the transaction has too many operations max=128",
         ),
         (
-            Rejection::OutOfBounds("value".into(), 1, 2),
+            Rejection::OutOfBounds { what: "value".into(), limit: 1, actual: 2 },
             "413 too_large never none [actual,limit,max] the request exceeds a limit limit=value max=1 actual=2",
         ),
         (
-            Rejection::QuotaExceeded(9, 8),
+            Rejection::QuotaExceeded { used: 9, quota: 8 },
             "507 quota_exceeded after_change none [quota,used] the storage quota is exhausted; delete data, or raise it with `coracle cluster set --quota` used=9 quota=8",
         ),
         (
@@ -153,7 +153,7 @@ fn recipe_rejections_become_problems() {
 fn expired_replies_and_oversized_deletes_become_problems() {
     let table = [
         (
-            Rejection::IdempotencyKeyExpired(Timestamp(5_000), Timestamp(6_000)),
+            Rejection::IdempotencyKeyExpired { created: Timestamp(5_000), newest_evicted: Timestamp(6_000) },
             "410 idempotency_key_expired after_reread unknown [forgotten_until,made] the Idempotency-Key is too old to tell whether its request was applied; check the state before you retry with a new key made=1970-01-01T00:00:05Z forgotten_until=1970-01-01T00:00:06Z",
         ),
         (

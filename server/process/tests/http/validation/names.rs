@@ -49,7 +49,8 @@ async fn objects_stored_under_other_spellings_stay_reachable() {
         let command = Command { principal: Principal("test".into()), idempotency: None, guards, action };
         running.server.node().propose(&command, Instant::now() + PATIENCE).await.unwrap().result.is_ok()
     };
-    let while_there = || vec![Condition::Exists("counters".into(), " old".into()).encode()];
+    let while_there =
+        || vec![Condition::Exists { resource_type: "counters".into(), name: " old".into() }.encode()];
     assert!(add_unfolded(Vec::new()).await && add_unfolded(while_there()).await);
     assert_eq!(client.post("/v1/counters/old/add", b"").await.json()["value"], 1);
     assert_eq!(client.post("/v1/counters/%20old/add", b"").await.json()["value"], 15);

@@ -114,14 +114,16 @@ impl Draft {
         };
         match condition {
             Condition::Exists(key, expected) => self.keys.contains_key(key) == *expected,
-            Condition::ModRevision(key, how, than) => {
+            Condition::ModRevision { key, comparison: how, than } => {
                 is(how, number(key, |it| it.mod_revision.0).cmp(&than.0))
             }
-            Condition::CreateRevision(key, how, than) => {
+            Condition::CreateRevision { key, comparison: how, than } => {
                 is(how, number(key, |it| it.create_revision.0).cmp(&than.0))
             }
-            Condition::Version(key, how, than) => is(how, number(key, |it| it.version).cmp(than)),
-            Condition::Value(key, how, than) => {
+            Condition::Version { key, comparison: how, than } => {
+                is(how, number(key, |it| it.version).cmp(than))
+            }
+            Condition::Value { key, comparison: how, than } => {
                 self.keys.get(key).is_some_and(|it| is(how, it.value.cmp(than)))
             }
             other => unreachable!("the workload never generates {other:?}"),

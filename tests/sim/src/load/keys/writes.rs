@@ -104,10 +104,10 @@ impl WriteGenerator<'_> {
             self.rng.pick(&[Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater]);
         match self.rng.draw(0..5) {
             0 => Condition::Exists(key, self.rng.chance(0.7)),
-            1 => Condition::Version(key, how, self.rng.draw(0..4)),
-            2 => Condition::Value(key, how, b"5".as_slice().into()),
-            3 => Condition::CreateRevision(key, how, revision),
-            _ => Condition::ModRevision(key, how, revision),
+            1 => Condition::Version { key, comparison: how, than: self.rng.draw(0..4) },
+            2 => Condition::Value { key, comparison: how, than: b"5".as_slice().into() },
+            3 => Condition::CreateRevision { key, comparison: how, than: revision },
+            _ => Condition::ModRevision { key, comparison: how, than: revision },
         }
     }
 

@@ -87,7 +87,7 @@ pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>
         Operation::Collect(queue, _)
         | Operation::Leave(queue, _)
         | Operation::Pause(queue, _)
-        | Operation::Purge(queue, ..) => queue,
+        | Operation::Purge { queue, .. } => queue,
         _ => return None,
     };
     (**queue == *name).then(|| (operation, outcome.and_then(Operation::outcome)))
@@ -212,7 +212,7 @@ impl Source for Queue {
             Outcome::Delivered(delivered) => {
                 (delivered.acked.clone(), jobs(QueueReceived { delivered, ..QueueReceived::default() }))
             }
-            Outcome::Waiting(.., current) | Outcome::Settled(current, _) => (current, Vec::new()),
+            Outcome::Waiting { acked: current, .. } | Outcome::Settled(current, _) => (current, Vec::new()),
             _ => return None,
         };
         Some(Logged { receipts: receipts.into_iter().zip(current).collect(), how, handed })

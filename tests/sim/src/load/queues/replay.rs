@@ -155,7 +155,7 @@ impl<'a> Replay<'a> {
             (Operation::Receive(wanted), Some(Outcome::Delivered(got))) => {
                 self.receive(&wanted, &got.acked, &got.messages, None)?;
             }
-            (Operation::Receive(wanted), Some(Outcome::Waiting(ticket, _, acked))) => {
+            (Operation::Receive(wanted), Some(Outcome::Waiting { ticket, acked, .. })) => {
                 self.receive(&wanted, &acked, &[], Some(ticket))?;
             }
             (Operation::Collect(_, ticket), Some(Outcome::Delivered(got)))
@@ -179,7 +179,7 @@ impl<'a> Replay<'a> {
                     "a receiver collected its messages without {assigned:?}"
                 );
             }
-            (Operation::Collect(_, ticket), None | Some(Outcome::Waiting(..)))
+            (Operation::Collect(_, ticket), None | Some(Outcome::Waiting { .. }))
                 if !model.called.contains_key(&ticket) => {}
             (Operation::Leave(_, ticket), Some(_)) => model.leave(ticket),
             (Operation::Ack(it), Some(Outcome::Settled(current, _))) => {
@@ -192,7 +192,7 @@ impl<'a> Replay<'a> {
                 self.settle(&it.receipts, &current, |model, id| model.renew(id, span))?;
             }
             (Operation::Pause(_, paused), Some(_)) => model.config.paused = paused,
-            (Operation::Purge(_, until, in_flight), Some(_)) => {
+            (Operation::Purge { until, in_flight, .. }, Some(_)) => {
                 model
                     .messages
                     .retain(|id, it| id.revision > until || (it.state.delivery().is_some() && !in_flight));

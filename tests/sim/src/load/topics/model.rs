@@ -104,7 +104,7 @@ impl Model {
         outcome: &Outcome,
     ) -> Verdict {
         let (last, bounds, revision) = (self.of(&topic).len() as u64, &self.bounds[&topic], entry.revision);
-        let expected = Outcome::Published(last + 1, last + messages.len() as u64);
+        let expected = Outcome::Published { first: last + 1, last: last + messages.len() as u64 };
         ensure!(
             *outcome == expected,
             "P1",

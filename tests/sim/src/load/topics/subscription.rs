@@ -126,7 +126,7 @@ impl Source for Subscription {
             (Operation::Receive(it), Some(Outcome::Received(got))) => {
                 (it.acks, got.acks.clone(), Settle::Ack, jobs(got))
             }
-            (Operation::Settle(_, receipts, how), Some(Outcome::Settled(current, _))) => {
+            (Operation::Settle { receipts, how, .. }, Some(Outcome::Settled(current, _))) => {
                 (receipts, current, how, Vec::new())
             }
             _ => return None,

@@ -169,7 +169,7 @@ impl QueueReceiver {
         }
         // At-most-once messages cannot be requeued. Only a retry can still get them.
         Box::new(|outcome| {
-            undo(outcome).filter(|_| matches!(outcome, recipes::Outcome::Queue(Outcome::Waiting(..))))
+            undo(outcome).filter(|_| matches!(outcome, recipes::Outcome::Queue(Outcome::Waiting { .. })))
         })
     }
 
@@ -183,7 +183,7 @@ impl QueueReceiver {
                 }
                 Ok(ReceiveStatus::Delivered(delivered))
             }
-            recipes::Outcome::Queue(Outcome::Waiting(ticket, session, acked)) => {
+            recipes::Outcome::Queue(Outcome::Waiting { ticket, session, acked }) => {
                 self.ticket = Some(ticket);
                 if self.private.is_some() {
                     // As the active consumer, the session outlives its position, and a new session would wait behind

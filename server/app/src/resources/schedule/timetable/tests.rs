@@ -5,7 +5,8 @@ use crate::resources::schedule::{time_text, zone_name};
 
 /// Returns the next `count` times of an expression, in UTC and without seconds if they are 0.
 fn times(expression: &str, zone: &str, after: &str, count: usize) -> String {
-    let timetable = Timetable::new(&Timing::Cron(expression.into(), zone.into())).unwrap();
+    let timetable =
+        Timetable::new(&Timing::Cron { expression: expression.into(), zone: zone.into() }).unwrap();
     let after = Timestamp(after.parse::<Instant>().unwrap().unix_ms());
     let texts: Vec<_> =
         timetable.after(after).take(count).map(|it| time_text(it).replace(":00Z", "")).collect();
@@ -71,7 +72,7 @@ fn invalid_and_ambiguous_expressions_are_rejected_with_the_reason() {
         ("0 0 */2 * MON", "both match"),
         ("0 0 0 13 * FRI", "both match"),
     ] {
-        let error = Timetable::new(&Timing::Cron(expression.into(), "UTC".into())).err();
+        let error = Timetable::new(&Timing::Cron { expression: expression.into(), zone: "UTC".into() }).err();
         assert!(
             error.as_ref().is_some_and(|it| it.to_lowercase().contains(&reason.to_lowercase())),
             "{expression}: {error:?}"

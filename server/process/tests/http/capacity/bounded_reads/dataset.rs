@@ -199,11 +199,11 @@ impl Dataset {
         let subscribe = |subject: &str, n| {
             let subscription = topic::SubscriptionName { subject: subject.into(), name: name("s", n) };
             let settings = topic::Settings::default();
-            recipes::Operation::Topic(topic::Operation::Subscribe(
-                subscription,
+            recipes::Operation::Topic(topic::Operation::Subscribe {
+                name: subscription,
                 settings,
-                topic::Start::First,
-            ))
+                start: topic::Start::First,
+            })
         };
         let count = (self.many / 100).min(topic::MAX_SUBSCRIPTIONS as u64);
         self.recipes((0..count).map(|n| subscribe("crowded", n))).await;
@@ -280,7 +280,10 @@ impl Dataset {
             grace: Millis(1_000),
             jitter: Millis(0),
         };
-        let put = |n| schedule::Operation::Put(name("s", n), definition.clone(), vec![due]).into();
+        let put = |n| {
+            schedule::Operation::Put { name: name("s", n), definition: definition.clone(), times: vec![due] }
+                .into()
+        };
         self.recipes((0..self.many).map(put)).await;
     }
 
