@@ -23,6 +23,7 @@
 
 mod admission;
 mod apply;
+pub(crate) mod invariants;
 mod lifecycle;
 mod operation;
 mod state;

@@ -19,6 +19,7 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
+use crate::invariants::{Checked, Object};
 use crate::shared::{declared_members, idle_ttl, incremental, names};
 use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
@@ -206,6 +207,17 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
 
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix([&[RESOURCE_TYPE.0][..], &names::encode(name)].concat())
+}
+
+/// Recomputes the remaining count from the IDs that have counted down.
+pub(crate) fn check_invariants(object: &Object<'_>) -> Checked {
+    let Object { view, name, .. } = *object;
+    let Some(record) = view.get(&key(name, LATCH)) else { return Ok(()) };
+    let latch: Latch = decoded(record);
+    let ids =
+        view.with_prefix(key(name, COUNTED)).filter(|(_, id)| id.mod_revision >= record.create_revision);
+    object.check_count("count - left", latch.count - latch.left, ids)?;
+    object.check_equal("closed", &view.get(&key(name, CLOSED)).is_some(), &(latch.left > 0))
 }
 
 fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejection> {

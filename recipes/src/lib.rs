@@ -27,6 +27,7 @@ mod event_detail;
 pub mod exists;
 pub mod fence;
 pub mod group;
+mod invariants;
 pub mod latch;
 pub mod lock;
 pub mod queue;
@@ -42,6 +43,7 @@ mod wait_queue;
 use std::sync::Arc;
 
 use coracle_store::auth::{Authorizer, NameSet, RequiredPermission};
+use coracle_store::invariants::BrokenInvariant;
 use coracle_store::{
     Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision, Selection,
     SessionId, Timestamp, Txn, Value, View,
@@ -401,6 +403,10 @@ impl coracle_store::Program for Recipes {
 
     fn drains(&self, operation: &[u8]) -> bool {
         minicbor::decode(operation).is_ok_and(|operation| drains(&operation))
+    }
+
+    fn check_invariants(&self, view: View<'_>) -> Result<(), BrokenInvariant> {
+        invariants::check(view)
     }
 }
 

@@ -36,6 +36,7 @@ mod dropped;
 mod events;
 mod flow;
 mod groups;
+pub(crate) mod invariants;
 mod keys;
 mod legacy;
 mod operation;

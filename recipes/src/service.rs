@@ -20,6 +20,7 @@ mod candidate_set;
 mod filter;
 mod hash_ring;
 mod instance;
+pub(crate) mod invariants;
 mod keys;
 mod lifecycle;
 mod operation;

@@ -25,6 +25,7 @@
 
 mod dead_letters;
 mod delivery;
+pub(crate) mod invariants;
 mod lag;
 mod legacy;
 mod log;

@@ -18,6 +18,7 @@ pub mod etcd;
 pub mod feature_level;
 mod idempotency;
 pub mod ids;
+pub mod invariants;
 pub mod limits;
 mod mvcc;
 pub mod program;

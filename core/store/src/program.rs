@@ -6,6 +6,7 @@ use crate::auth::{Authorizer, NameSet, RequiredPermission};
 use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::ids::{Key, Timestamp};
+use crate::invariants::BrokenInvariant;
 use crate::mvcc::record::{Cause, Record};
 use crate::txn::Txn;
 use crate::view::View;
@@ -93,6 +94,15 @@ pub trait Program: Send + Sync + 'static {
     fn drains(&self, operation: &[u8]) -> bool {
         let _ = operation;
         false
+    }
+
+    /// Recomputes the program's counts, indexes and timers, for [`crate::Store::check_invariants`].
+    ///
+    /// # Errors
+    /// The first value that differs from the stored one.
+    fn check_invariants(&self, view: View<'_>) -> Result<(), BrokenInvariant> {
+        let _ = view;
+        Ok(())
     }
 }
 

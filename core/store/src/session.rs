@@ -127,7 +127,7 @@ const DONE: u8 = 100;
 static NO_KEYS: BTreeSet<Key> = BTreeSet::new();
 
 /// An index of the live sessions and their attached keys. It is derived entirely from the keys.
-#[derive(Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SessionIndex {
     live: BTreeMap<SessionId, Arc<Session>>,
     attached: BTreeMap<SessionId, BTreeSet<Key>>,

@@ -173,7 +173,7 @@ pub struct VersionPolicy {
 }
 
 /// An index of the stored policies by prefix.
-#[derive(Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct VersionPolicies(BTreeMap<Key, VersionPolicy>);
 
 impl VersionPolicies {

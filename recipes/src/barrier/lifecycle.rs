@@ -410,7 +410,7 @@ impl BarrierHandle {
     }
 
     /// Returns the payload of a generation's timeout timer.
-    fn timer_payload(&self, generation: u64) -> Vec<u8> {
+    pub fn timer_payload(&self, generation: u64) -> Vec<u8> {
         [&self.prefix[1..], &generation.to_be_bytes()].concat()
     }
 

@@ -10,20 +10,20 @@ use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, receive};
 use crate::EventCause;
 use crate::shared::{names, timer};
 
-const DELAY: u8 = b'd';
-const VISIBILITY: u8 = b'f';
-const EXPIRY: u8 = b'x';
-const RETENTION: u8 = b'o';
+pub(super) const DELAY: u8 = b'd';
+pub(super) const VISIBILITY: u8 = b'f';
+pub(super) const EXPIRY: u8 = b'x';
+pub(super) const RETENTION: u8 = b'o';
 const DEDUP: u8 = b'u';
 const DEADLINE: u8 = b'l';
 const SWEEP: u8 = b'z';
-const COLLECT: u8 = b'p';
+pub(super) const COLLECT: u8 = b'p';
 const CONTINUE: u8 = b't';
 const CLEANUP: u8 = b'c';
 /// This timer only causes a call of `finish`, which deletes the record of an idle queue.
 const DROPPED_EXPIRY: u8 = b'g';
 /// This one too, so that waiting receivers are served.
-const NEXT_TOKEN: u8 = b'r';
+pub(super) const NEXT_TOKEN: u8 = b'r';
 const GROUP_REVIEW: u8 = b'v';
 
 /// Handles a timer. It may be stale, so each handler checks the current state first.

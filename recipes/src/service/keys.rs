@@ -14,8 +14,8 @@ const ERRORS: u8 = b'e';
 const SETTINGS: u8 = b'p';
 const COUNTS: u8 = b'c';
 /// The tags of an instance's timers. They follow the service's name and the instance's ID in the payload.
-const REMOVE: u8 = b'l';
-const RESTORED: u8 = b'r';
+pub(super) const REMOVE: u8 = b'l';
+pub(super) const RESTORED: u8 = b'r';
 
 /// The numbers of instances of a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
@@ -246,13 +246,17 @@ impl ServiceKeys {
         if was == is {
             return;
         }
-        let what = [&self.prefix[1..], &names::encode(id), &[kind]].concat();
+        let what = self.timer_payload(id, kind);
         if let Some(was) = was {
             timer::clear(txn, was, RESOURCE_TYPE, &what);
         }
         if let Some(is) = is {
             timer::set(txn, is, RESOURCE_TYPE, &what);
         }
+    }
+
+    pub fn timer_payload(&self, id: &str, kind: u8) -> Vec<u8> {
+        [&self.prefix[1..], &names::encode(id), &[kind]].concat()
     }
 
     pub fn instance_key(&self, id: &str) -> Key {

@@ -41,6 +41,11 @@ pub(crate) fn clear_for_object(txn: &mut Txn<'_>, at: Timestamp, object: &Key, k
     txn.delete(&object_timer_key(at, object, kind, of), Cause::Command);
 }
 
+/// Returns whether this timer is set and has not fired.
+pub(crate) fn is_set(view: View<'_>, at: Timestamp, recipe: ResourceType, what: &[u8]) -> bool {
+    view.get(&key(at, recipe, what)).is_some()
+}
+
 /// Returns the deadline of the next timer.
 pub(crate) fn next(view: View<'_>) -> Option<Timestamp> {
     view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next().map(|(key, _)| deadline_of(key))

@@ -120,6 +120,11 @@ impl<'n> SubscriptionKeys<'n> {
         self.delivery_key(&[IN_FLIGHT], &[], &[])
     }
 
+    /// Returns the prefix of all requeued messages.
+    pub fn all_returned(&self) -> Key {
+        self.delivery_key(&[RETURNED], &[WAKE], &[])
+    }
+
     pub fn consumer(&self) -> Key {
         self.key(&[WAKE, CONSUMER], &[])
     }
@@ -135,7 +140,7 @@ impl<'n> SubscriptionKeys<'n> {
 
     /// Returns the first requeued message.
     pub fn first_returned(&self, view: View<'_>) -> Option<(MessagePosition, Returned)> {
-        let (key, record) = view.with_prefix(self.delivery_key(&[RETURNED], &[WAKE], &[])).next()?;
+        let (key, record) = view.with_prefix(self.all_returned()).next()?;
         Some((MessagePosition::from_key(key), decoded(&record.value)))
     }
 
@@ -152,7 +157,7 @@ impl<'n> SubscriptionKeys<'n> {
     /// will delete the rest, in which case the caller must start a new incarnation.
     pub fn delete_deliveries(&self, txn: &mut Txn<'_>) -> bool {
         let most = if txn.level().bounded_entries() { MAX_DELETED_PER_ENTRY } else { usize::MAX };
-        let (flying, back) = (self.all_in_flight(), self.delivery_key(&[RETURNED], &[WAKE], &[]));
+        let (flying, back) = (self.all_in_flight(), self.all_returned());
         let view = txn.view();
         let flying =
             view.with_prefix(flying).map(|(key, record)| (key, decoded::<InFlight>(&record.value).until));

@@ -18,6 +18,7 @@ pub struct Driver {
 
 /// The second store is restarted after this many entries, unless it is large.
 const RESTART_EVERY: u64 = 4;
+/// From this many live bytes, a store is too slow to restart or to check after each entry.
 const LARGE: u64 = 64 * 1024;
 
 /// Why an operation was rejected.
@@ -47,6 +48,9 @@ impl Driver {
         let (reply, other) = (self.store.apply(self.now, &command), self.other.apply(self.now, &command));
         assert_eq!(reply, other, "replicas answer the same");
         assert_eq!((self.store.hash(), self.store.due()), (self.other.hash(), self.other.due()));
+        if self.store.live_bytes() < LARGE {
+            self.store.check_invariants().unwrap();
+        }
         self.entries += 1;
         if self.entries.is_multiple_of(RESTART_EVERY) && self.other.live_bytes() < LARGE {
             self.other = restarted(&self.other);
@@ -103,6 +107,7 @@ impl Driver {
 
     /// Rebuilds the store from its rows, like a node that starts from a checkpoint or installs a snapshot.
     pub fn restart(&mut self) {
+        self.store.check_invariants().unwrap();
         self.store = restarted(&self.store);
     }
 

@@ -13,11 +13,14 @@ use coracle_store::{
 };
 
 use crate::trace::{self, Time};
-use crate::verdict::{Verdict, ensure};
+use crate::verdict::{Verdict, Violation, ensure};
 use crate::world::START_TIME;
 
 /// How far log time may be ahead of the true time (T1). A majority of wall clocks is always correct.
 const AHEAD: Time = Time::from_millis(100);
+
+/// The store's invariants are checked once in this many entries, because the check reads every key.
+const INVARIANTS_EVERY: usize = 32;
 
 /// The reference history of a run.
 #[derive(Default)]
@@ -144,6 +147,9 @@ impl Ledger {
             hash: store.hash(),
             payload: entry.payload.clone(),
         });
+        if index.is_multiple_of(INVARIANTS_EVERY) {
+            check_invariants(node, store)?;
+        }
         self.check_compaction(store)
     }
 
@@ -165,6 +171,13 @@ impl Ledger {
     pub fn changes(&self) -> impl Iterator<Item = (&Entry, &Change)> {
         self.entries.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)))
     }
+}
+
+/// Checks that a node's counts, indexes and timers agree with its keys.
+pub fn check_invariants(node: &str, store: &Store) -> Verdict {
+    store.check_invariants().map_err(|broken| {
+        Violation::new("C2", "", format!("on {node} at revision {}, {broken}", store.revision()))
+    })
 }
 
 /// The change that follows `after`, which the entry may already have evicted from memory.

@@ -227,6 +227,11 @@ impl Policy {
         policy
     }
 
+    /// Returns the used bytes of each role, or `None` for a role without a byte limit.
+    pub(crate) fn bytes_by_role(&self) -> Vec<(&str, Option<u64>)> {
+        self.roles.keys().map(|role| (&**role, self.usage.used_bytes(role))).collect()
+    }
+
     /// Updates the index after one key has changed. `keys` already includes the change.
     pub(crate) fn on_key_changed(
         &mut self,

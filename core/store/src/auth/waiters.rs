@@ -29,7 +29,7 @@ pub(super) struct WaiterCredentials {
 }
 
 /// An index over the records, in the order of [`WaiterCredentials::check_at`].
-#[derive(Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WaiterIndex(pub(super) BTreeMap<WaiterCredentials, BTreeSet<Key>>);
 
 impl WaiterIndex {

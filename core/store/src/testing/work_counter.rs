@@ -34,13 +34,26 @@ mod counter {
         let Steps { rows, bytes: before } = TAKEN.get();
         TAKEN.set(Steps { rows: rows + 1, bytes: before + bytes as u64 });
     }
+
+    /// Runs `work` without counting its steps.
+    pub(crate) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+        let before = TAKEN.get();
+        let result = work();
+        TAKEN.set(before);
+        result
+    }
 }
 
 #[cfg(feature = "steps")]
 pub use counter::taken;
 
 #[cfg(feature = "steps")]
-pub(crate) use counter::step;
+pub(crate) use counter::{step, uncounted};
 
 #[cfg(not(feature = "steps"))]
 pub(crate) fn step(_: usize) {}
+
+#[cfg(not(feature = "steps"))]
+pub(crate) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}

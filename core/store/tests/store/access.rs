@@ -71,7 +71,9 @@ fn universe() -> Vec<Key> {
 
 fn apply(store: &mut Store, principal: Principal, action: Action) -> Result<(), Rejection> {
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-    store.apply(Timestamp(1), &command.encode()).result.map(drop)
+    let reply = store.apply(Timestamp(1), &command.encode()).result.map(drop);
+    store.check_invariants().unwrap();
+    reply
 }
 
 fn restarted(store: &Store) -> Store {

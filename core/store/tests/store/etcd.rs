@@ -47,7 +47,9 @@ impl Node {
         self.now += 1;
         let command =
             Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
-        self.store.apply(Timestamp(self.now), &command.encode())
+        let reply = self.store.apply(Timestamp(self.now), &command.encode());
+        self.store.check_invariants().unwrap();
+        reply
     }
 
     fn ask(&mut self, command: EtcdCommand) -> Reply {

@@ -283,6 +283,7 @@ proptest! {
             prop_assert!(store.view_at(store.compact_revision()).unwrap().scan(ResourceType::KV, b"").count() < 100);
             let before = (*pass == 0).then(|| store.rows());
             let reply = store.apply(time, &command.encode());
+store.check_invariants().unwrap();
             prop_assert_eq!(&reply, &model.apply(time, command), "{:?}", command);
             prop_assert_eq!(store.revision(), model.revision());
             prop_assert_eq!(store.now(), model.now);

@@ -237,6 +237,7 @@ impl Script {
     fn apply(&mut self, command: &[u8]) -> String {
         let before = self.store.revision();
         let reply = self.store.apply(self.now, command);
+        self.store.check_invariants().unwrap();
         let mut text = self.reply(&reply);
         let changes: Vec<_> = self.store.changes_after(before).expect("the newest").cloned().collect();
         for change in changes {

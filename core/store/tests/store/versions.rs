@@ -17,7 +17,12 @@ const KEEP_DELETED: Millis = Millis(5_000);
 
 fn apply_as(store: &mut Store, principal: Principal, action: Action) -> Result<Outcome, Rejection> {
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-    store.apply(store.now(), &command.encode()).result
+    let reply = store.apply(store.now(), &command.encode());
+    // The check reads every key, which is too slow for the tests with thousands of them.
+    if store.live_bytes() < 64 * 1024 {
+        store.check_invariants().unwrap();
+    }
+    reply.result
 }
 
 fn apply(store: &mut Store, action: Action) -> Result<Outcome, Rejection> {

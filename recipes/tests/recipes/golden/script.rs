@@ -185,6 +185,7 @@ impl Script {
         let command = Command { principal: Principal("anonymous".into()), idempotency, guards, action };
         let before = self.store.revision();
         let reply = self.store.apply(self.now, &command.encode());
+        self.store.check_invariants().unwrap();
         let mut text = match &reply.result {
             Ok(outcome) => self.outcome(outcome),
             Err(rejection) => format!("refused: {}", self.refusal(rejection)),

@@ -46,7 +46,9 @@ impl Run {
     fn apply(&mut self, action: Action) -> Result<StoreOutcome, coracle_store::Rejection> {
         let command =
             Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
-        self.store.apply(Timestamp(self.model.now), &command.encode()).result
+        let reply = self.store.apply(Timestamp(self.model.now), &command.encode());
+        self.store.check_invariants().unwrap();
+        reply.result
     }
 
     fn queue(&mut self, operation: Operation) -> Option<Outcome> {

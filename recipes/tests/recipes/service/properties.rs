@@ -456,7 +456,9 @@ proptest! {
         let mut model = Model { now: 1, ..Model::default() };
         let apply = |store: &mut Store, now: u64, action: Action| {
             let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
-            store.apply(Timestamp(now), &Command { principal, idempotency, guards, action }.encode()).result
+            let reply = store.apply(Timestamp(now), &Command { principal, idempotency, guards, action }.encode());
+store.check_invariants().unwrap();
+reply.result
         };
         for step in steps {
             let action = action(&step, &model);

@@ -117,7 +117,9 @@ impl Run {
     fn apply(&mut self, action: Action) -> Result<StoreOutcome, coracle_store::Rejection> {
         let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
         let command = Command { principal, idempotency, guards, action }.encode();
-        self.store.apply(Timestamp(self.model.now * 1_000), &command).result
+        let reply = self.store.apply(Timestamp(self.model.now * 1_000), &command);
+        self.store.check_invariants().unwrap();
+        reply.result
     }
 
     fn operate(&mut self, operation: Operation) -> Result<topic::Outcome, coracle_store::Rejection> {

@@ -82,7 +82,7 @@ impl Cluster {
         is_committed && machines.iter().all(|machine| machine.inspect(knows) == Some(true))
     }
 
-    /// C2: all members reach the end of the ledger, and have the same rows there.
+    /// C2: all members reach the end of the ledger, and have the same rows and valid derived state there.
     pub async fn check_identical_state(&self) -> Verdict {
         let machines = self.machines();
         let is_at_end = |machine: &Machine| {
@@ -99,7 +99,10 @@ impl Cluster {
             let odd = || ours.iter().chain(&theirs).find(|row| ours.contains(row) != theirs.contains(row));
             ensure!(ours == theirs, "C2", "", "only one of {first} and {} has {:?}", other.name, odd());
         }
-        Ok(())
+        let check = |it: &Machine| {
+            it.inspect(|node| node.read(|store| crate::ledger::check_invariants(&it.name, store)))
+        };
+        machines.iter().try_for_each(|machine| check(machine).unwrap_or(Ok(())))
     }
 
     /// Builds a violation for a lack of progress, including the status of each node.
