@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interleaving_is_found() {
+    fn interleaved_holders_are_detected() {
         assert_eq!(parse("4 a begin\n4 a line 1 of 1\n4 a end\n9 b begin\n").unwrap().whole(), 1);
         for bad in [
             "4 a begin\n9 b begin\n4 a line 1 of 2\n",

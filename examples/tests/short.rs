@@ -22,7 +22,7 @@ fn a_tree_is_mirrored_while_the_leader_dies() {
 }
 
 #[test]
-fn programs_work_together_without_knowing_each_other() {
+fn coordination_example_passes() {
     passes(env!("CARGO_BIN_EXE_coordination"), &["--short"]);
 }
 
@@ -55,7 +55,7 @@ fn haproxy_follows_a_service_by_dns() {
 }
 
 #[test]
-fn the_curl_stories_come_true() {
+fn curl_examples_pass() {
     passes(concat!(env!("CARGO_MANIFEST_DIR"), "/curl/run"), &[]);
 }
 

@@ -144,7 +144,7 @@ fn method_and_target(line: &str) -> (&str, &str) {
 }
 
 #[test]
-fn every_command_shows_its_curl_or_says_that_there_is_none() {
+fn every_command_prints_its_curl_or_reports_that_it_has_none() {
     let mut tried = 0;
     let folder = tempfile::tempdir().unwrap();
     let txn = folder.path().join("txn.json");

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn as_curl_is_a_line_to_paste() {
+    fn as_curl_returns_a_runnable_command_line() {
         let call = ApiCall::write(Method::PUT, "/v1/kv/a%2Fb").body("it's".into(), "text/plain");
         assert_eq!(
             call.as_curl("http://h:1"),

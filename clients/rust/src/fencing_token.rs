@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fence_as_a_header() {
+    fn fence_is_formatted_as_a_header() {
         assert_eq!(Fence::new("locks/deploy", 811).to_string(), "locks/deploy; token=811");
         assert_eq!(Fence::new("locks/a/b; \u{e4}", 8).to_string(), "locks/a%2Fb%3B%20%C3%A4; token=8");
     }

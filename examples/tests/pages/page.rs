@@ -135,7 +135,7 @@ fn comment(text: &str) -> &str {
 }
 
 #[test]
-fn a_page_is_read_as_a_reader_would() {
+fn page_is_parsed_into_commands_and_expected_output() {
     let page = r##"
 ```sh
 curl a -d '{"x": "#"}' # 409 lock_held: somebody has it

@@ -211,7 +211,7 @@ fn plain(text: &str) -> String {
 }
 
 #[test]
-fn an_answer_is_recognised() {
+fn output_is_matched_against_an_abbreviated_example() {
     let output = "{\n  \"session\": \"8f2a\",\n  \"token\": 51,\n \"valid_for\": \"29.9s\"\n}";
     assert!(shows(output, r#"{"session":"…","token":7,…}"#));
     assert!(shows(output, r#"…"valid_for":"30s"}"#));

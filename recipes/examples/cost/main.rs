@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_at_every_row_is_seen() {
+    fn meter_counts_every_row_of_a_full_scan() {
         let all = |size| {
             let mut meter = Meter::new(1);
             let mut fixture = fixture::Fixture::new();

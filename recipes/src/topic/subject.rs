@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_patterns() {
+    fn topic_names_and_patterns_are_validated() {
         for name in ["a", "orders.paid", "ä.ö", "a b.c/d"] {
             assert!(is_topic(name) && is_subject(name) && !is_pattern(name), "{name}");
         }

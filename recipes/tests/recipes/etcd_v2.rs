@@ -119,7 +119,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(60))]
 
     #[test]
-    fn a_tree_is_a_map_of_paths(
+    fn v2_tree_agrees_with_the_model(
         steps in vec((vec(prop::sample::select(vec!["/a", "/a\0", "/ab"]), 1..4), verb(), 0..8_u64), 1..50),
     ) {
         let (mut driver, mut model) = (Driver::new(), Model::new());
@@ -146,7 +146,7 @@ proptest! {
 }
 
 #[test]
-fn a_large_directory_is_gone_at_once_and_spares_the_one_made_after_it() {
+fn large_directory_is_deleted_immediately_without_affecting_its_successor() {
     let mut driver = Driver::new();
     for number in 0..1_200 {
         set(&mut driver, &format!("/d/{}/{number}", number % 2), Some(50));
@@ -171,7 +171,7 @@ fn a_large_directory_is_gone_at_once_and_spares_the_one_made_after_it() {
 }
 
 #[test]
-fn keys_that_run_out_together_have_an_index_each() {
+fn keys_that_expire_together_get_distinct_indexes() {
     let mut driver = Driver::new();
     let last = (0..300).map(|number| set(&mut driver, &format!("/k{number}"), Some(5)).index).max().unwrap();
     let before = driver.store.revision();
@@ -182,7 +182,7 @@ fn keys_that_run_out_together_have_an_index_each() {
 }
 
 #[test]
-fn a_thousand_events_are_kept_however_old_but_only_so_many_bytes() {
+fn event_history_is_limited_by_count_and_bytes_but_not_by_age() {
     let mut driver = Driver::new();
     let first = set(&mut driver, "/k", None).index;
     for _ in 1..etcd_v2::MAX_EVENTS {
@@ -203,7 +203,7 @@ fn a_thousand_events_are_kept_however_old_but_only_so_many_bytes() {
 }
 
 #[test]
-fn at_the_quota_events_give_way_and_a_delete_makes_room() {
+fn full_quota_evicts_events_and_a_delete_frees_space() {
     let mut driver = Driver::new();
     let settings = Settings { quota_bytes: 100_000, ..driver.store.settings().clone() };
     driver.action(coracle_store::Action::Configure(settings)).unwrap();
@@ -220,7 +220,7 @@ fn at_the_quota_events_give_way_and_a_delete_makes_room() {
 }
 
 #[test]
-fn a_restore_keeps_the_tree_and_gives_no_index_again() {
+fn restore_keeps_the_tree_and_reuses_no_index() {
     let mut driver = Driver::new();
     let before = set(&mut driver, "/k", Some(1_000));
     let epoch = driver.store.next_epoch();
@@ -235,7 +235,7 @@ fn a_restore_keeps_the_tree_and_gives_no_index_again() {
 }
 
 #[test]
-fn nothing_is_taken_below_its_level_or_beyond_its_limits() {
+fn v2_operations_are_rejected_below_their_level_or_beyond_their_limits() {
     let verb = || TreeOperation::Set(write(b"x", None));
     assert_eq!(
         run(&mut Driver::at(FeatureLevel::EPOCHS), "/k", verb()),

@@ -79,7 +79,7 @@ fn replay(tape: &[u8], level: FeatureLevel, mut check: impl FnMut(usize, &Store,
 }
 
 #[test]
-fn entries_of_former_levels_leave_what_they_left() {
+fn recorded_entries_of_released_levels_produce_the_same_state() {
     for level in (1..=RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)).map(FeatureLevel) {
         let tape = read(level);
         let mut count = 0;
@@ -96,7 +96,7 @@ fn entries_of_former_levels_leave_what_they_left() {
 /// For every recorded operation, a user with all verbs gets the same reply as with authentication disabled, a user with
 /// none is denied, and the bytes counted for a role survive a restart.
 #[test]
-fn every_entry_is_judged() {
+fn every_recorded_operation_is_authorized() {
     let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
     let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
     let verbs = Verb::ALL.into_iter().filter(|verb| *verb != Verb::Admin).collect();
@@ -191,7 +191,7 @@ fn every_entry_is_judged() {
 
 /// A store whose feature level is raised in the middle of a run continues with its existing state.
 #[test]
-fn a_raised_level_goes_on_with_what_there_is() {
+fn raising_the_level_works_on_existing_state() {
     let raise = Command {
         principal: Principal("cluster".into()),
         idempotency: None,
@@ -303,7 +303,7 @@ fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
 }
 
 #[test]
-fn the_level_that_ends_is_written_down() {
+fn newest_level_can_be_recorded() {
     if std::env::var_os("LEVEL_ENDS").is_none() || file(FeatureLevel::NEWEST).exists() {
         return;
     }

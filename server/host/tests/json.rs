@@ -8,7 +8,7 @@ use coracle_host::config::{Config, LogFormat};
 use coracle_host::logging;
 use serde_json::Value;
 
-const NAME: &str = "a_panic_and_dropped_lines_are_objects";
+const NAME: &str = "panics_and_dropped_lines_are_logged_as_json_objects";
 const FLOODED: &str = "flooded";
 
 fn log() {
@@ -25,7 +25,7 @@ fn log() {
 }
 
 #[test]
-fn a_panic_and_dropped_lines_are_objects() {
+fn panics_and_dropped_lines_are_logged_as_json_objects() {
     if std::env::var_os(NAME).is_some() {
         return log();
     }

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_problem_says_what_to_do() {
+    fn every_error_page_has_advice() {
         for code in Code::ALL {
             let (_, text) =
                 find(&format!("reference/errors/{code}")).unwrap_or_else(|| panic!("{code} has no page"));

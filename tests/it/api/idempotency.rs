@@ -39,7 +39,7 @@ async fn a_retry_through_another_node_after_a_kill_has_one_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_mutation_is_remembered_over_a_restart_of_all() {
+async fn every_mutation_is_replayed_after_a_full_cluster_restart() {
     let mut cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http().clone();
     http.put("/v1/kv/d/1", "x").expect(201).await;

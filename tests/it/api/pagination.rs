@@ -7,7 +7,7 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_show_one_revision_while_writes_go_on() {
+async fn pages_show_one_revision_during_concurrent_writes() {
     let cluster = Cluster::start(3).await;
     let http = cluster.nodes[0].http();
     for n in 0..40 {

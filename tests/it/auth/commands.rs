@@ -27,7 +27,7 @@ async fn init_enables_authentication_and_is_idempotent() {
 }
 
 #[tokio::test]
-async fn roles_users_and_tokens() {
+async fn commands_manage_roles_users_and_tokens() {
     let role = "admin role show a -o table | xargs";
     prints(
         &closed().await,

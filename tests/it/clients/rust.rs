@@ -47,7 +47,7 @@ async fn give_up(call: impl Future, moment: impl Future) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_claim_leaves_the_hold_of_its_session_alone() {
+async fn rejected_claim_keeps_the_existing_hold_of_its_session() {
     let (_cluster, client, session) = start().await;
     let lock = client.lock("x").session(&session);
     let held = lock.clone().acquire().await.unwrap();
@@ -56,7 +56,7 @@ async fn a_refused_claim_leaves_the_hold_of_its_session_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claim_that_is_given_up_leaves_the_hold_of_its_session_alone() {
+async fn abandoned_claim_keeps_the_existing_hold_of_its_session() {
     let (_cluster, client, session) = start().await;
     for claim in claims(&client).map(|claim| claim.session(&session)) {
         let held = claim.clone().acquire().await.unwrap();

@@ -138,7 +138,7 @@ async fn concurrent_setting_changes_are_merged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_takes_what_its_members_agree_on() {
+async fn new_cluster_adopts_the_settings_that_its_members_agree_on() {
     let mut cluster = Cluster::prepare(3);
     for (node, count) in cluster.nodes.iter_mut().zip(["7", "7", "8"]) {
         node.add_args(&["--history-age", "1h", "--history-count", count]);
@@ -165,7 +165,7 @@ async fn a_new_cluster_takes_what_its_members_agree_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_settings_is_guarded_and_made_once() {
+async fn settings_change_is_guarded_and_idempotent() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     http.post("/v1/settings", "{}").expect_error(400, "invalid_argument").await;

@@ -15,11 +15,11 @@ async fn twenty_thousand_keys_survive_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_that_expire_together_hold_nobody_up() {
+async fn mass_expiry_runs_in_batches_and_loses_no_renewed_session() {
     let mass = MassExpiry { sessions: 3_000, within: Duration::from_secs(30) };
     let figures = mass.measure().await.unwrap_or_else(|error| panic!("{error:#}"));
     println!("{figures}");
-    // Latencies are only printed, because this machine may be busy. This checks that requests did not wait for all
-    // expiries.
+    // `measure` checks the batch size and the renewed sessions. Latencies are only printed, because the machine may be
+    // busy. This checks that other clients made requests during the measurement.
     assert!(figures.asked >= 20, "{figures}");
 }

@@ -8,7 +8,7 @@ use reqwest::Method;
 
 /// The lock is broken through a different node, so the holder's node may first learn of it from a rejected renewal.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_holds_the_lock_as_long_as_it_lives() {
+async fn stream_holds_the_lock_while_it_is_connected() {
     let cluster = Cluster::start(3).await;
     let (one, two) = (cluster.nodes[0].http(), cluster.nodes[1].http());
     let path = "/v1/locks/build/acquire?hold=true&ttl=2s&on_disconnect=expire";

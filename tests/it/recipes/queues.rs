@@ -64,7 +64,7 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_or_done_twice_while_leaders_are_killed() {
+async fn leader_crashes_lose_or_duplicate_no_message() {
     let mut cluster = Cluster::start(3).await;
     let client = client(&cluster);
     let config = QueueConfig {

@@ -199,7 +199,7 @@ async fn lists_watches_and_picks_agree() {
 /// Regression test: a lagging node renewed removed instances, and accepted reports and renewals of a previous
 /// generation.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewal_knows_what_has_just_happened_at_another_node() {
+async fn renewal_sees_changes_just_made_through_another_node() {
     let cluster = Cluster::start(3).await;
     let nodes = cluster.clients();
     for round in 0..150_usize {

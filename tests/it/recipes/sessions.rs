@@ -173,7 +173,7 @@ async fn closing_releases_everything_in_one_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_with_a_ttl_of_its_own_and_one_that_keeps_its_session() {
+async fn key_with_a_ttl_keeps_its_session_only_with_keep_session() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     let put = http.put("/v1/kv/ttl?ttl=1s", "x").expect(201).await;
@@ -250,7 +250,7 @@ impl Kept {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_hundred_end_together_while_others_are_renewed() {
+async fn five_hundred_sessions_expire_together_while_others_are_renewed() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     let put = |n| async move { http.put(&format!("/v1/kv/mass/{n}?ttl=2s"), "x").expect(201).await };

@@ -89,7 +89,7 @@ fn consumer(client: &Coracle, stop: Arc<AtomicBool>) -> JoinHandle<Vec<(String, 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
+async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
     let mut cluster = Cluster::start(3).await;
     let urls: Vec<String> = cluster.nodes.iter().map(coracle_tests::node::Node::url).collect();
     // Each client starts with a different node.

@@ -207,7 +207,7 @@ async fn generations_jump_and_pages_report_each_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_client_loses_its_lock_registers_again_and_watches_on() {
+async fn rust_client_loses_its_lock_reregisters_and_resumes_watches_after_a_restore() {
     let mut cluster = Cluster::start(1).await;
     let node = &mut cluster.nodes[0];
     let client = Coracle::connect([node.url()]).await.unwrap();

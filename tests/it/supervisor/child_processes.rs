@@ -24,7 +24,7 @@ async fn a_command_that_exits_by_itself_may_leave_processes() {
 }
 
 #[tokio::test]
-async fn a_command_that_is_killed_or_stopped_or_has_lost_leaves_nothing() {
+async fn killed_stopped_or_preempted_command_leaves_no_process() {
     let fixture = Scene::new().await;
     fixture.script("leave", LEAVE);
     for (end, code) in [

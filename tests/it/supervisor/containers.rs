@@ -29,7 +29,7 @@ async fn first(container: &Process) -> i32 {
 }
 
 #[tokio::test]
-async fn the_first_process_can_be_stopped() {
+async fn supervisor_as_pid_1_can_be_stopped() {
     let Some(fixture) = fixture().await else { return };
     for (verb, signal, code) in [
         ("kv watch a", Signal::INT, 130),
@@ -56,7 +56,7 @@ async fn the_first_process_can_be_stopped() {
 }
 
 #[tokio::test]
-async fn the_first_process_collects_orphans() {
+async fn supervisor_as_pid_1_reaps_orphans() {
     let Some(fixture) = fixture().await else { return };
     fixture.run("coracle queue send q x").await;
     fixture.script("daemon", "setsid ./step & until [ -s step.pid ]; do sleep 0.05; done");

@@ -35,14 +35,14 @@ async fn a_closed_standard_error_does_not_save_the_command() {
 
 /// The command exits long before the next renewal could reveal the loss.
 #[tokio::test]
-async fn a_broken_lock_never_ends_with_0() {
+async fn broken_lock_never_exits_with_0() {
     let fixture = Scene::new().await;
     let mut lock = fixture.start("coracle lock x --ttl 10m -- coracle lock break x --reason test");
     assert_eq!(lock.code().await, Some(125));
 }
 
 #[tokio::test]
-async fn a_command_that_ends_in_time_keeps_its_code_while_no_node_answers() {
+async fn command_that_ends_in_time_keeps_its_exit_code_while_no_node_responds() {
     let mut fixture = Scene::new().await;
     let (mut long, _) = fixture.start_job("coracle lock x --ttl 10m --timeout 2s -- ./job").await;
     let (mut short, _) = fixture.start_job("coracle lock y --ttl 3s -- ./job").await;

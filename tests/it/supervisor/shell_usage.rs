@@ -68,7 +68,7 @@ async fn values_round_trip_unchanged() {
 }
 
 #[tokio::test]
-async fn a_watch_begins_with_the_state() {
+async fn watch_runs_its_command_first_with_the_current_state() {
     let fixture = Scene::new().await;
     fixture.script("tell", r#"echo "$CORACLE_KV_KEY $CORACLE_KV_EXISTS $(cat)""#);
     let _key = fixture.start("coracle kv watch a/k -- ./tell >key");
@@ -106,7 +106,7 @@ async fn folders_keep_bytes_and_types() {
 }
 
 #[tokio::test]
-async fn a_pasted_curl_of_several_calls_does_the_same() {
+async fn printed_curl_of_several_calls_has_the_effect_of_its_command() {
     prints(
         &Scene::new().await,
         &[
@@ -120,7 +120,7 @@ async fn a_pasted_curl_of_several_calls_does_the_same() {
 }
 
 #[tokio::test]
-async fn a_pasted_curl_does_the_same() {
+async fn printed_curl_has_the_effect_of_its_command() {
     let fixture = Scene::new().await;
     let all: Vec<u8> = (0..=255).collect();
     for value in [&b"@text"[..], b"", b"-it's 100%\\n\r\n", &all, &vec![b'x'; 200_000]] {

@@ -53,7 +53,7 @@ async fn the_end_of_a_command_is_seen_however_sigchld_was_inherited() {
 }
 
 #[tokio::test]
-async fn nohup_keeps_the_hangup_away() {
+async fn sighup_is_ignored_under_nohup() {
     let fixture = Scene::new().await;
     fixture.script("server", SERVER);
     let (lock, _) = fixture.start_job("nohup coracle lock x -- ./server").await;

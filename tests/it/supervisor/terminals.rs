@@ -8,7 +8,7 @@ use super::shell::{CTRL_C, CTRL_Z, Shell};
 const ASK: &str = "echo asking; read answer </dev/tty; echo got-$answer";
 
 #[tokio::test]
-async fn in_the_background_it_runs_until_the_command_needs_the_terminal() {
+async fn background_supervisor_runs_until_the_command_needs_the_terminal() {
     let fixture = Scene::new().await;
     let Some(mut shell) = Shell::open(&fixture).await else { return };
     fixture.script("ask", ASK);

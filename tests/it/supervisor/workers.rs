@@ -98,7 +98,7 @@ async fn a_program_that_cannot_start_ends_the_worker_and_spares_the_messages() {
 }
 
 #[tokio::test]
-async fn a_failure_backs_off_unless_the_queue_says_otherwise() {
+async fn failed_job_backs_off_unless_the_queue_has_its_own_backoff() {
     let fixture = fixture().await;
     let http = fixture.cluster.nodes[0].http();
     let fail =
@@ -154,7 +154,7 @@ async fn parallel_jobs_lose_no_message() {
 }
 
 #[tokio::test]
-async fn the_wait_for_a_message_is_not_taken_from_its_time() {
+async fn wait_for_a_message_does_not_shorten_its_visibility_timeout() {
     let fixture = fixture().await;
     fixture.run("coracle queue work q --once -- true").await;
     let mut worker = fixture.start("coracle queue work q --once --visibility 3s -- sleep 1.5");

@@ -56,7 +56,7 @@ fn curl(arguments: &[&str]) -> (bool, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn curl_talks_with_certificates() {
+async fn curl_connects_with_client_certificates() {
     let (cluster, ca) = start("required").await;
     let (user, ca_file) = (ca.issue("ann"), ca.file());
     let url = format!("https://127.0.0.1:{}/v1/kv/color", cluster.nodes[0].listen);
@@ -87,7 +87,7 @@ async fn curl_speaks_http2_without_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_and_tls_on_the_wrong_port_do_no_harm() {
+async fn plain_or_tls_on_the_wrong_port_leaves_the_node_working() {
     let (secure, _) = start("none").await;
     let plain = Cluster::start(1).await;
     let request = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";

@@ -83,7 +83,7 @@ async fn transient_export_failures_are_retried_and_others_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_collector_holds_up_no_call_and_no_stop() {
+async fn silent_collector_delays_neither_requests_nor_shutdown() {
     let collector = Collector::start(None).await;
     collector.seen().mishaps.extend([Mishap::Silence; 100]);
     let mut cluster = Cluster::start_with(1, &["--otlp", &collector.url]).await;

@@ -113,7 +113,7 @@ async fn each_request_has_one_line_and_a_problem_names_its_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_client_and_the_command_line_pass_it_on() {
+async fn rust_client_and_cli_propagate_the_trace_context() {
     let cluster = Cluster::start(1).await;
     let url = cluster.nodes[0].url();
     let client = Coracle::connect([&url]).await.unwrap();

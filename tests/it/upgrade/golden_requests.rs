@@ -141,8 +141,8 @@ async fn converse(release: Release, old: Version<'_>, title: &str, conversation:
     cluster.converged().await.0
 }
 
-for_each_release!(a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise);
-async fn a_new_leader_proposes_nothing_that_an_old_member_applies_otherwise(
+for_each_release!(new_leader_proposes_nothing_that_an_old_member_applies_differently);
+async fn new_leader_proposes_nothing_that_an_old_member_applies_differently(
     release: Release,
     old: Version<'_>,
 ) {

@@ -173,8 +173,8 @@ async fn a_rolling_restart_fails_no_call() {
     users.were_served(&mut cluster).await;
 }
 
-for_each_release!(a_rolling_upgrade_fails_no_call_and_ends_the_way_back);
-async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release, old: Version<'_>) {
+for_each_release!(rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade);
+async fn rolling_upgrade_fails_no_call_and_then_prevents_a_downgrade(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;
@@ -215,8 +215,8 @@ async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release,
     }
 }
 
-for_each_release!(mixed_members_have_one_state_whichever_leads);
-async fn mixed_members_have_one_state_whichever_leads(release: Release, old: Version<'_>) {
+for_each_release!(mixed_versions_have_the_same_state_under_either_leader);
+async fn mixed_versions_have_the_same_state_under_either_leader(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;
@@ -231,8 +231,8 @@ async fn mixed_members_have_one_state_whichever_leads(release: Release, old: Ver
     assert_eq!(level(&cluster.nodes[0]).await, release.level);
 }
 
-for_each_release!(while_the_level_is_held_one_goes_back_and_all_do);
-async fn while_the_level_is_held_one_goes_back_and_all_do(release: Release, old: Version<'_>) {
+for_each_release!(one_or_all_members_can_be_downgraded_while_the_level_is_held);
+async fn one_or_all_members_can_be_downgraded_while_the_level_is_held(release: Release, old: Version<'_>) {
     let _busy = BUSY.lock().await;
     let mut cluster = start_release(release, old, 3, &[]).await;
     let users = Users::start(&cluster).await;

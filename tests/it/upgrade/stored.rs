@@ -67,11 +67,8 @@ fn drop_what_time_changes(answer: &mut Value) {
     }
 }
 
-for_each_release!(a_directory_is_opened_whole_by_either_version_until_the_level_rises);
-async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises(
-    release: Release,
-    old: Version<'_>,
-) {
+for_each_release!(either_version_opens_a_directory_until_the_level_rises);
+async fn either_version_opens_a_directory_until_the_level_rises(release: Release, old: Version<'_>) {
     let mut cluster = start_release(release, old, 1, &[]).await;
     let node = &mut cluster.nodes[0];
     let answers = Answers::after_a_life(node, release).await;
@@ -123,8 +120,8 @@ async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     cluster.converged().await;
 }
 
-for_each_release!(a_snapshot_goes_from_either_version_to_the_other);
-async fn a_snapshot_goes_from_either_version_to_the_other(release: Release, old: Version<'_>) {
+for_each_release!(either_version_installs_a_snapshot_of_the_other);
+async fn either_version_installs_a_snapshot_of_the_other(release: Release, old: Version<'_>) {
     for (sender, receiver) in [(old, Version::New), (Version::Holding, old)] {
         let mut cluster = start_release(release, old, 1, &FORGETFUL).await;
         let answers = Answers::after_a_life(&cluster.nodes[0], release).await;

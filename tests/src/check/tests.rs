@@ -118,7 +118,7 @@ fn a_sound_history_has_no_violations() {
 }
 
 #[test]
-fn an_unknown_write_may_be_there_or_not() {
+fn write_with_an_unknown_effect_may_be_present_or_absent() {
     let unknown = || Outcome::Unknown { why: "lost".into() };
     assert_eq!(after(|ops, _| ops[1].outcome = unknown()), "");
     let absent = |ops: &mut Vec<Op>, _: &mut Vec<Change>| {
@@ -128,7 +128,7 @@ fn an_unknown_write_may_be_there_or_not() {
 }
 
 #[test]
-fn a_lost_write_is_found() {
+fn lost_write_is_detected() {
     // No later action refers to this write, so only the lost write itself can be reported.
     let found = after(|ops, log| {
         log.retain(|change| change.revision != 4);
@@ -139,18 +139,18 @@ fn a_lost_write_is_found() {
 }
 
 #[test]
-fn a_write_at_another_revision_is_found() {
+fn write_at_another_revision_is_detected() {
     assert!(after(|ops, _| set_revision(&mut ops[0], 1)).contains("C1"));
 }
 
 #[test]
-fn other_content_is_found() {
+fn write_with_other_content_is_detected() {
     assert!(after(|_, log| log[0].events[0].value = Some("op-9".into())).contains("C1"));
     assert!(after(|_, log| log[0].events[0].session = Some("s".into())).contains("C1"));
 }
 
 #[test]
-fn a_write_applied_twice_is_found() {
+fn write_applied_twice_is_detected() {
     let found = after(|_, log| {
         let mut again = log[0].events[0].clone();
         (again.version, again.previous_revision, again.create) = (3, 3, false);
@@ -165,7 +165,7 @@ fn phantom_write_is_detected() {
 }
 
 #[test]
-fn a_refused_write_in_the_log_is_found() {
+fn rejected_write_in_the_log_is_detected() {
     let found = after(|ops, _| {
         ops[0].outcome = Outcome::Rejected { code: "no_leader".into(), revision: None, current: None }
     });
@@ -173,7 +173,7 @@ fn a_refused_write_in_the_log_is_found() {
 }
 
 #[test]
-fn a_condition_that_did_not_hold_is_found() {
+fn write_with_a_false_condition_is_detected() {
     let other = |to| {
         move |ops: &mut Vec<Op>, _: &mut Vec<Change>| {
             if let Action::Put { if_match, .. } = &mut ops[1].action {
@@ -200,7 +200,7 @@ fn inaccurate_rejection_is_detected() {
 }
 
 #[test]
-fn a_torn_transaction_is_found() {
+fn torn_transaction_is_detected() {
     let found = after(|_, log| {
         let second = log[2].events.remove(1);
         log.push(Change { revision: 9, events: vec![second] });
@@ -232,7 +232,7 @@ fn unapplied_delete_is_detected() {
 }
 
 #[test]
-fn a_wrong_read_is_found() {
+fn wrong_read_is_detected() {
     assert!(after(|ops, _| set_revision(&mut ops[4], 2)).contains("C4"));
     let missing = |ops: &mut Vec<Op>, _: &mut Vec<Change>| {
         if let Outcome::Ok { answer: ActionResult::Items(items), .. } = &mut ops[7].outcome {
@@ -243,13 +243,13 @@ fn a_wrong_read_is_found() {
 }
 
 #[test]
-fn a_read_older_than_asked_for_is_found() {
+fn read_older_than_requested_is_detected() {
     let found = after(|ops, _| ops[4].action = Action::Get { key: "a".into(), stale: true, min_revision: 5 });
     assert!(found.contains("C7"), "{found}");
 }
 
 #[test]
-fn a_stale_linearizable_read_is_found() {
+fn stale_linearizable_read_is_detected() {
     // The read is correct for its revision, but another client had already seen a newer one.
     let found = after(|ops, _| {
         set_revision(&mut ops[4], 3);
@@ -263,7 +263,7 @@ fn a_stale_linearizable_read_is_found() {
 }
 
 #[test]
-fn two_writes_with_one_revision_are_found() {
+fn two_writes_with_one_revision_are_detected() {
     assert!(after(|ops, _| set_revision(&mut ops[1], 2)).contains("C3"));
 }
 
@@ -276,12 +276,12 @@ fn inconsistent_log_is_detected() {
 }
 
 #[test]
-fn two_holders_are_found() {
+fn two_holders_are_detected() {
     assert!(after(|_, log| drop(log[5].events.remove(0))).contains("L2"));
 }
 
 #[test]
-fn tokens_that_fall_are_found() {
+fn decreasing_tokens_are_detected() {
     let found = after(|_, log| {
         log[5].events[1].token = Some(5);
         log[6].events[0].token = Some(5);
@@ -290,7 +290,7 @@ fn tokens_that_fall_are_found() {
 }
 
 #[test]
-fn a_grant_of_another_session_is_found() {
+fn grant_to_another_session_is_detected() {
     assert!(after(|_, log| log[4].events[0].session = Some("s9".into())).contains("L4"));
 }
 
@@ -306,7 +306,7 @@ fn overlapping_holds_are_detected() {
 }
 
 #[test]
-fn a_second_leader_of_a_term_and_a_term_that_falls_are_found() {
+fn second_leader_of_a_term_and_a_decreasing_term_are_detected() {
     let output = |change: fn(&mut History)| {
         let (mut history, log) = valid_history();
         change(&mut history);
@@ -339,7 +339,7 @@ fn session_key_violations(change: fn(&mut Vec<Change>)) -> String {
 }
 
 #[test]
-fn a_key_that_outlives_its_session_is_found() {
+fn key_that_outlives_its_session_is_detected() {
     assert_eq!(session_key_violations(|_| {}), "");
     let lives_on = session_key_violations(|changes| drop(changes[1].events.remove(0)));
     assert!(lives_on.contains("S3: k is attached to ended session s1 at revision 2"), "{lives_on}");
@@ -353,7 +353,7 @@ fn a_key_that_outlives_its_session_is_found() {
 }
 
 #[test]
-fn an_overtaken_waiter_is_found() {
+fn overtaken_waiter_is_detected() {
     let waits = |session: &str| Event {
         family: "locks".into(),
         op: "waiting".into(),

@@ -115,7 +115,7 @@ const EMPTY_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "
 const LINES_MAX: usize = 500;
 
 #[test]
-fn arrows_point_one_way() {
+fn crate_dependencies_follow_the_layers() {
     let mut wrong = String::new();
     for (folder, allowed) in ARROWS {
         for (name, section) in dependencies(folder) {
@@ -161,7 +161,7 @@ fn the_state_machine_is_pure() {
 }
 
 #[test]
-fn names_say_something() {
+fn file_names_are_not_vague() {
     let empty = |path: &String| {
         Path::new(path).components().any(|part| {
             let name = part.as_os_str().to_string_lossy();
@@ -173,7 +173,7 @@ fn names_say_something() {
 }
 
 #[test]
-fn files_fit_a_reader() {
+fn files_stay_within_the_line_limit() {
     let mut wrong = String::new();
     for path in tracked(|path| path.ends_with(".rs")) {
         let lines = read(&path).lines().count();
@@ -222,7 +222,7 @@ fn links_resolve() {
 
 /// Checks that each Rust example in the manual appears, apart from indentation, in a program that compiles.
 #[test]
-fn rust_on_a_page_is_part_of_a_program() {
+fn rust_snippets_in_the_docs_come_from_compiled_code() {
     let lines = |text: &str| text.lines().map(|line| line.trim().to_owned()).collect::<Vec<_>>();
     let programs: Vec<Vec<String>> = tracked(|path| path.starts_with("clients/rust/examples/"))
         .iter()
@@ -246,7 +246,7 @@ fn rust_on_a_page_is_part_of_a_program() {
 
 /// Checks that the golden files and tests cited in `docs/internals/guarantee-tests.md` exist.
 #[test]
-fn every_rule_is_shown_by_something() {
+fn every_guarantee_cites_existing_tests() {
     let page = "docs/internals/guarantee-tests.md";
     let folders = ["recipes/testdata", "core/store/testdata", "server/testdata"];
     let sources: Vec<(String, String)> =
@@ -293,7 +293,7 @@ fn every_rule_is_shown_by_something() {
 }
 
 #[test]
-fn nothing_is_left_undone_in_silence() {
+fn no_ignored_test_or_placeholder_macro_is_committed() {
     // The strings are split so that this file does not match itself.
     let words = [
         concat!("#[", "ignore"),
@@ -315,7 +315,7 @@ fn nothing_is_left_undone_in_silence() {
 }
 
 #[test]
-fn nothing_names_the_machine_it_was_made_on() {
+fn no_file_contains_paths_of_the_development_machine() {
     let words = [
         concat!("/", "work/"),
         concat!("/", "root/"),
@@ -340,7 +340,7 @@ fn nothing_names_the_machine_it_was_made_on() {
 }
 
 #[test]
-fn every_crate_takes_the_lints_and_versions_of_the_workspace() {
+fn every_crate_inherits_the_workspace_lints_and_versions() {
     let mut wrong = String::new();
     for folder in workspace_members() {
         let manifest = read(&format!("{folder}/Cargo.toml"));
@@ -397,7 +397,7 @@ fn links(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_law_can_be_broken() {
+fn tidy_parsers_detect_violations() {
     assert!(has_word("use std::fs;", "std::fs") && has_word("a: Instant,", "Instant"));
     assert!(!has_word("InstantLike", "Instant") && !has_word("brand::x", "rand::"));
     assert_eq!(links("[a](b.md#c) `[x](y)` [d](e)"), ["b.md#c", "e"]);

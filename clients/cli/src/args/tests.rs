@@ -253,7 +253,7 @@ fn invalid_command_lines_are_usage_errors() {
 }
 
 #[test]
-fn what_follows_two_dashes_belongs_to_the_command() {
+fn arguments_after_two_dashes_go_to_the_child_command() {
     let Command::Lock(lock) = parse("coracle lock deploy -- make --wait -- x").unwrap().command else {
         panic!()
     };

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_is_stopped_in_time() {
+    fn command_is_terminated_then_killed_before_the_lease_expires() {
         let ms = Duration::from_millis;
         for (ttl, warning, left, expected) in [
             (15_000, 5000, 5001, LeaseAction::Continue),

@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_codes_of_children() {
+    fn child_exit_status_maps_to_an_exit_code() {
         for (raw, expected) in [(0, 0), (7 << 8, 7), (9, 137), (15, 143)] {
             assert_eq!(code(ExitStatus::from_raw(raw)), expected);
         }

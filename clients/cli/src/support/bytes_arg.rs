@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_reaches_a_terminal_unescaped() {
+    fn control_characters_are_escaped_for_a_terminal() {
         assert_eq!(readable(b"app/color"), "app/color");
         assert_eq!(readable("f\u{e4}hre".as_bytes()), "f\u{e4}hre");
         assert_eq!(readable(b"a\x1b[31m\n\xff"), "a\\u{1b}[31m\\n\\xff");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stay_options() {
+    fn options_are_not_parsed_as_values() {
         for rest in ["--if-absent", "-ojson", "-o=raw", "-uhttp://h:1", "-fa.txt", "-f|-", "-", "--ttl=5s"] {
             assert_eq!(parsed_value(&format!("kv|put|k|{rest}"), "content").unwrap(), None, "{rest}");
         }

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn lists() {
+    fn list_is_printed_in_each_format() {
         assert_eq!(list(OutputFormat::Table), "NAME  N\na     1\nlong  22\n");
         assert_eq!(list(OutputFormat::Raw), "a\nlong\n");
         assert_eq!(list(OutputFormat::Ndjson), "[\"a\",1]\n[\"long\",22]\n");
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn items() {
+    fn item_is_printed_in_each_format() {
         let show = |format| {
             let mut out = Vec::new();
             let fields = [("token", "8".to_owned()), ("valid for", "30s".to_owned())];

@@ -36,7 +36,7 @@ fn logged_in(number: u32, valid_for: &str) -> Reply {
 }
 
 #[tokio::test]
-async fn calls_share_a_login_and_make_one_more_when_it_has_ended() {
+async fn calls_share_a_login_and_log_in_again_once_it_expires() {
     let mut logins = 0;
     let server = Fake::start(move |request| match request.header("authorization") {
         None => {
@@ -57,7 +57,7 @@ async fn calls_share_a_login_and_make_one_more_when_it_has_ended() {
 }
 
 #[tokio::test]
-async fn a_login_is_made_anew_before_its_end() {
+async fn login_is_refreshed_before_it_expires() {
     let answer =
         |it: &Request| if it.line() == LOGIN { logged_in(1, "0s") } else { Reply::json(200, STATUS) };
     let server = Fake::start(answer).await;
@@ -81,7 +81,7 @@ async fn a_wrong_password_or_token_is_tried_once_and_no_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn a_token_whose_answer_is_lost_is_made_once_and_never_quoted() {
+async fn token_whose_response_is_lost_is_created_once_and_never_printed() {
     let mut is_first = true;
     let server = Fake::start(move |request| {
         if std::mem::take(&mut is_first) {
@@ -118,7 +118,7 @@ async fn a_rotation_whose_response_is_lost_is_confirmed_with_the_new_secret() {
 }
 
 #[tokio::test]
-async fn a_refused_session_counts_to_its_end_and_is_not_renewed_again() {
+async fn session_whose_renewal_is_denied_stays_valid_until_its_deadline_without_retries() {
     let session =
         format!(r#"{{"id":"{ID}","ttl":"3s","valid_for":"3s","state":"active","holds":[],"revision":1}}"#);
     let server = Fake::start(move |request| {
@@ -140,14 +140,14 @@ async fn a_refused_session_counts_to_its_end_and_is_not_renewed_again() {
 }
 
 #[tokio::test]
-async fn a_limit_says_how_long_to_wait() {
+async fn rate_limit_error_reports_how_long_to_wait() {
     let server = Fake::start(|_| Reply::problem(Code::LimitReached).header("retry-after", "7")).await;
     let error = builder(&server).build().unwrap().session().open().await.unwrap_err();
     assert_eq!((error.retry_after(), server.seen().len()), (Some(Duration::from_secs(7)), 1));
 }
 
 #[tokio::test]
-async fn each_operation_of_the_document_has_its_method() {
+async fn each_openapi_auth_operation_has_a_client_method() {
     let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
     let (auth, secret) = (builder(&server).build().unwrap().auth(), Secret("s".into()));
     let _ = (auth.me().await, auth.status().await, auth.set_closed(true).await, auth.init(&secret).await);

@@ -28,7 +28,7 @@ macro_rules! each {
 }
 
 #[tokio::test]
-async fn of_queues_and_topics() {
+async fn queue_and_topic_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let (queue, nack) = (
         client.queue("a b"),
@@ -91,7 +91,7 @@ async fn of_queues_and_topics() {
 }
 
 #[tokio::test]
-async fn of_claims() {
+async fn claim_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let session = ID.parse().unwrap();
     let (locks, semaphores, election) = (client.locks(), client.semaphores(), client.election("e"));
@@ -122,7 +122,7 @@ async fn of_claims() {
 }
 
 #[tokio::test]
-async fn of_meetings_counters_groups_and_fences() {
+async fn barrier_latch_counter_group_and_fence_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let config = BarrierConfig {
         kind: BarrierKind::Gate,
@@ -174,7 +174,7 @@ async fn of_meetings_counters_groups_and_fences() {
 }
 
 #[tokio::test]
-async fn of_rates_schedules_and_flow_control() {
+async fn rate_schedule_and_flow_control_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let (rate, schedule) = (client.rate("r", "100/1m".parse().unwrap()), client.schedule("s"));
     each![
@@ -203,7 +203,7 @@ async fn of_rates_schedules_and_flow_control() {
 }
 
 #[tokio::test]
-async fn of_services_and_the_cluster() {
+async fn service_and_cluster_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let (service, cluster) = (client.service("s"), client.cluster());
     let added = MemberAdd { name: "n".into(), peer: "h:1".into(), client_url: "http://h:2".into() };

@@ -58,7 +58,7 @@ fn of(server: &Fake, verb: &str) -> Vec<Request> {
 }
 
 #[tokio::test]
-async fn permits_are_waited_for_across_nodes() {
+async fn wait_for_permits_continues_on_another_node() {
     let script = |n| match n {
         0 => waiting(),
         1 => Reply::Cut,
@@ -84,7 +84,7 @@ async fn permits_are_waited_for_across_nodes() {
 }
 
 #[tokio::test]
-async fn permits_that_are_not_free_are_refused_at_once() {
+async fn acquire_without_wait_fails_if_no_permits_are_free() {
     let server = Fake::start(server(renewed, |_| Reply::problem(Code::PermitsExhausted))).await;
     let error = client(&[&server.url]).semaphore("gpu").limit(1).acquire().await.unwrap_err();
     assert_eq!(error.code(), Some(Code::PermitsExhausted));
@@ -92,7 +92,7 @@ async fn permits_that_are_not_free_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_candidate_says_the_same_at_every_node_and_gives_its_session_back_the_term() {
+async fn campaign_is_retried_unchanged_and_its_term_can_proclaim_and_resign() {
     let script = |n| match n {
         0 => waiting(),
         1 => Reply::Cut,
@@ -123,7 +123,7 @@ async fn a_candidate_says_the_same_at_every_node_and_gives_its_session_back_the_
 }
 
 #[tokio::test]
-async fn a_term_that_somebody_else_has_by_now_is_told_as_lost() {
+async fn term_taken_by_another_candidate_is_reported_as_lost() {
     let script = server(renewed, |_| elected());
     let mut script = script;
     let server = Fake::start(move |request| {
@@ -147,7 +147,7 @@ async fn held(election: bool, renew: impl FnMut() -> Reply + Send + 'static) -> 
 }
 
 #[tokio::test]
-async fn losses_cancel_what_runs_under_the_claim() {
+async fn lost_claim_cancels_its_running_block() {
     for election in [true, false] {
         let family = if election { "elections" } else { "semaphores" };
         let taken = format!(
@@ -171,7 +171,7 @@ async fn losses_cancel_what_runs_under_the_claim() {
 }
 
 #[tokio::test]
-async fn another_claim_of_that_name_and_token_is_another() {
+async fn lost_lock_does_not_affect_a_semaphore_with_the_same_name_and_token() {
     // An ending session passes on a lock and a semaphore of the same name in one log entry, so they share a token.
     let notifications = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&notifications);

@@ -31,7 +31,7 @@ async fn answer_once(listener: TcpListener) {
 }
 
 #[tokio::test]
-async fn nobody_there_ends_calls_and_watches() {
+async fn fail_fast_ends_calls_and_watches_if_no_node_is_reachable() {
     let (_, builder) = closed();
     let client = builder.fail_fast(true).on_waiting(|_| panic!("nobody waits")).build().unwrap();
     let mut watch = client.kv().watch("a").from_snapshot();
@@ -45,7 +45,7 @@ async fn nobody_there_ends_calls_and_watches() {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_late_is_waited_for_aloud() {
+async fn client_reports_that_it_waits_for_a_node_that_starts_late() {
     static TOLD: AtomicUsize = AtomicUsize::new(0);
     let (address, builder) = closed();
     let client = builder.on_waiting(|_| _ = TOLD.fetch_add(1, Ordering::Relaxed)).build().unwrap();
@@ -58,7 +58,7 @@ async fn a_node_that_starts_late_is_waited_for_aloud() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_there_is_waited_for() {
+async fn fail_fast_client_retries_a_node_that_has_responded_before() {
     let (address, builder) = closed();
     let client = builder.fail_fast(true).build().unwrap();
     tokio::spawn(answer_once(TcpListener::bind(address).await.unwrap()));
@@ -68,7 +68,7 @@ async fn a_node_that_was_there_is_waited_for() {
 }
 
 #[tokio::test]
-async fn what_no_header_can_carry_is_not_sent() {
+async fn invalid_header_value_is_not_sent() {
     let server = Fake::start(version).await;
     let with = |token| Coracle::builder().endpoints([&server.url]).bearer(token).build();
     assert!(matches!(with("a\nb"), Err(Error::Invalid(_))));

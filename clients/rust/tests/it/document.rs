@@ -63,7 +63,7 @@ fn fits(template: &str, path: &str) -> bool {
 }
 
 #[test]
-fn a_stranger_is_noticed() {
+fn undocumented_request_is_detected() {
     assert_eq!(fault("GET", "/v1/kv/a/b?revision=1"), None);
     assert_eq!(fault("POST", "/v1/queues/q/break?reason=x&items=drop"), None);
     let on_break = fault("POST", "/v1/queues/q/break?reason=x&on_break=drop");

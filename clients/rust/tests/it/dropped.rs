@@ -55,7 +55,7 @@ async fn give_up(server: &Fake, part: &str, call: impl Future) -> String {
 }
 
 #[tokio::test]
-async fn a_claim_is_given_up_by_its_name() {
+async fn dropped_claim_is_released_by_its_name() {
     let (server, client) = start(|request| request.target.contains("wait=").then_some(Reply::Hang)).await;
     let (session, wait) = (client.session().open().await.unwrap(), Duration::from_mins(1));
     let one = give_up(&server, "/acquire", client.lock("x").session(&session).acquire()).await;
@@ -80,7 +80,7 @@ async fn a_name_that_was_not_recorded_is_not_released() {
 }
 
 #[tokio::test]
-async fn nothing_is_released_after_a_refusal() {
+async fn rejected_claim_is_not_released() {
     let (server, client) =
         start(|request| request.target.contains("/acquire").then(|| Reply::problem(Code::LockHeld))).await;
     let session = client.session().open().await.unwrap();
@@ -91,7 +91,7 @@ async fn nothing_is_released_after_a_refusal() {
 }
 
 #[tokio::test]
-async fn a_dropped_release_goes_on_and_comes_before_the_next_claim() {
+async fn dropped_release_completes_before_the_next_claim() {
     let mut cuts = 0..2;
     let (server, client) = start(move |request| {
         (request.target.contains("/release") && cuts.next().is_some()).then_some(Reply::Cut)
@@ -106,7 +106,7 @@ async fn a_dropped_release_goes_on_and_comes_before_the_next_claim() {
 }
 
 #[tokio::test]
-async fn what_only_the_answer_names_is_given_back_when_that_comes() {
+async fn dropped_call_releases_its_resource_when_the_response_arrives() {
     let (server, client) = start(|_| None).await;
     assert!(client.session().open().now_or_never().is_none());
     request(&server, &format!("DELETE /v1/sessions/{ID}")).await;
@@ -117,7 +117,7 @@ async fn what_only_the_answer_names_is_given_back_when_that_comes() {
 }
 
 #[tokio::test]
-async fn one_step_of_a_wait_without_the_name_makes_the_release_nameless() {
+async fn release_omits_the_claim_name_if_any_response_lacked_it() {
     for old_step in [Some(0), Some(1), Some(2), None] {
         let mut steps = 0..;
         let (server, client) = start(move |request| {

@@ -85,7 +85,7 @@ fn at(session: u64, more: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_member_says_what_is_new_and_leaves_with_its_session() {
+async fn member_sends_updates_and_leaves_with_its_session() {
     let (server, _) = start().await;
     let member = joined(&server).await;
     assert_eq!(member.joined().map(|joined| joined.view), Some(1));
@@ -106,7 +106,7 @@ async fn a_member_says_what_is_new_and_leaves_with_its_session() {
 }
 
 #[tokio::test]
-async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
+async fn member_rejoins_with_its_latest_value_after_session_loss() {
     let (server, behavior) = start().await;
     let member = joined(&server).await;
     member.report(70);
@@ -132,7 +132,7 @@ async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
 }
 
 #[tokio::test]
-async fn a_member_that_somebody_took_out_stays_out() {
+async fn removed_member_does_not_rejoin() {
     for reason in ["removed", "taken"] {
         let (server, behavior) = start().await;
         let member = joined(&server).await;
@@ -157,7 +157,7 @@ async fn a_member_that_somebody_took_out_stays_out() {
 }
 
 #[tokio::test]
-async fn who_is_dropped_is_no_member_any_more() {
+async fn dropping_a_membership_leaves_the_group() {
     let (server, _) = start().await;
     drop(joined(&server).await);
     let closed = format!("DELETE /v1/sessions/{}", id(1));

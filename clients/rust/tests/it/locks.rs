@@ -49,7 +49,7 @@ fn without_renewals(server: &Fake) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_lock_with_its_own_session() {
+async fn lock_is_acquired_and_released_with_a_private_session() {
     let server = Fake::start(locks(renewed, acquired)).await;
     let lock = client(&[&server.url]).lock("a/b").owner("ci 7").acquire().await.unwrap();
     assert_eq!((lock.token(), lock.fence().to_string().as_str()), (811, "locks/a%2Fb; token=811"));
@@ -67,7 +67,7 @@ async fn a_lock_with_its_own_session() {
 }
 
 #[tokio::test]
-async fn a_lock_with_a_session_of_the_caller() {
+async fn lock_is_acquired_and_released_with_the_callers_session() {
     let server = Fake::start(locks(renewed, acquired)).await;
     let client = client(&[&server.url]);
     let session = client.session().open().await.unwrap();
@@ -85,7 +85,7 @@ async fn a_lock_with_a_session_of_the_caller() {
 }
 
 #[tokio::test]
-async fn a_wait_goes_on_at_another_node() {
+async fn lock_wait_continues_on_another_node() {
     let count = Arc::new(AtomicUsize::new(0));
     let step = Arc::clone(&count);
     let server = Fake::start(locks(renewed, move || match step.fetch_add(1, Ordering::Relaxed) {
@@ -112,7 +112,7 @@ async fn a_wait_goes_on_at_another_node() {
 }
 
 #[tokio::test]
-async fn a_wait_that_runs_out_leaves_the_line() {
+async fn timed_out_wait_leaves_the_wait_queue() {
     let server = Fake::start(locks(renewed, waiting)).await;
     let client = client(&[&server.url]);
     let session = client.session().open().await.unwrap();
@@ -123,7 +123,7 @@ async fn a_wait_that_runs_out_leaves_the_line() {
 }
 
 #[tokio::test]
-async fn a_held_lock_is_refused_at_once() {
+async fn acquire_without_wait_fails_if_the_lock_is_held() {
     let server = Fake::start(locks(renewed, || Reply::problem(Code::LockHeld))).await;
     let error = client(&[&server.url]).lock("x").acquire().await.unwrap_err();
     assert_eq!(error.code(), Some(Code::LockHeld));
@@ -203,7 +203,7 @@ async fn a_renewal_that_shows_the_hold_keeps_it() {
 }
 
 #[tokio::test]
-async fn a_block_that_ends_too_late_is_a_loss() {
+async fn block_that_ends_after_the_validity_reports_a_lost_lock() {
     let server = Fake::start(locks(|| Reply::Hang, acquired)).await;
     let lock = client(&[&server.url]).lock("x").acquire().await.unwrap();
     // Blocks the thread past the end of validity, as a long pause of the process would.

@@ -40,7 +40,7 @@ async fn a_lost_connection_is_retried_with_the_same_key() {
 }
 
 #[tokio::test]
-async fn two_calls_have_two_keys() {
+async fn each_call_has_its_own_idempotency_key() {
     let server = Fake::start(in_turn(vec![Reply::json(201, PUT), Reply::json(200, PUT)])).await;
     let kv = client(&[&server.url]).kv();
     kv.put("a", "1").await.unwrap();
@@ -59,7 +59,7 @@ async fn retry_after_is_honoured() {
 }
 
 #[tokio::test]
-async fn the_next_endpoint_takes_over_and_stays() {
+async fn client_fails_over_and_keeps_the_new_endpoint() {
     let dead = nobody();
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     let client = client(&[&dead, &server.url]);
@@ -71,7 +71,7 @@ async fn the_next_endpoint_takes_over_and_stays() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_is_left() {
+async fn client_fails_over_from_a_node_without_a_leader() {
     let lonely = Fake::start(|_| Reply::problem(Code::NoLeader)).await;
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     client(&[&lonely.url, &server.url]).kv().put("a", "1").await.unwrap();
@@ -80,7 +80,7 @@ async fn a_node_without_a_leader_is_left() {
 }
 
 #[tokio::test]
-async fn a_silent_node_is_left_after_the_attempt_timeout() {
+async fn client_fails_over_from_a_silent_node_after_the_attempt_timeout() {
     let silent = Fake::start(|_| Reply::Hang).await;
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     client(&[&silent.url, &server.url]).kv().put("a", "1").await.unwrap();
@@ -88,7 +88,7 @@ async fn a_silent_node_is_left_after_the_attempt_timeout() {
 }
 
 #[tokio::test]
-async fn refusals_are_not_retried() {
+async fn rejections_are_not_retried() {
     for code in [Code::LockHeld, Code::RevisionMismatch, Code::FenceStale, Code::TooLarge, Code::Compacted] {
         let server = Fake::start(in_turn(vec![Reply::problem(code)])).await;
         let error = client(&[&server.url]).kv().put("a", "1").if_match(41).await.unwrap_err();
@@ -99,7 +99,7 @@ async fn refusals_are_not_retried() {
 }
 
 #[tokio::test]
-async fn the_deadline_ends_it_and_the_effect_is_told_honestly() {
+async fn deadline_ends_retries_and_the_error_reports_the_possible_effect() {
     let short = |endpoint: &str| client(&[endpoint]).with_deadline(Duration::from_millis(700));
     let error = short(&nobody()).kv().put("a", "1").await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { effect: Effect::None, .. }), "{error:?}");
@@ -130,7 +130,7 @@ async fn the_deadline_ends_it_and_the_effect_is_told_honestly() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_repeated_is_not() {
+async fn non_idempotent_call_is_not_retried() {
     let server = Fake::start(in_turn(vec![Reply::Cut])).await;
     let id = "7587d8aa00000001".parse().unwrap();
     let error = client(&[&server.url]).sessions().renew(id).await.unwrap_err();
@@ -198,7 +198,7 @@ async fn lists_follow_the_cursor() {
 }
 
 #[tokio::test]
-async fn a_client_that_only_shows_sends_nothing() {
+async fn show_only_client_returns_a_curl_command_and_sends_nothing() {
     let client = Coracle::builder().endpoints(["http://h:1"]).show_only(true).build().unwrap();
     let Err(Error::Shown(line)) = client.kv().put("app/color", "blue").await else { panic!() };
     assert_eq!(
@@ -209,7 +209,7 @@ async fn a_client_that_only_shows_sends_nothing() {
 
 /// A cluster clock was ahead, so the cluster has expired idempotency keys up to a time in the client's future.
 #[tokio::test]
-async fn a_first_attempt_with_a_forgotten_time_is_made_again_with_a_later_key() {
+async fn first_attempt_with_an_expired_idempotency_key_is_retried_with_a_newer_key() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
     let forgotten = u64::try_from(now).unwrap() + 7_200_000;
     let expired = || {
@@ -242,7 +242,7 @@ async fn a_first_attempt_with_a_forgotten_time_is_made_again_with_a_later_key() 
 }
 
 #[tokio::test]
-async fn a_refusal_at_the_door_says_nothing_of_an_answer_that_was_lost() {
+async fn rejection_before_the_handler_leaves_the_effect_of_a_lost_attempt_unknown() {
     for (code, effect) in [(Code::HostNotAllowed, Effect::Unknown), (Code::RevisionMismatch, Effect::None)] {
         let server = Fake::start(in_turn(vec![Reply::Cut, Reply::problem(code)])).await;
         let error = client(&[&server.url]).kv().put("a", "1").await.unwrap_err();
@@ -251,7 +251,7 @@ async fn a_refusal_at_the_door_says_nothing_of_an_answer_that_was_lost() {
 }
 
 #[tokio::test]
-async fn the_longest_duration_is_taken_everywhere() {
+async fn maximum_duration_is_accepted_by_every_option() {
     let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
     let builder = Coracle::builder().endpoints([&server.url]).attempt_timeout(Duration::MAX);
     let client = builder.build().unwrap().with_deadline(Duration::MAX);
@@ -263,7 +263,7 @@ async fn the_longest_duration_is_taken_everywhere() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_cut_does_not_lead_back_to_the_endpoint_that_was_left() {
+async fn disconnected_watch_does_not_return_to_a_failed_endpoint() {
     let synced =
         Reply::Stream { chunks: vec!["{\"type\":\"synced\",\"revision\":1}\n".into()], then: Then::Cut };
     let dying = Fake::start(in_turn(vec![synced, Reply::Cut])).await;

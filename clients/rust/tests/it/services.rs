@@ -56,7 +56,7 @@ fn quick() -> Instance {
 }
 
 #[tokio::test]
-async fn a_registration_is_renewed_and_taken_back() {
+async fn registration_is_renewed_and_deregistered() {
     let server = Fake::start(service(|_| renewed("passing", ""))).await;
     let registration = client(&server).service("we/b").register(quick()).await.unwrap();
     registration.set_load(0.254_9);
@@ -74,7 +74,7 @@ async fn a_registration_is_renewed_and_taken_back() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_to_a_registration_is_asked_for_again_under_the_same_key() {
+async fn registration_is_retried_with_the_same_key_after_a_lost_response() {
     let mut first = true;
     let mut script = service(|_| renewed("passing", ""));
     let server =
@@ -89,7 +89,7 @@ async fn a_lost_answer_to_a_registration_is_asked_for_again_under_the_same_key()
 }
 
 #[tokio::test]
-async fn renewals_that_find_nobody_are_tried_again_before_the_end() {
+async fn failed_renewals_are_retried_before_the_registration_expires() {
     // A closed connection, an error and a timeout do not mean that the registration is gone.
     let server = Fake::start(service(|n| match n {
         0 => Reply::Cut,
@@ -109,7 +109,7 @@ async fn renewals_that_find_nobody_are_tried_again_before_the_end() {
 }
 
 #[tokio::test]
-async fn what_is_lost_is_registered_again_with_what_was_said_since() {
+async fn lost_instance_is_registered_again_with_its_latest_state() {
     for (status, code) in [(410, "session_expired"), (404, "instance_not_found")] {
         let server = Fake::start(service(move |n| match n {
             1 => problem(status, code, ""),
@@ -129,7 +129,7 @@ async fn what_is_lost_is_registered_again_with_what_was_said_since() {
 }
 
 #[tokio::test]
-async fn what_somebody_wanted_gone_stays_gone() {
+async fn drained_deregistered_or_replaced_instance_is_not_registered_again() {
     for (first, then, end) in [
         ("passing", problem(404, "instance_not_found", r#","ended":"drained""#), RegistrationEnd::Drained),
         (
@@ -162,7 +162,7 @@ async fn what_somebody_wanted_gone_stays_gone() {
 }
 
 #[tokio::test]
-async fn picks_say_how() {
+async fn pick_options_become_query_parameters() {
     let server = Fake::start(|_: &Request| {
         Reply::json(200, format!(r#"{{"items":[{}],"degraded":false,"revision":3}}"#, instance(1)))
     })
@@ -180,7 +180,7 @@ async fn picks_say_how() {
 }
 
 #[test]
-fn a_watch_adds_up() {
+fn watch_updates_accumulate_into_the_instance_list() {
     let mut seen = Seen::default();
     let mut take = |json: &str| {
         let frame: Frame<api::Instance> = serde_json::from_str(json).unwrap();

@@ -46,7 +46,7 @@ fn renewals(server: &Fake) -> usize {
 }
 
 #[tokio::test]
-async fn it_renews_every_third_of_the_ttl_and_closes() {
+async fn session_renews_every_third_of_its_ttl_and_closes() {
     let server = Fake::start(sessions(renewed)).await;
     let session =
         client(&server.url).session().ttl(Duration::from_millis(900)).name("w").open().await.unwrap();
@@ -67,7 +67,7 @@ async fn it_renews_every_third_of_the_ttl_and_closes() {
 }
 
 #[tokio::test]
-async fn what_is_taken_is_told_once() {
+async fn each_lost_hold_is_reported_once() {
     let mut round = 0;
     let server = Fake::start(sessions(move || {
         round += 1;
@@ -116,7 +116,7 @@ async fn what_is_taken_is_told_once() {
 }
 
 #[tokio::test]
-async fn trouble_suspends_and_the_end_of_validity_is_final() {
+async fn failed_renewals_suspend_a_session_and_its_expiry_is_final() {
     let broken = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&broken);
     let server =
@@ -147,7 +147,7 @@ async fn trouble_suspends_and_the_end_of_validity_is_final() {
 }
 
 #[tokio::test]
-async fn the_server_has_the_last_word() {
+async fn session_is_lost_when_the_server_reports_it_expired() {
     for code in [Code::SessionExpired, Code::SessionNotFound] {
         let server = Fake::start(sessions(move || Reply::problem(code))).await;
         let session = client(&server.url).session().open().await.unwrap();
@@ -156,7 +156,7 @@ async fn the_server_has_the_last_word() {
 }
 
 #[tokio::test]
-async fn validity_counts_from_sending() {
+async fn session_validity_counts_from_sending_the_request() {
     let server = Fake::start(move |_| {
         crate::fake::block_for(Duration::from_millis(250));
         Reply::json(201, format!(r#"{{"id":"{ID}","ttl":"900ms","valid_for":"900ms","revision":1}}"#))
@@ -167,7 +167,7 @@ async fn validity_counts_from_sending() {
 }
 
 #[tokio::test]
-async fn dropping_the_last_handle_closes() {
+async fn dropping_the_last_handle_closes_the_session() {
     let server = Fake::start(sessions(renewed)).await;
     let session = client(&server.url).session().open().await.unwrap();
     let clone = session.clone();

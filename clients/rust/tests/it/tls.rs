@@ -69,7 +69,7 @@ async fn start(authority: &Authority) -> String {
 }
 
 #[tokio::test]
-async fn certificates_both_ways() {
+async fn mutual_tls_verifies_server_and_client() {
     let (ours, foreign) = (Authority::new(), Authority::new());
     let url = start(&ours).await;
     let folder = tempfile::tempdir().unwrap();
@@ -136,7 +136,7 @@ async fn replaced_files_are_loaded_once_they_fit_together() {
 /// Programs may delete these files after reading them, or drop the permission to read them.
 #[test]
 #[ignore = "slow tier: cleanup at shutdown has one second of real time"]
-fn the_end_of_a_runtime_needs_no_files() {
+fn cleanup_at_runtime_shutdown_does_not_reread_certificate_files() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let (of_server, of_client) = (runtime(), runtime());
     let session = format!(r#"{{"id":"{}","ttl":"10m","valid_for":"10m","revision":1}}"#, crate::sessions::ID);

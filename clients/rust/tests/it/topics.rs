@@ -53,7 +53,7 @@ async fn told(messages: &mut Messages, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_stream_goes_on_behind_the_last_message_and_tells_each_once() {
+async fn stream_resumes_after_the_last_message_without_duplicates() {
     let (one, two, three) = (change(1), change(2), change(3));
     let (head, _) = three.split_at(30);
     let server = Fake::start(in_turn(vec![
@@ -93,7 +93,7 @@ fn consume(server: &Fake, max: u32) -> Consume {
 const RECEIVE: &str = "POST /v1/topics/news/subscriptions/mailer/receive";
 
 #[tokio::test]
-async fn what_is_done_is_acknowledged_with_the_next_receive() {
+async fn processed_messages_are_acknowledged_with_the_next_receive() {
     let replies = vec![received(&[1, 2], ""), received(&[], ""), received(&[3], "")];
     let server = Fake::start(in_turn(replies)).await;
     let mut consume = consume(&server, 2);
@@ -113,7 +113,7 @@ async fn what_is_done_is_acknowledged_with_the_next_receive() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again_with_the_same_acknowledgements() {
+async fn receive_is_retried_with_the_same_acks_after_a_lost_response() {
     let replies = vec![received(&[1], ""), Reply::Cut, received(&[2], "")];
     let server = Fake::start(in_turn(replies)).await;
     let mut consume = consume(&server, 1);
@@ -129,7 +129,7 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_acknowledgements() {
 }
 
 #[tokio::test]
-async fn a_receipt_that_came_too_late_is_no_error_and_a_loss_is_told() {
+async fn stale_receipt_is_no_error_and_a_gap_is_reported() {
     let replies = vec![
         received(&[1], r#","gap":{"from":0,"to":7}"#),
         Reply::problem(Code::ReceiptStale),
@@ -147,7 +147,7 @@ async fn a_receipt_that_came_too_late_is_no_error_and_a_loss_is_told() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_not_the_one_is_told_so() {
+async fn busy_subscription_is_reported_without_a_retry() {
     let server = Fake::start(in_turn(vec![Reply::problem(Code::SubscriptionBusy)])).await;
     let error = consume(&server, 1).next().await.unwrap_err();
     assert_eq!(error.code(), Some(Code::SubscriptionBusy));
@@ -155,7 +155,7 @@ async fn a_consumer_that_is_not_the_one_is_told_so() {
 }
 
 #[tokio::test]
-async fn what_is_done_outlasts_a_dropped_call_and_a_dropped_consumer() {
+async fn pending_acks_survive_a_dropped_call_and_a_dropped_consumer() {
     let server = Fake::start(
         |request| if request.target.contains("acks=") { Reply::Hang } else { received(&[1], "") },
     )

@@ -57,7 +57,7 @@ async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_cut_in_the_middle_of_a_frame_costs_nothing() {
+async fn disconnect_within_a_frame_loses_no_event() {
     let (three, four) = (change(3), change(4));
     let (head, _) = four.split_at(20);
     let server = Fake::start(in_turn(vec![
@@ -89,7 +89,7 @@ async fn frames_may_come_in_any_pieces() {
 }
 
 #[tokio::test]
-async fn silence_counts_as_a_cut() {
+async fn silent_stream_is_reconnected() {
     let three = change(3);
     let server = Fake::start(in_turn(vec![stream(&[&three], Then::Silence)])).await;
     let other =
@@ -102,7 +102,7 @@ async fn silence_counts_as_a_cut() {
 }
 
 #[tokio::test]
-async fn half_a_snapshot_is_started_anew() {
+async fn interrupted_snapshot_is_restarted() {
     let chunk = |key: &str, more: &str| {
         format!(
             r#"{{"type":"snapshot","revision":5,"items":[{{"key":"{key}","create_revision":1,"mod_revision":1,"version":1}}]{more}}}"#
@@ -133,7 +133,7 @@ async fn half_a_snapshot_is_started_anew() {
 }
 
 #[tokio::test]
-async fn gap_lagged_and_bye_are_told_and_survived() {
+async fn watch_reports_gap_lagged_and_bye_and_continues() {
     let server = Fake::start(in_turn(vec![
         stream(
             &[
@@ -158,7 +158,7 @@ async fn gap_lagged_and_bye_are_told_and_survived() {
 }
 
 #[tokio::test]
-async fn a_refusal_ends_the_watch_and_trouble_does_not() {
+async fn rejection_ends_the_watch_but_a_transient_error_does_not() {
     let server = Fake::start(|_| Reply::problem(Code::Compacted)).await;
     let mut watch = client(&[&server.url]).kv().watch("a").error_on_gap().after(2);
     let error = watch.next().await.unwrap().unwrap_err();
@@ -181,7 +181,7 @@ async fn a_refusal_ends_the_watch_and_trouble_does_not() {
 }
 
 #[tokio::test]
-async fn a_watch_that_never_stood_gives_up() {
+async fn watch_that_never_connects_fails_as_unreachable() {
     let dead = crate::fake::nobody();
     let mut watch = client(&[&dead]).kv().watch("a").from_now();
     loop {

@@ -64,7 +64,7 @@ fn keys(server: &Fake) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again_under_the_same_key() {
+async fn receive_is_retried_with_the_same_key_after_a_lost_response() {
     let server = Fake::start(queue(vec![Reply::Cut, received("")], || settled(true))).await;
     let dead = nobody();
     let job = one_job(&client(&[&server.url, &dead])).await;
@@ -77,7 +77,7 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_key() {
 }
 
 #[tokio::test]
-async fn a_wait_goes_on_until_there_is_something() {
+async fn receive_polls_until_a_message_arrives() {
     let server = Fake::start(queue(
         vec![nothing(), Reply::problem(Code::ShuttingDown), nothing(), received("")],
         || settled(true),
@@ -92,7 +92,7 @@ async fn a_wait_goes_on_until_there_is_something() {
 }
 
 #[tokio::test]
-async fn a_wait_that_is_over_is_no_error() {
+async fn receive_that_times_out_is_no_error() {
     let server = Fake::start(queue(Vec::new(), || settled(true))).await;
     let client = client(&[&server.url]);
     assert!(client.queue("mail").receive().await.unwrap().is_empty());
@@ -101,7 +101,7 @@ async fn a_wait_that_is_over_is_no_error() {
 }
 
 #[tokio::test]
-async fn a_delivery_is_renewed_by_what_the_queue_gives_it() {
+async fn delivery_is_renewed_by_the_queues_visibility_timeout() {
     let server = Fake::start(queue(vec![received(THREE_SECONDS)], || settled(true))).await;
     let job = one_job(&client(&[&server.url])).await;
     // The queue's visibility timeout is three seconds. Assuming the default of 30 seconds would renew too late.
@@ -110,7 +110,7 @@ async fn a_delivery_is_renewed_by_what_the_queue_gives_it() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_is_settled_or_let_go_is_renewed_no_more() {
+async fn settled_or_dropped_delivery_is_no_longer_renewed() {
     let server =
         Fake::start(queue(vec![received(THREE_SECONDS), received(THREE_SECONDS)], || settled(true))).await;
     let client = client(&[&server.url]);
@@ -123,7 +123,7 @@ async fn a_delivery_that_is_settled_or_let_go_is_renewed_no_more() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_is_somebody_elses_is_lost() {
+async fn delivery_with_a_stale_receipt_is_lost() {
     let stale: [fn() -> Reply; 2] = [|| Reply::problem(Code::ReceiptStale), || settled(false)];
     for renew in stale {
         let server = Fake::start(queue(vec![received(THREE_SECONDS)], renew)).await;
@@ -142,7 +142,7 @@ async fn a_delivery_that_cannot_be_renewed_is_lost_in_time() {
 }
 
 #[tokio::test]
-async fn a_delivery_of_a_session_lives_with_that() {
+async fn delivery_attached_to_a_session_needs_no_renewal() {
     let server =
         Fake::start(queue(vec![received(r#","session":"7587d8aa00000001""#)], || settled(true))).await;
     let session = "7587d8aa00000001".parse().unwrap();
@@ -155,7 +155,7 @@ async fn a_delivery_of_a_session_lives_with_that() {
 }
 
 #[tokio::test]
-async fn a_repeated_answer_is_renewed_before_it_is_believed() {
+async fn replayed_delivery_is_renewed_before_it_is_returned() {
     for (ok, jobs) in [(true, 1), (false, 0)] {
         let repeated = received(THREE_SECONDS).header("idempotency-replayed", "true");
         let server = Fake::start(queue(vec![repeated], move || settled(ok))).await;
@@ -165,7 +165,7 @@ async fn a_repeated_answer_is_renewed_before_it_is_believed() {
 }
 
 #[tokio::test]
-async fn a_late_delivery_is_renewed_first_unless_the_server_tells_how_long_it_waited() {
+async fn late_delivery_is_renewed_first_unless_the_server_reports_its_validity() {
     for (answer, requests) in
         [(received(THREE_SECONDS).header("coracle-waited", "19s"), 1), (received(THREE_SECONDS), 2)]
     {

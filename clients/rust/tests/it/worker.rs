@@ -90,7 +90,7 @@ async fn a_cancelled_handler_requeues_its_message_uncounted() {
 }
 
 #[tokio::test]
-async fn no_concurrency_is_an_error() {
+async fn zero_concurrency_is_an_error() {
     let (_fake, queue) = one_message(denied).await;
     let stopped = queue.worker().concurrency(0).run(async |_| Ok::<_, Error>(())).await;
     assert!(matches!(stopped, Err(Error::Invalid(_))), "{stopped:?}");

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes() {
+    fn frame_encoding_matches_golden_bytes() {
         let mut out = Vec::new();
         put_frame(&mut out, FrameKind::Forward, 0x0102, |out| out.extend_from_slice(b"hi")).unwrap();
         assert_eq!(out, [11, 0, 0, 0, 20, 2, 1, 0, 0, 0, 0, 0, 0, b'h', b'i']);
@@ -329,7 +329,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_anywhere_is_an_error_or_a_clean_end(bodies in bodies(), cut in any::<prop::sample::Index>()) {
+        fn truncated_stream_is_an_error_or_a_clean_end(bodies in bodies(), cut in any::<prop::sample::Index>()) {
             let mut out = Vec::new();
             let mut ends = vec![0];
             for (id, body) in &bodies {

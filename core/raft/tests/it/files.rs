@@ -45,7 +45,7 @@ fn step(files: &dyn FileSystem, root: &Path, seed: u64) -> std::io::Result<()> {
 }
 
 #[test]
-fn it_does_as_the_real_one_and_keeps_what_is_synced() {
+fn simulated_disk_matches_the_real_one_and_keeps_synced_data() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new(1));
     let root = dir.path();
     disk.create_dir(root).unwrap();
@@ -68,7 +68,7 @@ fn it_does_as_the_real_one_and_keeps_what_is_synced() {
 }
 
 #[test]
-fn holes_take_no_room_and_an_open_file_keeps_its_own() {
+fn holes_use_no_space_and_a_removed_file_uses_space_until_closed() {
     let (disk, file) = disk_with_file();
     assert_eq!(disk.space("/d".as_ref()), None);
     let size = (1 << 30) + 4096;
@@ -84,7 +84,7 @@ fn holes_take_no_room_and_an_open_file_keeps_its_own() {
 }
 
 #[test]
-fn what_a_sync_has_lost_is_only_in_a_copy() {
+fn data_lost_by_a_failed_sync_survives_only_in_a_disk_copy() {
     let (disk, file) = disk_with_file();
     file.write_at(&[b"ab"], 0).unwrap();
     disk.fail(Operation::Sync, 0, ErrorKind::Other);
@@ -99,7 +99,7 @@ fn what_a_sync_has_lost_is_only_in_a_copy() {
 }
 
 #[test]
-fn redb_works_on_it_unless_reads_fail() {
+fn redb_works_on_the_simulated_disk_unless_reads_fail() {
     let (disk, _) = disk_with_file();
     let real = tempfile::tempdir().unwrap();
     let open =

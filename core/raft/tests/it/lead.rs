@@ -160,7 +160,7 @@ async fn pair() -> Pair {
 /// openraft counts the late response toward the read's round: it commits the entry, and the one-way commit
 /// notification counts as acknowledged. But a successor may have been elected and have written in the meantime.
 #[tokio::test]
-async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
+async fn response_to_an_earlier_heartbeat_does_not_confirm_a_read() {
     let Pair { node, mood, ignored, .. } = &pair().await;
     mood.send_replace(Mood::Listens);
     let write = tokio::spawn({

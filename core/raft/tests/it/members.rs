@@ -40,7 +40,7 @@ async fn stopped(node: &Node) -> String {
 
 /// Only the third node has the acknowledged writes: the second was down, and the first has lost its disk.
 #[tokio::test]
-async fn who_lost_its_disk_does_not_vote_acknowledged_writes_away() {
+async fn member_that_lost_its_disk_cannot_elect_a_leader_without_acknowledged_writes() {
     let mut cluster = Cluster::start(3).await;
     for n in 0..3 {
         told(cluster.node(n), &[1, 2, 3]).await;
@@ -63,7 +63,7 @@ async fn who_lost_its_disk_does_not_vote_acknowledged_writes_away() {
 
 /// A majority that lacks the acknowledged writes cannot detect that. The node that has them must keep them.
 #[tokio::test]
-async fn what_was_applied_is_never_cut() {
+async fn applied_entries_are_never_truncated() {
     let mut cluster = Cluster::start_some(3, 0).await;
     cluster.restart(0).await;
     cluster.restart(2).await;
@@ -94,7 +94,7 @@ async fn what_was_applied_is_never_cut() {
 
 /// A single node would permanently lose its majority if a second voter were added that never starts.
 #[tokio::test]
-async fn only_who_answers_becomes_a_voter() {
+async fn unreachable_learner_cannot_be_promoted() {
     let mut cluster = Cluster::start(1).await;
     write(cluster.node(0), "a").await;
     let absent = Member::new("n2", addresses(1)[0].to_string(), "http://n2");
@@ -106,7 +106,7 @@ async fn only_who_answers_becomes_a_voter() {
 
 /// Another voter has died so recently that no node has noticed yet.
 #[tokio::test]
-async fn a_removal_asks_at_that_moment_who_is_left() {
+async fn removal_probes_the_remaining_voters_and_keeps_quorum() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -119,7 +119,7 @@ async fn a_removal_asks_at_that_moment_who_is_left() {
 
 /// An incomplete change would leave one member too many or too few.
 #[tokio::test]
-async fn a_change_ends_though_its_caller_goes_away() {
+async fn membership_change_completes_after_its_caller_disconnects() {
     let mut cluster = Cluster::start(5).await;
     for id in [5, 4] {
         let target = (id % 3) as usize;
@@ -140,7 +140,7 @@ async fn a_change_ends_though_its_caller_goes_away() {
 
 /// The other members know only its old address.
 #[tokio::test]
-async fn a_member_that_has_moved_is_found() {
+async fn member_is_reached_after_its_address_changes() {
     let mut cluster = Cluster::start(3).await;
     write(cluster.node(0), "a").await;
     for moved in [1, cluster.leader().await] {
@@ -159,7 +159,7 @@ async fn a_member_that_has_moved_is_found() {
 
 /// Certificates contain host names, but a node without an advertised address knows only its IP address.
 #[tokio::test]
-async fn the_name_of_a_machine_stays() {
+async fn recorded_host_name_is_not_replaced_by_an_ip_address() {
     let address = addresses(1)[0];
     let named = Member::new("n1", format!("machine-1:{}", address.port()), "http://n1");
     let data = TempDir::new().unwrap();
@@ -180,7 +180,7 @@ async fn the_name_of_a_machine_stays() {
 }
 
 #[tokio::test]
-async fn a_cluster_whose_members_have_all_moved_comes_back() {
+async fn cluster_recovers_after_all_addresses_change() {
     let mut cluster = Cluster::start(3).await;
     write(cluster.node(0), "a").await;
     cluster.stop_all().await;
@@ -200,7 +200,7 @@ async fn a_cluster_whose_members_have_all_moved_comes_back() {
 
 /// A joining node that is killed before it writes its identity asks to join again.
 #[tokio::test]
-async fn who_joins_gets_one_id_and_votes_by_itself() {
+async fn joining_node_gets_one_id_and_is_promoted_automatically() {
     let mut cluster = Cluster::start(1).await;
     write(cluster.node(0), "a").await;
     let data = TempDir::new().unwrap();
@@ -226,7 +226,7 @@ async fn who_joins_gets_one_id_and_votes_by_itself() {
 
 /// Two of three nodes are permanently lost. The third one's data becomes a new cluster, which is separate from the old.
 #[tokio::test]
-async fn what_one_member_holds_becomes_a_cluster_of_one() {
+async fn one_members_data_is_recovered_as_a_single_node_cluster() {
     let mut cluster = Cluster::start(3).await;
     write(cluster.node(0), "a").await;
     cluster.node(2).read_barrier(soon()).await.unwrap();
@@ -259,7 +259,7 @@ async fn what_one_member_holds_becomes_a_cluster_of_one() {
 
 /// Regression test: the last initial member mistook its bootstrap list for an attempt to grow, and refused to start.
 #[tokio::test]
-async fn the_last_founder_starts_with_the_list_of_all() {
+async fn last_initial_member_restarts_with_the_original_bootstrap_list() {
     let mut cluster = Cluster::start(2).await;
     let last = cluster.leader().await;
     write(cluster.node(last), "a").await;

@@ -33,7 +33,7 @@ pub fn addresses(count: usize) -> Vec<SocketAddr> {
 /// Each initial member writes the first log entry itself, when it knows only its own client URL. The entry must still
 /// be identical everywhere, because Raft never reconciles different entries with the same log ID.
 #[tokio::test]
-async fn founders_learn_where_each_other_serves_clients() {
+async fn initial_members_learn_each_others_client_urls() {
     let mut cluster = Cluster::start(3).await;
     let deadline = soon();
     loop {
@@ -163,7 +163,7 @@ pub fn value(node: &Node, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn one_node_writes_reads_and_remembers() {
+async fn single_node_keeps_its_writes_across_a_restart() {
     let mut cluster = Cluster::start(1).await;
     let node = cluster.node(0).clone();
     let reply = node.propose(&put("a", "1"), soon()).await.unwrap();
@@ -181,7 +181,7 @@ async fn one_node_writes_reads_and_remembers() {
 }
 
 #[tokio::test]
-async fn every_node_takes_writes_and_reads_what_any_other_acknowledged() {
+async fn every_node_accepts_writes_and_reads_all_acknowledged_ones() {
     let mut cluster = Cluster::start(3).await;
     cluster.leader().await;
     for round in 0..30 {
@@ -203,7 +203,7 @@ async fn every_node_takes_writes_and_reads_what_any_other_acknowledged() {
 
 /// The change that the reply named was applied, so the error must not claim that there was no effect.
 #[tokio::test]
-async fn a_node_that_lags_does_not_say_that_nothing_happened() {
+async fn lagging_node_reports_an_unknown_effect() {
     let mut cluster = Cluster::start(1).await;
     let reply = cluster.node(0).propose(&put("a", "1"), soon()).await.unwrap();
     let next = Revision(reply.revision.0 + 1);
@@ -214,7 +214,7 @@ async fn a_node_that_lags_does_not_say_that_nothing_happened() {
 }
 
 #[tokio::test]
-async fn another_leads_when_the_leader_stops_and_the_stopped_one_catches_up() {
+async fn stopped_leader_is_replaced_and_catches_up_after_a_restart() {
     let mut cluster = Cluster::start(3).await;
     let first = cluster.leader().await;
     cluster.node(first).propose(&put("a", "1"), soon()).await.unwrap();
@@ -248,7 +248,7 @@ fn open(id: u64, ttl_ms: u64) -> Command {
 }
 
 #[tokio::test]
-async fn a_session_lives_while_it_is_renewed_and_its_keys_go_with_it() {
+async fn session_lasts_while_renewed_and_its_expiry_deletes_its_keys() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.node((leader + 1) % 3).clone();
@@ -274,7 +274,7 @@ async fn a_session_lives_while_it_is_renewed_and_its_keys_go_with_it() {
 }
 
 #[tokio::test]
-async fn a_retry_through_another_node_answers_the_first_reply() {
+async fn retry_through_another_node_returns_the_first_reply() {
     let mut cluster = Cluster::start(3).await;
     cluster.leader().await;
     let mut once = put("a", "1");
@@ -385,7 +385,7 @@ async fn a_panic_while_applying_stops_the_node() {
 
 /// An initial member that has not started yet is assumed not to run an older version.
 #[tokio::test]
-async fn a_new_cluster_begins_by_the_newest_rules_before_its_last_member_comes() {
+async fn new_cluster_starts_at_the_newest_level_before_its_last_member_starts() {
     let mut cluster = Cluster::start_some(3, 2).await;
     let leader = cluster.leader().await;
     cluster.node(leader).propose(&put("a", "1"), soon()).await.unwrap();
@@ -398,7 +398,7 @@ async fn a_new_cluster_begins_by_the_newest_rules_before_its_last_member_comes()
 
 /// Every node replays its log at startup, so an entry that panics used to make the cluster unrecoverable.
 #[tokio::test]
-async fn an_entry_that_panics_is_refused_if_asked_for_and_all_else_is_there() {
+async fn panicking_entry_can_be_skipped_without_losing_other_data() {
     let mut cluster = Cluster::start(3).await;
     cluster.stop_all().await;
     let start = |cluster: &Cluster, n: usize, refuse: &[u64]| {
@@ -433,7 +433,7 @@ async fn an_entry_that_panics_is_refused_if_asked_for_and_all_else_is_there() {
 }
 
 #[tokio::test]
-async fn directories_that_are_not_ours_are_refused() {
+async fn foreign_data_directories_are_rejected() {
     let at = addresses(2);
     let members = members(&at);
     let found = |token: &str| StartMode::Bootstrap { members: members.clone(), token: token.into() };

@@ -121,7 +121,7 @@ async fn write(node: &Node, checkpoints: u64) {
 
 /// Regression test: the log was purged past a snapshot in transit, so the member needed one snapshot after another.
 #[tokio::test]
-async fn the_log_is_kept_for_whoever_is_sent_a_snapshot() {
+async fn log_is_retained_for_a_member_that_is_receiving_a_snapshot() {
     let (ours, theirs) = (listen().await, listen().await);
     let member = |name: &str, at: &tokio::net::TcpListener| {
         let peer = at.local_addr().unwrap().to_string();

@@ -29,7 +29,7 @@ async fn started(data: &TempDir, founding_quota: u64, flag_values: PartialSettin
 }
 
 #[tokio::test]
-async fn memory_decides_once_and_a_flag_whenever_it_is_given() {
+async fn memory_sets_the_quota_only_at_bootstrap_and_flags_apply_at_every_start() {
     let data = TempDir::new().unwrap();
     let initial_settings = Settings { quota_bytes: 1 << 20, ..Settings::default_at(FeatureLevel::NEWEST) };
     assert_eq!(started(&data, 1 << 20, PartialSettings::default()).await, initial_settings);

@@ -116,7 +116,7 @@ fn refuse(node: &Node, bytes: &[u8], what: &str) -> Error {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused_whatever_byte_it_is() {
+fn snapshot_with_any_corrupt_byte_is_rejected() {
     let sender = Node::with(&sample(60), &at(70));
     let good = bytes_of(&sender.spool.build(&sender.checkpoint, None).unwrap());
     let node = Node::new();
@@ -141,7 +141,7 @@ fn a_damaged_snapshot_is_refused_whatever_byte_it_is() {
 }
 
 #[test]
-fn a_snapshot_of_another_format_is_refused_as_such() {
+fn unknown_snapshot_format_is_rejected_with_a_format_error() {
     let sender = Node::with(&sample(2), &at(70));
     let mut bytes = bytes_of(&sender.spool.build(&sender.checkpoint, None).unwrap());
     bytes[8] = 3;
@@ -209,7 +209,7 @@ fn an_installation_that_fails_changes_nothing() {
 }
 
 #[test]
-fn a_snapshot_is_shared_until_it_is_too_old_and_goes_with_its_last_user() {
+fn snapshot_is_shared_until_too_old_and_deleted_after_its_last_use() {
     let node = Node::with(&sample(5), &at(10));
     let first = node.spool.build(&node.checkpoint, None).unwrap();
     let exists = |snapshot: &Path| snapshot.exists();
@@ -262,7 +262,7 @@ proptest! {
 
     /// Arbitrary rows, with sizes around the chunk size, arrive unchanged.
     #[test]
-    fn any_rows_arrive(
+    fn arbitrary_rows_round_trip_through_a_snapshot(
         rows in prop::collection::btree_map(
             (prop::sample::select(Table::ALL.to_vec()), prop::collection::vec(any::<u8>(), 0..40)),
             prop_oneof![

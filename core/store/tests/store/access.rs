@@ -136,7 +136,7 @@ proptest! {
     #![proptest_config(runs(512))]
 
     #[test]
-    fn names_are_allowed_if_each_of_them_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
+    fn name_set_is_allowed_only_if_each_name_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
         let (rights, universe) = (Rights::from_roles(&roles.iter().collect::<Vec<_>>()), universe());
         for (names, verb) in asked.iter().zip([Verb::Read, Verb::Write].into_iter().cycle()) {
             let mut each = universe.iter().filter(|key| has(names, key));
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_are_judged_and_counted_by_the_rules_of_their_revision(steps in vec(step(), 0..40)) {
+    fn entries_are_authorized_and_counted_by_the_rules_at_their_revision(steps in vec(step(), 0..40)) {
         let (mut store, mut roles) = (closed(FeatureLevel::NEWEST).0, [Role::default(), Role::default()]);
         let set = |which: usize, role| AuthChange::Role { name: which.to_string().into(), role, precondition: Precondition::None };
         for step in steps {
@@ -187,7 +187,7 @@ proptest! {
 
 /// Regression test: each principal had its own copy of the rights, of up to several megabytes.
 #[test]
-fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
+fn principals_with_the_same_roles_share_rights_until_the_last_is_removed() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let mut change = |change| {
         apply(&mut store, Principal::cluster(), Action::Auth(vec![change])).unwrap();
@@ -204,7 +204,7 @@ fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
 }
 
 #[test]
-fn below_its_level_nobody_closes_a_cluster() {
+fn authentication_cannot_be_enabled_below_its_feature_level() {
     assert_eq!(closed(FeatureLevel::ETCD_API).1, Err(Rejection::Malformed));
 }
 
@@ -264,7 +264,7 @@ fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
 }
 
 #[test]
-fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
+fn user_keeps_its_newest_logins_and_cannot_log_in_with_an_old_password() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let password = password();
     apply(&mut store, Principal::cluster(), Action::Auth(vec![user("ann", &[], Some(password))])).unwrap();
@@ -281,7 +281,7 @@ fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
 }
 
 #[test]
-fn an_administrator_with_only_a_certificate_counts_once_it_has_asked() {
+fn certificate_only_admin_counts_as_an_admin_only_in_its_own_requests() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let mut apply_auth =
         |who: &str, change| apply(&mut store, Principal::user(who), Action::Auth(vec![change]));

@@ -347,7 +347,7 @@ proptest! {
     #![proptest_config(runs(60))]
 
     #[test]
-    fn answers_and_revisions_are_those_of_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
+    fn etcd_responses_and_revisions_agree_with_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
         let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: false });
         for (command, then) in asks {
             let (expected, reply) = (model.ask(&command), node.ask(command.clone()));
@@ -370,7 +370,7 @@ proptest! {
 }
 
 #[test]
-fn nothing_of_a_lease_takes_a_revision_or_changes_the_hash() {
+fn lease_operations_change_neither_revision_nor_hash() {
     let (mut node, id) = (Node::new(), SessionId(7));
     let before = (node.store.revision(), node.store.hash());
     node.ask(EtcdCommand::Grant(id, Millis(2_000))).result.unwrap();
@@ -388,7 +388,7 @@ fn nothing_of_a_lease_takes_a_revision_or_changes_the_hash() {
 }
 
 #[test]
-fn the_expiry_of_a_lease_spares_the_next_one_with_its_id() {
+fn lease_expiry_does_not_affect_a_new_lease_with_the_same_id() {
     let (mut node, id) = (Node::new(), SessionId(7));
     node.ask(EtcdCommand::Grant(id, Millis(2_000)));
     let late = Expiry { session: id, generation: node.store.session(id).unwrap().generation };
@@ -400,7 +400,7 @@ fn the_expiry_of_a_lease_spares_the_next_one_with_its_id() {
 }
 
 #[test]
-fn a_leap_only_raises_the_revision_and_ends_the_history() {
+fn revision_bump_only_raises_the_revision_and_compacts_the_history() {
     let mut node = Node::new();
     assert_eq!(node.store.changes_after(Revision(0)).unwrap().count(), 1, "one step is an empty change");
     node.step(put("a", b"1", None));
@@ -422,7 +422,7 @@ fn a_leap_only_raises_the_revision_and_ends_the_history() {
 }
 
 #[test]
-fn a_huge_delete_is_one_revision_whose_change_and_answer_are_not_kept() {
+fn huge_delete_is_one_revision_whose_change_and_reply_are_not_stored() {
     let (mut node, value) = (Node::new(), vec![0xff; 1 << 20]);
     let count = (CHANGE_BYTES >> 20) as u64 + 1;
     for number in 0..count {
@@ -439,7 +439,7 @@ fn a_huge_delete_is_one_revision_whose_change_and_answer_are_not_kept() {
 }
 
 #[test]
-fn below_its_level_and_beyond_the_keys_nothing_is_done() {
+fn etcd_commands_are_rejected_below_their_level_and_outside_plain_keys() {
     let mut node = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
     assert_eq!(node.step(put("a", b"1", None)).result, Err(Rejection::Malformed));
     let sessions = EtcdKeyRange::Range(coracle_store::session::key(SessionId(0)), None);

@@ -274,7 +274,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(128))]
 
     #[test]
-    fn the_store_is_the_model(entries in entries(40), ranges in prop::collection::vec(range(), 8)) {
+    fn store_agrees_with_the_model(entries in entries(40), ranges in prop::collection::vec(range(), 8)) {
         let (mut store, mut model) = (store(), Model::new());
         let mut time = Timestamp(0);
         for Entry { pass, command } in &entries {
@@ -336,7 +336,7 @@ store.check_invariants().unwrap();
     /// While the disk is full, no delta can be written. Keys that are put and deleted during that time need no space on
     /// it.
     #[test]
-    fn what_could_not_be_written_goes_with_the_next(entries in entries(40), every in 1..4_usize, tries in 1..5_usize) {
+    fn failed_delta_is_merged_into_the_next_checkpoint(entries in entries(40), every in 1..4_usize, tries in 1..5_usize) {
         let mut store = store();
         let mut disk = Disk::new();
         let mut unwritten: Option<Delta> = None;
@@ -367,7 +367,7 @@ store.check_invariants().unwrap();
     }
 
     #[test]
-    fn any_bytes_give_a_reply(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn arbitrary_command_bytes_get_a_reply(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let mut store = store();
         let hash = store.hash();
         let reply = store.apply(Timestamp(1), &bytes);
@@ -376,7 +376,7 @@ store.check_invariants().unwrap();
 }
 
 #[test]
-fn a_damaged_row_is_found() {
+fn damaged_row_is_detected() {
     let mut store = store();
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     for _ in 0..50 {

@@ -62,7 +62,7 @@ fn others(store: &mut Store, at: u64) {
 }
 
 #[test]
-fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
+fn idempotency_key_is_replayed_for_an_hour_and_then_rejected_or_treated_as_new() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     let keys = ["by hand".to_owned(), timed(BEGIN, 1)];
@@ -100,7 +100,7 @@ fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
 
 /// Regression test: log time follows the leader's clock, so a clock jump evicted all records and a retry applied twice.
 #[test]
-fn a_leap_of_the_clock_forgets_nothing() {
+fn clock_jump_evicts_no_stored_reply() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     assert!(!ask(&mut store, BEGIN, "paid", put(b"1", false)).replayed);
@@ -114,7 +114,7 @@ fn a_leap_of_the_clock_forgets_nothing() {
 /// Regression test: other clients' writes and long replies evicted a key within seconds.
 #[test]
 #[ignore = "slow tier: stores thousands of replies"]
-fn neither_many_others_nor_their_long_answers_push_a_key_out() {
+fn many_or_large_other_replies_do_not_evict_an_idempotency_key() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     let long = vec![b'v'; 1024 * 1024];
@@ -145,7 +145,7 @@ fn neither_many_others_nor_their_long_answers_push_a_key_out() {
 }
 
 #[test]
-fn the_oldest_go_for_want_of_room_and_are_refused() {
+fn full_cache_evicts_the_oldest_replies_and_rejects_their_retries() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let action = Action::Configure(Settings { quota_bytes: 1, ..Settings::default() });
     let principal = Principal("ann".into());
@@ -164,7 +164,7 @@ fn the_oldest_go_for_want_of_room_and_are_refused() {
 }
 
 #[test]
-fn what_a_former_level_remembered_is_known_when_it_has_risen() {
+fn legacy_replies_are_replayed_after_the_level_is_raised() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::FIRST);
     let first = ask(&mut store, BEGIN, &timed(BEGIN, 1), put(b"1", false));
     let mut disk = BTreeMap::new();

@@ -11,7 +11,7 @@ proptest! {
 
     /// Some of the entries are retries, which have a different trace context than their first attempt.
     #[test]
-    fn replicas_that_know_of_traces_and_others_have_one_state(entries in entries(80), level in 1..=FeatureLevel::NEWEST.0) {
+    fn trace_context_does_not_affect_the_replicated_state(entries in entries(80), level in 1..=FeatureLevel::NEWEST.0) {
         let [mut plain, mut traced] = [(); 2].map(|()| Store::new(Box::new(NoProgram), FeatureLevel(level)));
         let mut now = 0;
         for (number, entry) in (0..).zip(entries) {

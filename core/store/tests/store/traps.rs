@@ -42,7 +42,7 @@ fn transaction(then: Vec<Operation>) -> Action {
 }
 
 #[test]
-fn a_session_holds_so_much_and_no_more() {
+fn holds_per_session_are_limited() {
     let mut store = store();
     apply(&mut store, Action::One(open(1)));
     let held = |number: usize| put(kv(&format!("{number:05}")), Attach::Session(SessionId(1)));
@@ -63,7 +63,7 @@ fn a_session_holds_so_much_and_no_more() {
 }
 
 #[test]
-fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
+fn mass_expiry_runs_in_batches_and_never_splits_a_session() {
     let mut store = store();
     let many = EXPIRE_BATCH as u64 + 50;
     for id in 1..=many {
@@ -97,7 +97,7 @@ fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
 }
 
 #[test]
-fn a_range_delete_and_a_compaction_go_in_slices() {
+fn range_delete_and_compaction_run_in_batches() {
     let mut store = store();
     let many = DELETE_BATCH + 5;
     for number in 0..many {
@@ -129,7 +129,7 @@ fn a_range_delete_and_a_compaction_go_in_slices() {
 
 /// A larger transaction would block all other entries, and applying only a part of it would break atomicity.
 #[test]
-fn a_transaction_deletes_so_many_keys_or_none() {
+fn transaction_above_the_delete_limit_deletes_nothing() {
     let mut store = store();
     let part = TRANSACTION_KEYS / 2;
     for folder in ["a", "b", "c"] {
@@ -147,7 +147,7 @@ fn a_transaction_deletes_so_many_keys_or_none() {
 }
 
 #[test]
-fn a_transaction_has_so_many_operations_and_no_more() {
+fn operations_per_transaction_are_limited() {
     let mut store = store();
     let puts = |count: usize| (0..count).map(|number| put(kv(&number.to_string()), Attach::None)).collect();
     assert!(apply(&mut store, transaction(puts(OPERATIONS))).result.is_ok());
@@ -156,7 +156,7 @@ fn a_transaction_has_so_many_operations_and_no_more() {
 }
 
 #[test]
-fn keys_of_other_families_are_out_of_reach() {
+fn plain_operations_reject_keys_of_other_resource_types() {
     let mut store = store();
     apply(&mut store, Action::One(open(1)));
     let hash = store.hash();
@@ -182,7 +182,7 @@ fn keys_of_other_families_are_out_of_reach() {
 }
 
 #[test]
-fn large_histories_are_cut_into_chunks_that_go_one_by_one() {
+fn large_history_is_stored_in_chunks_that_are_compacted_one_by_one() {
     let mut store = store();
     let large = |number: u64| {
         Action::One(Operation::Put(Put {
@@ -229,7 +229,7 @@ fn large_histories_are_cut_into_chunks_that_go_one_by_one() {
 
 /// Long-running work on a delta gives the thread a chance to yield after each item.
 #[test]
-fn the_rows_of_a_delta_are_found_and_let_go_in_turns() {
+fn listing_and_discarding_a_delta_yield_after_each_item() {
     const CHANGES: usize = 1_000;
     let mut store = store();
     for _ in 0..CHANGES {
@@ -245,7 +245,7 @@ fn the_rows_of_a_delta_are_found_and_let_go_in_turns() {
 
 /// Regression test: after a compaction ended inside an indexed block, a historical list omitted keys changed earlier.
 #[test]
-fn the_past_is_whole_after_a_compaction_to_any_revision() {
+fn retained_history_is_complete_after_compaction_to_any_revision() {
     for target in 1..60 {
         let mut store = store();
         for number in 0..60 {

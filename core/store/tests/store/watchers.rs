@@ -63,7 +63,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(256))]
 
     #[test]
-    fn found_are_those_that_select_an_event(
+    fn event_wakes_exactly_the_watchers_that_select_it(
         selections in vec((selection(), any::<bool>()), 0..20),
         events in vec(event(), 1..5),
     ) {

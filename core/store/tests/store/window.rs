@@ -228,7 +228,7 @@ fn a_compaction_between_two_reads_is_reported_although_the_rows_are_loaded() {
 }
 
 #[test]
-fn a_real_panic_is_not_taken_for_a_miss() {
+fn real_panic_is_not_treated_as_a_miss() {
     let payload = std::panic::catch_unwind(|| Miss::catch(|| std::panic::resume_unwind(Box::new(7))).is_ok());
     assert_eq!(payload.unwrap_err().downcast_ref(), Some(&7));
 }

@@ -353,7 +353,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(400))]
 
     #[test]
-    fn a_barrier_is_a_line_and_a_room(config in config(), named in any::<bool>(), steps in steps()) {
+    fn barrier_agrees_with_the_model(config in config(), named in any::<bool>(), steps in steps()) {
         let mut driver = Driver::new();
         let mut members = IDS[..if named { usize::try_from(config.parties).unwrap() } else { 0 }].to_vec();
         members.sort_unstable();

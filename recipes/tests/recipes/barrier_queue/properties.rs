@@ -420,7 +420,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_barrier_queue_is_a_list_of_generations(
+    fn barrier_queue_agrees_with_the_model(
         steps in steps(),
         size in 1..6u64,
         delivery in prop_oneof![3 => Just(DeliveryMode::Work), 1 => Just(DeliveryMode::Own)],

@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_counter_is_a_number(steps in steps()) {
+    fn counter_agrees_with_the_model(steps in steps()) {
         let mut driver = Driver::new();
         let mut model = Model::new();
         for step in steps {

@@ -67,7 +67,7 @@ fn thousands_of_readers_are_granted_step_by_step() {
 }
 
 #[test]
-fn thousands_of_broken_holds_are_over_at_once() {
+fn breaking_thousands_of_holds_takes_effect_immediately() {
     let mut driver = readers();
     driver.expire(&[1]);
     driver.wait(0);
@@ -114,7 +114,7 @@ fn thousands_of_broken_holds_are_over_at_once() {
 
 #[test]
 #[ignore = "slow tier: creates thousands of holders"]
-fn permits_of_thousands_come_back_at_once_when_they_are_broken() {
+fn breaking_thousands_of_holds_frees_their_permits_immediately() {
     let mut driver = Driver::new();
     let acquire = |driver: &mut Driver, id: u64, permits| {
         let acquire = semaphore::Acquire {
@@ -185,7 +185,7 @@ fn keys(driver: &Driver) -> usize {
 }
 
 #[test]
-fn thousands_pass_a_barrier_at_once_and_come_again() {
+fn thousands_of_parties_pass_a_barrier_together_and_can_reenter() {
     let mut driver = Driver::new();
     meeting(&mut driver, barrier::Kind::Cyclic, false);
     let mut described = Vec::new();
@@ -220,7 +220,7 @@ fn thousands_pass_a_barrier_at_once_and_come_again() {
 
 #[test]
 #[ignore = "slow tier: creates thousands of sessions"]
-fn thousands_begin_and_end_together() {
+fn thousands_of_parties_enter_and_leave_a_double_barrier_together() {
     for exact in [true, false] {
         let mut driver = Driver::new();
         meeting(&mut driver, barrier::Kind::Double, exact);
@@ -260,7 +260,7 @@ fn thousands_begin_and_end_together() {
 }
 
 #[test]
-fn what_is_deleted_with_thousands_in_it_can_be_made_again_at_once() {
+fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     let mut driver = Driver::new();
     let run = |driver: &mut Driver, operation| driver.run(&Operation::Latch(operation)).unwrap();
     let create = || {

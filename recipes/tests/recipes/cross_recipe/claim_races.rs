@@ -306,7 +306,7 @@ impl<'r> Run<'r> {
 }
 
 #[test]
-fn a_session_has_its_stake_exactly_while_somebody_wants_it() {
+fn session_keeps_a_claimed_resource_exactly_while_it_has_a_requester() {
     let pairs = EVENTS.into_iter().flat_map(|one| EVENTS.map(|two| (one, two)));
     let orders = pairs.flat_map(|(one, two)| EVENTS.map(|three| [one, two, three]));
     let orders: Vec<_> =
@@ -327,7 +327,7 @@ fn a_session_has_its_stake_exactly_while_somebody_wants_it() {
 }
 
 #[test]
-fn checkpoints_have_the_askers_whenever_they_are_taken() {
+fn checkpoint_at_any_time_preserves_the_requesters() {
     use Event::{AskedByAnother, GivenUp, Released, Repeated};
     let (recipe, events) =
         (locks(), [Event::Granted, GivenUp(1), Repeated, AskedByAnother, Released(A), Released(B)]);
@@ -356,7 +356,7 @@ fn checkpoints_have_the_askers_whenever_they_are_taken() {
 }
 
 #[test]
-fn asking_again_and_again_takes_no_room_and_makes_no_revision() {
+fn repeated_claim_uses_no_space_and_no_revision() {
     let recipe = locks();
     let mut run = Run::begin(&recipe);
     let revision = run.driver.store.revision();
@@ -368,7 +368,7 @@ fn asking_again_and_again_takes_no_room_and_makes_no_revision() {
 }
 
 #[test]
-fn below_its_level_a_step_is_not_understood() {
+fn claim_step_is_rejected_below_its_feature_level() {
     let (claim_requester, stakes) = (Requester { claim: A, request: None }, vec![locks().stake]);
     let claiming = Box::new(ClaimCommand {
         step: ClaimStep::Release,

@@ -116,7 +116,7 @@ fn is_first(driver: &mut Driver, action: Action) -> bool {
 }
 
 #[test]
-fn a_message_is_with_one_receiver_or_done() {
+fn message_has_one_receiver_or_is_settled_in_every_ordering() {
     use Event::{Acknowledged, AskedByAnother, GivenUp, Renewed, Repeated, SessionClosed, TimedOut};
     let events = [GivenUp, Repeated, Renewed, TimedOut, SessionClosed, Acknowledged, AskedByAnother];
     let pairs = events.into_iter().flat_map(|one| events.map(|two| (one, two)));

@@ -147,7 +147,7 @@ fn enter(barrier: &str) -> Operation {
 
 /// When the store is full, every recipe can still release what it holds, which frees space again.
 #[test]
-fn quota_full_then_ack() {
+fn every_recipe_can_release_at_a_full_quota() {
     let mut driver = Driver::new();
     assert!(driver.open(ANN.0));
     let config = barrier::Config { kind: barrier::Kind::Cyclic, parties: 2, exact: false, timeout: None };
@@ -253,7 +253,7 @@ fn quota_full_then_ack() {
 
 /// Timers are keys, so they survive a restart, and canceled timers stay canceled.
 #[test]
-fn timers_of_before_a_restart_run_out_after_it() {
+fn timers_survive_a_restart() {
     let mut driver = Driver::new();
     let config = Config { visibility: Millis(5_000), ..Config::default() };
     driver.run(&Operation::Queue(queue::Operation::Configure("q".into(), Some(config)))).unwrap();
@@ -279,7 +279,7 @@ fn timers_of_before_a_restart_run_out_after_it() {
 
 /// A dedup ID is remembered for its window, regardless of what happens to the message or the node.
 #[test]
-fn a_duplicate_is_known_after_a_purge_and_a_restart() {
+fn duplicate_is_detected_after_a_purge_and_a_restart() {
     let mut driver = Driver::new();
     let config = Config { dedup_window: Millis(10_000), ..Config::default() };
     driver.run(&Operation::Queue(queue::Operation::Configure("q".into(), Some(config)))).unwrap();
@@ -308,7 +308,7 @@ fn a_duplicate_is_known_after_a_purge_and_a_restart() {
 
 /// After a queue is deleted, a send to the same name is never a duplicate of an earlier one.
 #[test]
-fn a_deleted_queue_knows_no_duplicates() {
+fn deleting_a_queue_clears_its_dedup_ids() {
     let mut driver = Driver::new();
     let configure = |driver: &mut Driver, window: u64| {
         let config = Config { dedup_window: Millis(window), ..Config::default() };

@@ -7,7 +7,7 @@ fn stored<T: minicbor::Encode<()>>(variants: [T; 2]) -> Vec<u8> {
 }
 
 #[test]
-fn the_same_words_keep_their_own_numbers() {
+fn similar_enums_keep_their_stored_numbers() {
     assert_eq!(stored([queue::Overflow::Reject, queue::Overflow::DropOldest]), [0, 1]);
     assert_eq!(stored([topic::Overflow::Reject, topic::Overflow::DropOldest]), [1, 0]);
     assert_eq!(stored([lock::Mode::Exclusive, lock::Mode::Shared]), [0, 1]);

@@ -189,7 +189,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_semaphore_is_two_lists_and_a_limit(steps in steps(), stays in any::<bool>()) {
+    fn semaphore_agrees_with_the_model(steps in steps(), stays in any::<bool>()) {
         let (mut run, mut seen) = (Run::new(), BTreeMap::new());
         // How many there are, and whether that was set by itself.
         let mut limit = None;
@@ -294,7 +294,7 @@ proptest! {
     }
 
     #[test]
-    fn an_election_is_a_leader_and_a_sorted_list(steps in steps()) {
+    fn election_agrees_with_the_model(steps in steps()) {
         let (mut run, mut seen, mut newest) = (Run::new(), BTreeMap::new(), (0, 0));
         // What the leader said last, if it said anything.
         let mut proclaimed: Option<(u64, &[u8])> = None;
@@ -405,7 +405,7 @@ proptest! {
 
 /// A change at the head of a full wait queue touches only a few keys, regardless of the queue's length.
 #[test]
-fn the_head_moves_alone() {
+fn change_at_the_head_of_a_full_wait_queue_touches_few_keys() {
     let mut driver = Driver::new();
     let newest = |driver: &Driver| {
         let store = &driver.store;

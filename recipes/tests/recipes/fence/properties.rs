@@ -12,7 +12,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(200))]
 
     #[test]
-    fn a_fence_is_a_greatest_number(steps in vec((0..2_usize, prop::option::weighted(0.95, 1..20_u64)), 1..60)) {
+    fn fence_keeps_the_greatest_token(steps in vec((0..2_usize, prop::option::weighted(0.95, 1..20_u64)), 1..60)) {
         let mut driver = Driver::new();
         let mut seen: [Option<u64>; 2] = [None; 2];
         for (number, (which, token)) in steps.into_iter().enumerate() {

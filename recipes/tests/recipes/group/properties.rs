@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_group_is_a_map_of_members(steps in steps()) {
+    fn group_agrees_with_the_model(steps in steps()) {
         let mut driver = Driver::new();
         let mut model = Model::default();
         for step in steps {
@@ -204,7 +204,7 @@ proptest! {
     }
 
     #[test]
-    fn who_goes_leaves_only_its_own_slots(ids in btree_set("[a-z]{1,8}", 2..12), gone in any::<prop::sample::Index>()) {
+    fn leaving_member_gives_up_only_its_own_slots(ids in btree_set("[a-z]{1,8}", 2..12), gone in any::<prop::sample::Index>()) {
         let ids: Vec<String> = ids.into_iter().collect();
         let gone = gone.index(ids.len());
         let rest: Vec<&String> = ids.iter().filter(|id| **id != ids[gone]).collect();
@@ -218,7 +218,7 @@ proptest! {
 
 /// Pins the slot assignment, on which nodes of different versions must agree.
 #[test]
-fn the_division_never_changes() {
+fn slot_assignment_is_stable_across_versions() {
     let ids = ["a", "b", "c", "worker-1", "é"];
     assert_eq!(group::assign_slots(&ids, 16), [3, 3, 3, 0, 1, 2, 4, 1, 2, 2, 2, 1, 2, 4, 2, 3]);
     let many: Vec<String> = (0..10).map(|n| format!("10.0.0.{n}:7070")).collect();
@@ -230,7 +230,7 @@ fn the_division_never_changes() {
 }
 
 #[test]
-fn a_group_is_as_large_as_it_may_be_and_goes_at_once() {
+fn group_is_limited_in_size_and_its_members_can_expire_together() {
     let mut driver = Driver::new();
     let join = |driver: &mut Driver, id: u64| {
         let join = Join {

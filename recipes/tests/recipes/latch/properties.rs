@@ -52,7 +52,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_latch_is_a_set_of_ids(steps in steps()) {
+    fn latch_agrees_with_the_model(steps in steps()) {
         let mut driver = Driver::new();
         let mut models: BTreeMap<usize, Model> = BTreeMap::new();
         for step in steps {

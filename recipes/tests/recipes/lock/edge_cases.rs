@@ -60,7 +60,7 @@ fn newest(store: &Store) -> &Change {
 }
 
 #[test]
-fn a_full_line_moves_without_touching_those_behind() {
+fn full_wait_queue_advances_without_touching_later_waiters() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 1..=MAX_WAITERS + 1 {
         run(&mut store, private("deploy", id)).unwrap();
@@ -98,7 +98,7 @@ fn a_full_line_moves_without_touching_those_behind() {
 /// Searches with thousands of waiters ahead and thousands behind, all of them in the same two wait queues.
 #[test]
 #[ignore = "slow tier: fills two wait queues"]
-fn a_cycle_through_full_lines_is_found_and_none_where_there_is_none() {
+fn deadlock_detection_is_exact_across_full_wait_queues() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     let most = MAX_WAITERS - 10;
     let (left, right, other) = (MAX_WAITERS + 1, MAX_WAITERS + 2, MAX_WAITERS + 3);
@@ -132,7 +132,7 @@ fn a_cycle_through_full_lines_is_found_and_none_where_there_is_none() {
 }
 
 #[test]
-fn names_of_any_text_do_not_run_into_each_other() {
+fn locks_with_arbitrary_names_do_not_collide() {
     let names = ["a", "a\0", "a\0\0", "a\0\u{1}", "a\u{1}", "ab", "b\0a", "é", "\u{0}", "🔒/../%00"];
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for (id, name) in (1..).zip(names) {
@@ -169,7 +169,7 @@ fn names_of_any_text_do_not_run_into_each_other() {
 }
 
 #[test]
-fn quota_full_then_release() {
+fn lock_can_be_released_at_a_full_quota() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 1..=3 {
         run(&mut store, private("deploy", id)).unwrap();
@@ -216,7 +216,7 @@ fn a_claim_needs_a_session() {
 }
 
 #[test]
-fn a_session_holds_and_waits_for_so_much_and_no_more() {
+fn holds_and_waits_per_session_are_limited() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     let most = coracle_store::limits::HOLDS;
     apply(&mut store, Action::One(coracle_store::Operation::OpenSession(open(1)))).unwrap();

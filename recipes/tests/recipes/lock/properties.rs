@@ -325,18 +325,18 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_lock_is_two_lists(steps in steps(StepBias::All)) {
+    fn lock_agrees_with_the_model(steps in steps(StepBias::All)) {
         behaves(steps)?;
     }
 
     #[test]
-    fn a_lock_with_times_is_two_lists(steps in steps(StepBias::Times)) {
+    fn lock_with_hold_limits_and_delays_agrees_with_the_model(steps in steps(StepBias::Times)) {
         behaves(steps)?;
     }
 
     /// Also covers cycles that are closed by a transfer, an upgrade, or a second request of a waiting session.
     #[test]
-    fn nobody_waits_for_itself(steps in steps(StepBias::Waits)) {
+    fn wait_cycles_never_form(steps in steps(StepBias::Waits)) {
         behaves(steps)?;
     }
 }

@@ -84,7 +84,7 @@ fn on_a_small_stack(test: fn()) {
 /// stack.
 #[test]
 #[ignore = "slow tier: creates thousands of generations"]
-fn empty_generations_are_passed_over_on_a_small_stack() {
+fn empty_generations_are_skipped_on_a_small_stack() {
     on_a_small_stack(|| {
         let count = if crate::runs::runs(1).cases > 1 { 100_000 } else { 10_000 };
         let (mut driver, first) = purged(FeatureLevel::FIRST, count);
@@ -113,7 +113,7 @@ fn empty_generations_are_passed_over_on_a_small_stack() {
 
 /// A fully purged generation ends immediately, so it does not wait and need not be skipped later.
 #[test]
-fn a_purged_generation_is_not_in_line() {
+fn purged_generation_does_not_count_as_waiting() {
     let (mut driver, first) = purged(FeatureLevel::NEWEST, 3_000);
     let seen = queue::progress(driver.store.view(), QUEUE).unwrap();
     assert_eq!((seen.waiting, seen.draining.map(|first| first.number)), (0, Some(1)));
@@ -189,7 +189,7 @@ fn a_large_queue_is_deleted_at_once() {
 
 /// A worker crashes with many large messages on their last attempt. Several entries dead-letter them, and none is lost.
 #[test]
-fn large_messages_die_one_after_the_other() {
+fn large_messages_are_dead_lettered_over_several_entries() {
     let mut driver = Driver::new();
     assert!(driver.open(1));
     let config = Config { max_deliveries: 1, ..Config::default() };

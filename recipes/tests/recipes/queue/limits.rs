@@ -341,7 +341,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_bounded_queue_is_a_list(config in config(), steps in steps()) {
+    fn bounded_queue_agrees_with_the_model(config in config(), steps in steps()) {
         let mut driver = Driver::new();
         let configure = Operation::Configure(QUEUE.into(), Some(config.clone()));
         driver.run(&coracle_recipes::Operation::Queue(configure)).unwrap();
@@ -363,7 +363,7 @@ proptest! {
 
 /// The `configured` flag is stored with the counts, which are created and deleted with the messages.
 #[test]
-fn a_configuration_is_in_force_with_messages_and_without() {
+fn configuration_applies_to_empty_and_nonempty_queues() {
     let queue = |driver: &mut Driver, operation| driver.run(&coracle_recipes::Operation::Queue(operation));
     let send = |driver: &mut Driver| {
         let send = Send { queue: QUEUE.into(), messages: vec![message()], attach: Attach::None };

@@ -437,7 +437,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(200))]
 
     #[test]
-    fn a_queue_is_a_list(steps in steps(), single in prop::bool::weighted(0.2)) {
+    fn queue_agrees_with_the_model(steps in steps(), single in prop::bool::weighted(0.2)) {
         let model = Model { single, ..Model::default() };
         let store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
         let mut run = Run { store, model, receipts: Vec::new(), acked: BTreeSet::new() };

@@ -75,7 +75,7 @@ fn a_service_is_full_at_its_limit() {
 }
 
 #[test]
-fn what_happens_to_one_touches_no_other() {
+fn change_to_one_instance_touches_no_other() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 1..=2_000 {
         run(&mut store, register("web", id, private(id))).unwrap();
@@ -97,7 +97,7 @@ fn what_happens_to_one_touches_no_other() {
 }
 
 #[test]
-fn very_many_are_lost_and_removed_in_slices() {
+fn many_lost_instances_are_removed_in_batches() {
     const LOST: u64 = 1_000;
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 1..=LOST {
@@ -120,7 +120,7 @@ fn very_many_are_lost_and_removed_in_slices() {
 }
 
 #[test]
-fn names_do_not_run_into_each_other() {
+fn service_names_and_instance_ids_do_not_collide() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for name in ["a", "a\0", "ab", "\u{10FFFF}"] {
         run(&mut store, register(name, 1, Attach::None)).unwrap();

@@ -73,7 +73,7 @@ fn shares_follow_weights_within_one_round() {
 }
 
 #[test]
-fn turns_are_even_with_and_without_exclusion() {
+fn round_robin_is_even_with_and_without_exclusion() {
     let mut pool = empty();
     for id in ["a", "b", "c", "d"] {
         pool.put(id, instance("", 100));
@@ -86,7 +86,7 @@ fn turns_are_even_with_and_without_exclusion() {
 }
 
 #[test]
-fn random_and_least_leave_nobody_out() {
+fn random_and_least_loaded_pick_every_instance() {
     let mut pool = empty();
     for n in 0..20 {
         pool.put(&format!("i{n}"), instance("", 1 + n));
@@ -102,7 +102,7 @@ fn random_and_least_leave_nobody_out() {
 }
 
 #[test]
-fn a_new_one_starts_slowly() {
+fn new_instance_gets_less_traffic_during_slow_start() {
     let mut pool = empty();
     pool.configure(Settings { slow_start: Millis(10_000), ..Settings::default() });
     pool.put("old", instance("", 100));
@@ -120,7 +120,7 @@ fn a_new_one_starts_slowly() {
 }
 
 #[test]
-fn keys_are_spread_by_weight_and_stay_where_they_are() {
+fn sticky_keys_are_spread_by_weight_and_keep_their_instance() {
     const KEYS: u64 = 8_000;
     for count in [3_u64, 50] {
         let mut pool = empty();
@@ -191,7 +191,7 @@ proptest! {
 
     /// An incrementally updated pool picks exactly the instances that a full scan would find.
     #[test]
-    fn a_pool_is_a_filtered_list(steps in steps(), zone in 0..3_u8, excluded in prop::collection::btree_set(0..12_u8, 0..4)) {
+    fn pool_agrees_with_a_filtered_list(steps in steps(), zone in 0..3_u8, excluded in prop::collection::btree_set(0..12_u8, 0..4)) {
         let mut pool = empty();
         let mut settings = Settings::default();
         let mut all: BTreeMap<String, Instance> = BTreeMap::new();

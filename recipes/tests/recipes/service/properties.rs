@@ -451,7 +451,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_service_is_a_table(steps in steps()) {
+    fn service_agrees_with_the_model(steps in steps()) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
         let mut model = Model { now: 1, ..Model::default() };
         let apply = |store: &mut Store, now: u64, action: Action| {

@@ -84,7 +84,7 @@ fn lags(driver: &Driver, subject: &str, names: &[SubscriptionName]) -> Vec<topic
 
 /// Counting lags together gives the same results as counting each subscription alone.
 #[test]
-fn subscriptions_are_counted_in_short_looks() {
+fn subscription_lag_is_counted_in_short_scans() {
     let mut driver = Driver::new();
     publish(&mut driver, "log", 12_500, 10);
     publish(&mut driver, "other", 500, 10);
@@ -115,7 +115,7 @@ fn subscriptions_are_counted_in_short_looks() {
 
 /// Thousands of discarded deliveries disappear for readers at once, and are deleted in batches.
 #[test]
-fn what_was_handed_out_is_forgotten_in_slices() {
+fn old_deliveries_are_deleted_in_batches() {
     let mut driver = Driver::new();
     publish(&mut driver, "jobs", 3_000, 10);
     let name = name("jobs", "workers");
@@ -183,7 +183,7 @@ fn what_was_handed_out_is_forgotten_in_slices() {
 /// A session crashes with the maximum number of deliveries, each on its last attempt. All count as dead at once, and
 /// are published in batches.
 #[test]
-fn the_dead_are_buried_in_slices() {
+fn dead_letters_are_published_in_batches() {
     let mut driver = Driver::new();
     publish(&mut driver, "jobs", 900, 1_000);
     let name = name("jobs", "workers");
@@ -206,7 +206,7 @@ fn the_dead_are_buried_in_slices() {
 /// The number of tombstones is bounded. Topics without one start after the evicted ones.
 #[test]
 #[ignore = "slow tier: deletes thousands of topics"]
-fn the_gone_take_a_bounded_room() {
+fn tombstones_of_deleted_topics_are_bounded() {
     let mut driver = Driver::new();
     let seq = |driver: &mut Driver, topic: &str| {
         publish(driver, topic, 1, 1);

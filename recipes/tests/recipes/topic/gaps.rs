@@ -48,7 +48,7 @@ fn filtered(filter: &str) -> Settings {
 /// Thousands of topics were deleted earlier, and it is no longer known which patterns they matched.
 #[test]
 #[ignore = "slow tier: deletes thousands of topics"]
-fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
+fn quiet_pattern_gets_no_gap_for_unrelated_deleted_topics() {
     let mut driver = Driver::new();
     let quiet = subscribe(&mut driver, "orders.*", Settings::default());
     for number in 0..2_500 {
@@ -64,7 +64,7 @@ fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
 
 /// The lost keys of a deleted topic are remembered for a while, in bounded space.
 #[test]
-fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
+fn filter_gets_a_gap_only_for_its_own_keys_of_deleted_topics() {
     let mut driver = Driver::new();
     let mine = subscribe(&mut driver, "orders.*", filtered("mine"));
     let keys = |last: &str| (0..90).map(|number| format!("order-{number}")).chain([last.to_owned()]);
@@ -86,7 +86,7 @@ fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
 
 /// Retention removes messages that are waiting to be published as dead letters.
 #[test]
-fn letters_that_are_lost_are_told() {
+fn pending_dead_letters_removed_by_retention_are_reported_as_a_gap() {
     let mut driver = Driver::new();
     publish(&mut driver, "jobs", ["before".to_owned()].into_iter());
     let workers = subscribe(&mut driver, "jobs", Settings { max_deliveries: 1, ..Settings::default() });

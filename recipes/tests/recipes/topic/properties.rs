@@ -465,7 +465,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(150))]
 
     #[test]
-    fn topics_are_one_list(steps in steps()) {
+    fn topics_agree_with_the_model(steps in steps()) {
         let (store, model) = (Store::new(Box::new(Recipes), FeatureLevel::NEWEST), Model::default());
         let mut run = Run { store, model, receipts: Vec::new(), acked: Vec::new() };
         for (i, step) in (1..).zip(&steps) {

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_renewal_counts_until_it_runs_out() {
+    fn latest_renewal_counts_until_it_expires() {
         let (renewals, start) = (RenewalTracker::default(), Instant::now());
         let (session, secs) = (SessionId(7), Duration::from_secs);
         assert_eq!(renewals.valid_for(session, start), None);

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn control_frames_in_both_formats() {
+    fn control_frames_are_serialized_in_both_formats() {
         let mut lines = FrameBuffer::new(false);
         lines.mark("synced", Revision(7));
         lines.gap(Revision(1), Revision(5));

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_any_size() {
+    fn numbers_of_any_size_are_serialized() {
         for value in [0, 9, 10, 99, 1_234_567, u64::MAX] {
             let mut out = Vec::new();
             number(&mut out, value);

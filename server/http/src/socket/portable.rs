@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_end_is_seen_also_behind_unread_bytes() {
+    async fn disconnect_is_detected_behind_unread_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for unread in ["", "\r\n"] {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

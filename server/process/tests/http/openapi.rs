@@ -105,7 +105,7 @@ fn matches_the_committed_file() {
 }
 
 #[test]
-fn is_complete() {
+fn openapi_document_is_complete() {
     let mut ids = BTreeSet::new();
     let mut wrong = Vec::new();
     for (method, path, operation) in operations() {

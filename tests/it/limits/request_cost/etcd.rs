@@ -27,7 +27,7 @@ fn grpc(http: &HttpClient, path: &str, message: &[u8]) -> TestRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn json_with_very_many_items() {
+async fn json_with_very_many_items_has_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     let body = |name: &str, item: &str, count| {
@@ -50,7 +50,7 @@ async fn json_with_very_many_items() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn protobuf_with_very_many_items() {
+async fn protobuf_with_very_many_items_has_bounded_cost() {
     let cluster = start(1, &[]).await;
     let nodes = &cluster.nodes;
     let http = &HttpClient::with(&nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
@@ -79,7 +79,7 @@ async fn protobuf_with_very_many_items() {
 
 /// A range can return all the data, and may take as much memory again.
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges() {
+async fn large_ranges_have_bounded_cost() {
     const VALUES: usize = 64;
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
@@ -142,7 +142,7 @@ async fn a_transaction_that_writes_cannot_scan_the_keys_again_and_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trees() {
+async fn large_v2_trees_have_bounded_cost() {
     const VALUES: usize = 20;
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());

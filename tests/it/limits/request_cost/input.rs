@@ -43,7 +43,7 @@ fn holes(document: &Value, schema: &Value, depth: usize) -> BTreeSet<(String, bo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_queries_headers_and_bodies() {
+async fn long_queries_headers_and_bodies_have_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     let document = document();
@@ -75,7 +75,7 @@ async fn long_queries_headers_and_bodies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_list_and_map_of_a_json_body_filled() {
+async fn json_body_with_every_list_and_map_filled_has_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     let document = document();

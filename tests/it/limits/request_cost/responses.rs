@@ -72,7 +72,7 @@ async fn oversized_transactions(nodes: &[Node], through: &HttpClient) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions() {
+async fn transaction_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     oversized_transactions(nodes, http).await;
@@ -87,7 +87,7 @@ async fn transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_through_a_follower() {
+async fn transaction_responses_through_a_follower_have_bounded_cost() {
     for arguments in [&[][..], &["--hold-level"]] {
         let mut cluster = start(2, arguments).await;
         let follower = cluster.follower().await;
@@ -96,7 +96,7 @@ async fn transactions_through_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys() {
+async fn key_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     fill(http, 5, |_| "PUT /v1/kv/one".to_owned(), &controls(MIB)).await;
@@ -123,7 +123,7 @@ async fn keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues() {
+async fn queue_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     fill(http, 5, |_| "POST /v1/queues/q/messages".to_owned(), &controls(MIB)).await;
@@ -132,7 +132,7 @@ async fn queues() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics() {
+async fn topic_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
     prepare(http, "PUT /v1/topics/t/subscriptions/s", "{}").await;
@@ -148,7 +148,7 @@ async fn topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups() {
+async fn group_responses_have_bounded_cost() {
     const MEMBERS: usize = 4_000;
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
@@ -159,7 +159,7 @@ async fn groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn services() {
+async fn service_responses_have_bounded_cost() {
     const INSTANCES: usize = 700;
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
@@ -179,7 +179,7 @@ async fn services() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elections() {
+async fn election_responses_have_bounded_cost() {
     const ELECTIONS: usize = 50;
     let cluster = start(1, &[]).await;
     let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_killed_cluster_left_is_removed() {
+    fn only_directories_of_killed_clusters_are_removed() {
         let all = tempfile::tempdir().unwrap();
         let with_node = |name: &str| {
             let folder = all.path().join(name);

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grace_is_at_most_a_third() {
+    fn grace_period_is_at_most_a_third_of_the_ttl() {
         let span = |text: &str| text.parse::<Span>().unwrap();
         assert_eq!(grace_period(None, span("15s")).unwrap(), Duration::from_secs(5));
         assert_eq!(grace_period(None, span("6s")).unwrap(), Duration::from_secs(2));

@@ -248,7 +248,7 @@ mod tests {
     use super::host;
 
     #[test]
-    fn hosts() {
+    fn host_is_extracted_from_an_address() {
         for (address, expected) in
             [("a.b:1", "a.b"), ("127.0.0.1:7071", "127.0.0.1"), ("[::1]:7", "::1"), ("x", "x")]
         {

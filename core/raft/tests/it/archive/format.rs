@@ -138,14 +138,14 @@ proptest! {
     }
 
     #[test]
-    fn random_payloads_do_no_harm(
+    fn random_payloads_never_panic(
         extension in extension(), which: Index, keeps_index: bool, bytes in prop::collection::vec(any::<u8>(), 0..100),
     ) {
         read_with_payload(extension, which, keeps_index, |payload| *payload = bytes);
     }
 
     #[test]
-    fn edited_payloads_do_no_harm(
+    fn edited_payloads_never_panic(
         extension in extension(), which: Index, keeps_index: bool, edits in prop::collection::vec(any::<(Index, u8)>(), 1..3),
     ) {
         read_with_payload(extension, which, keeps_index, |payload| {
@@ -157,7 +157,7 @@ proptest! {
 
     /// The encoded changes have a checksum of their own, which an edit of the payload does not get past.
     #[test]
-    fn blocks_with_other_changes_do_no_harm(
+    fn blocks_with_other_changes_never_panic(
         which: Index, keeps_index: bool, after in 0u64..4, count in 0u64..3,
         events_before in 0u32..3, events_after in 0u32..3, change_bytes in prop_oneof![Just(0), Just(u64::MAX), 0u64..500],
     ) {

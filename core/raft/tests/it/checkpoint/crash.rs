@@ -150,7 +150,7 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
 /// unnoticed, and the log was then purged behind an unreadable checkpoint.
 #[test]
 #[ignore = "slow tier: writes a checkpoint for each of its syncs"]
-fn a_write_that_was_lost_is_noticed_at_every_sync() {
+fn lost_write_is_detected_at_every_sync() {
     // So small that pages leave the cache in the middle of a write, each time with a sync.
     let options = Options { cache_bytes: 64 * 1024, unsynced_bytes: 8 * 1024, ..Options::default() };
     let first = sample(400);
@@ -187,7 +187,7 @@ fn a_write_that_was_lost_is_noticed_at_every_sync() {
 
 /// redb makes parts durable on its own if it is closed between them. Opening such a file must fail.
 #[test]
-fn a_part_of_a_write_is_never_taken_for_the_whole() {
+fn partial_write_is_never_accepted_as_complete() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     checkpoint.write(&sample(10), &at(1)).unwrap();

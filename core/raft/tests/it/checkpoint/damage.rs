@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::*;
 
 #[test]
-fn a_lost_pointer_or_file_is_never_taken_for_an_empty_node() {
+fn missing_pointer_or_file_is_never_opened_as_an_empty_node() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     checkpoint.write(&sample(3), &at(3)).unwrap();
@@ -59,7 +59,7 @@ fn tamper(dir: &Path, table: &'static str, key: &[u8], change: impl FnOnce(&mut 
 }
 
 #[test]
-fn a_row_that_is_not_what_was_written_is_an_error_that_names_it() {
+fn corrupt_row_is_named_in_the_error() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     checkpoint.write(&sample(30), &at(3)).unwrap();
@@ -76,7 +76,7 @@ fn a_row_that_is_not_what_was_written_is_an_error_that_names_it() {
 
 /// An operator who reads "damaged" would discard good data.
 #[test]
-fn another_format_is_refused_as_such() {
+fn unknown_checkpoint_format_is_rejected_with_a_format_error() {
     for found in [FORMAT + 1, FORMAT - 1] {
         refused_as(found);
     }

@@ -111,7 +111,7 @@ fn error<T>(result: Result<T, Error>) -> Error {
 }
 
 #[test]
-fn an_empty_directory_opens_at_the_beginning() {
+fn empty_directory_opens_at_the_initial_position() {
     let dir = TempDir::new().unwrap();
     for _ in 0..2 {
         let (checkpoint, position) = open(&dir.path().join("a/b")).unwrap();
@@ -122,7 +122,7 @@ fn an_empty_directory_opens_at_the_beginning() {
 }
 
 #[test]
-fn rows_and_position_survive_a_clean_end_and_a_crash() {
+fn rows_and_position_survive_a_shutdown_and_a_crash() {
     let dir = TempDir::new().unwrap();
     let mut expected = rows_of(&sample(500));
     let (checkpoint, _) = open(dir.path()).unwrap();
@@ -164,14 +164,14 @@ fn the_position_never_goes_back_and_never_changes_cluster() {
 }
 
 #[test]
-fn only_one_process_opens_it() {
+fn checkpoint_is_locked_against_a_second_process() {
     let dir = TempDir::new().unwrap();
     let _held = open(dir.path()).unwrap();
     assert!(matches!(open(dir.path()), Err(Error::Locked { .. })));
 }
 
 #[test]
-fn what_the_reader_of_rows_refuses_is_reported() {
+fn row_rejected_by_the_loader_is_reported_with_its_table() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     checkpoint.write(&sample(3), &at(1)).unwrap();
@@ -192,7 +192,7 @@ proptest! {
 
     /// Any deltas, with and without a restart in between, read back like a map.
     #[test]
-    fn deltas_add_up(deltas in prop::collection::vec((prop::collection::vec(change(), 0..40), any::<bool>()), 1..8),
+    fn successive_deltas_produce_the_full_state(deltas in prop::collection::vec((prop::collection::vec(change(), 0..40), any::<bool>()), 1..8),
         cache_bytes in prop::sample::select(vec![0, 64 * 1024, 16 * 1024 * 1024])) {
         // From parts of one page each to one part for all.
         let options = Options { cache_bytes, ..Options::default() };

@@ -37,7 +37,7 @@ fn wait<T>(receiver: &mpsc::Receiver<T>) -> T {
 }
 
 #[test]
-fn the_thread_writes_in_order_and_says_what_is_durable() {
+fn checkpoint_thread_writes_in_order_and_reports_the_durable_position() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     let checkpoint = Arc::new(checkpoint);
@@ -74,7 +74,7 @@ fn the_thread_writes_in_order_and_says_what_is_durable() {
 }
 
 #[test]
-fn stopping_writes_what_was_submitted() {
+fn stopping_writes_all_submitted_deltas() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();
     let checkpointer = Checkpointer::start(Arc::new(checkpoint)).unwrap();
@@ -87,7 +87,7 @@ fn stopping_writes_what_was_submitted() {
 
 /// Deleting keys must help. Rows that failed on a full disk would fail forever if they were retried unchanged.
 #[test]
-fn what_found_no_room_is_written_with_what_was_deleted_since() {
+fn delta_that_failed_on_a_full_disk_is_merged_with_later_deletes() {
     let dir = TempDir::new().unwrap();
     let disk = Faulty::new();
     let (checkpoint, _) =
@@ -125,7 +125,7 @@ fn what_found_no_room_is_written_with_what_was_deleted_since() {
 }
 
 #[test]
-fn a_snapshot_that_was_installed_has_what_found_no_room() {
+fn installed_snapshot_supersedes_a_delta_that_failed_on_a_full_disk() {
     let (dir, source_dir, spool_dir) =
         (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
     let (source, _) = open(source_dir.path()).unwrap();

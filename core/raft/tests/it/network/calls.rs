@@ -18,7 +18,7 @@ fn unreachable<T: std::fmt::Debug>(result: Result<T, CallError>) -> String {
 }
 
 #[tokio::test]
-async fn ten_thousand_requests_arrive_in_order_and_one_slow_answer_holds_up_nobody() {
+async fn requests_arrive_in_order_and_a_slow_response_blocks_no_other() {
     let pair = pair().await;
     assert_eq!(pair.ask("before").await.unwrap(), "before");
     let slow =
@@ -53,7 +53,7 @@ async fn ten_thousand_requests_arrive_in_order_and_one_slow_answer_holds_up_nobo
 }
 
 #[tokio::test]
-async fn too_many_pending_are_refused_at_once() {
+async fn requests_above_the_pending_limit_are_rejected_immediately() {
     let pair = pair().await;
     let answers = Arc::new(Mutex::new(Vec::new()));
     for _ in 0..8192 {
@@ -74,13 +74,13 @@ async fn too_many_pending_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_dropped_request_is_answered_all_the_same() {
+async fn request_dropped_by_its_handler_still_gets_a_response() {
     let pair = pair().await;
     assert_eq!(pair.ask("drop").await, Err(CallError::Failed("the request was dropped".into())));
 }
 
 #[tokio::test]
-async fn answers_may_come_from_any_thread() {
+async fn responses_can_be_sent_from_any_thread() {
     let pair = pair().await;
     let send_request = pair.ask("hold");
     let answer = async {
@@ -92,7 +92,7 @@ async fn answers_may_come_from_any_thread() {
 }
 
 #[tokio::test]
-async fn large_requests_and_answers_pass() {
+async fn large_requests_and_responses_are_delivered() {
     let pair = pair().await;
     let large = "x".repeat(5_000_000);
     for _ in 0..3 {
@@ -104,7 +104,7 @@ async fn large_requests_and_answers_pass() {
 }
 
 #[tokio::test]
-async fn nobody_there_means_no_effect() {
+async fn call_to_an_unreachable_peer_has_no_effect() {
     let closed = listen().await.local_addr().unwrap();
     let peers = PeerClient::new(Myself::new(1), Keyring::default());
     assert_eq!(unreachable(peers.forward_async(2, soon(), |_| {}).await), "not a known member");
@@ -129,7 +129,7 @@ async fn a_deadline_before_the_connection_means_no_effect() {
 
 /// An expired request is removed from the buffer, so that it cannot take effect after its caller was told it had none.
 #[tokio::test]
-async fn what_expired_while_connecting_is_never_sent() {
+async fn request_that_expires_while_connecting_is_never_sent() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     wire.set(Mode::Hold);
@@ -147,7 +147,7 @@ async fn what_expired_while_connecting_is_never_sent() {
 }
 
 #[tokio::test]
-async fn a_peer_that_dies_within_a_frame_leaves_the_outcome_open_and_is_found_again() {
+async fn peer_crash_within_a_frame_gives_an_unknown_effect_and_a_reconnect() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     pair.peers.set_member(2, &member(wire.address));
@@ -177,7 +177,7 @@ async fn a_peer_that_dies_within_a_frame_leaves_the_outcome_open_and_is_found_ag
 }
 
 #[tokio::test]
-async fn a_wire_that_swallows_everything_is_noticed_by_its_silence() {
+async fn black_holed_connection_is_detected_by_its_silence() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     pair.peers.set_member(2, &member(wire.address));
@@ -191,7 +191,7 @@ async fn a_wire_that_swallows_everything_is_noticed_by_its_silence() {
 }
 
 #[tokio::test]
-async fn a_member_that_moves_is_followed() {
+async fn calls_follow_a_member_to_its_new_address() {
     let (before, after) = (pair().await, pair().await);
     assert_eq!(before.ask("here").await.unwrap(), "here");
     let pending = before.ask("hold");
@@ -210,7 +210,7 @@ async fn a_member_that_moves_is_followed() {
 }
 
 #[tokio::test]
-async fn closing_fails_what_is_pending() {
+async fn closing_fails_pending_calls() {
     let pair = pair().await;
     let pending = pair.ask("hold");
     let close = async {

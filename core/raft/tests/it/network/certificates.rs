@@ -33,7 +33,7 @@ fn text(file: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_trusted_itself_needs_no_authority() {
+async fn directly_trusted_certificate_needs_no_ca() {
     let ca = Authority::new();
     let signed = ca.certify("signed", "127.0.0.1");
     for tls in [
@@ -47,7 +47,7 @@ async fn a_certificate_that_is_trusted_itself_needs_no_authority() {
 }
 
 #[tokio::test]
-async fn its_time_host_and_purpose_still_count() {
+async fn directly_trusted_certificate_is_checked_for_validity_host_and_usage() {
     let ca = Authority::new();
     let good = self_signed(&ca, "good", |_| {});
     let elsewhere = |it: &mut CertificateParams| {
@@ -87,7 +87,7 @@ async fn its_time_host_and_purpose_still_count() {
 }
 
 #[tokio::test]
-async fn one_that_is_no_authority_vouches_for_nobody_else() {
+async fn trusted_non_ca_certificate_cannot_sign_others() {
     let folder = Authority::new();
     let good = self_signed(&folder, "good", |_| {});
     let named = |name: &str, is_ca: IsCa| {
@@ -113,7 +113,7 @@ async fn one_that_is_no_authority_vouches_for_nobody_else() {
 }
 
 #[tokio::test]
-async fn it_is_nothing_without_its_key() {
+async fn trusted_certificate_is_rejected_without_its_private_key() {
     let ca = Authority::new();
     let tls = self_signed(&ca, "good", |_| {});
     let own = Identity::read(&tls.certificate, &tls.key, Role::Client).unwrap();
@@ -137,7 +137,7 @@ async fn it_is_nothing_without_its_key() {
 }
 
 #[tokio::test]
-async fn files_are_read_however_they_were_saved() {
+async fn pem_files_are_read_in_any_encoding() {
     let ways: [fn(&str) -> Vec<u8>; 9] = [
         |text| text.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
         |text| {
@@ -167,7 +167,7 @@ async fn files_are_read_however_they_were_saved() {
 }
 
 #[test]
-fn what_a_file_holds_instead_is_named() {
+fn wrong_pem_content_is_named_in_the_error() {
     let ca = Authority::new();
     let tls = ca.certify("one", "x");
     let (certificate, key) = (text(&tls.certificate), text(&tls.key));
@@ -185,7 +185,7 @@ fn what_a_file_holds_instead_is_named() {
 }
 
 #[test]
-fn a_term_of_negative_days_is_told_in_words() {
+fn expiry_error_without_dates_has_a_readable_message() {
     let error = rustls::Error::from(rustls::CertificateError::Expired);
     assert!(Refusal::of(&error).unwrap().to_string().contains("has expired"));
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use super::fixture::{CLUSTER, FakeNode, Myself, listen, member, pair, pair_of};
 
 #[tokio::test]
-async fn peers_of_one_cluster_talk() {
+async fn peers_of_one_cluster_connect() {
     let pair = pair().await;
     assert_eq!(pair.peers.reachable(2), None);
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");
@@ -33,7 +33,7 @@ async fn peers_of_one_cluster_talk() {
 }
 
 #[tokio::test]
-async fn a_foreign_cluster_is_refused_and_told() {
+async fn node_of_another_cluster_is_rejected_with_the_reason() {
     let foreign_node = Myself::of_cluster(1, 7);
     let pair = pair_of(foreign_node.clone(), Myself::new(2), None, None).await;
     let reject = RejectReason::ForeignCluster { theirs: CLUSTER, initial_members: None };
@@ -62,7 +62,7 @@ async fn another_node_at_the_address_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_told_when_it_dials() {
+async fn removed_member_is_notified_on_an_outgoing_connection() {
     let removed = Myself::new(1);
     let acceptor =
         Myself::judging(2, |peer| if peer.from == 1 { Err(RejectReason::Removed) } else { Ok(()) });
@@ -75,7 +75,7 @@ async fn a_removed_member_is_told_when_it_dials() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_told_when_it_is_dialled() {
+async fn removed_member_is_notified_on_an_incoming_connection() {
     let acceptor = Myself::judging(1, |_| Err(RejectReason::Removed));
     let removed = Myself::new(2);
     let pair = pair_of(acceptor, removed.clone(), None, None).await;
@@ -112,7 +112,7 @@ async fn rolled_back_data_is_refused_on_either_side() {
 
 /// A hello reports the log as of when it was sent. A node that stores entries afterwards has not lost them.
 #[tokio::test]
-async fn a_greeting_overtaken_by_events_is_asked_for_again() {
+async fn outdated_hello_is_requested_again() {
     let hello_count = Arc::default();
     let (growing, seen) = (Myself::new(1), has_seen_five(2, &hello_count));
     growing.grows.store(5, Ordering::SeqCst);

@@ -18,7 +18,7 @@ async fn found(peers: &PeerClient) {
 }
 
 #[tokio::test]
-async fn a_member_is_found_where_it_was_said_to_be() {
+async fn member_is_reached_at_an_announced_address() {
     let pair = pair().await;
     let there = pair.server.address().to_string();
     let peers = PeerClient::new(Myself::new(1), Keyring::default());
@@ -46,7 +46,7 @@ async fn a_member_is_found_where_it_was_said_to_be() {
 }
 
 #[tokio::test]
-async fn a_stranger_in_one_place_is_no_refusal_if_the_member_is_in_another() {
+async fn foreign_node_at_one_address_is_ignored_if_the_member_is_at_another() {
     let (pair, myself) = (pair().await, Myself::new(1));
     let foreign_node = pair_of(Myself::new(1), Myself::of_cluster(2, 7), None, None).await;
     let peers = PeerClient::new(myself.clone(), Keyring::default());
@@ -57,7 +57,7 @@ async fn a_stranger_in_one_place_is_no_refusal_if_the_member_is_in_another() {
 }
 
 #[tokio::test]
-async fn an_open_connection_stays_until_the_member_is_gone_from_there() {
+async fn open_connection_is_kept_until_the_member_leaves_that_address() {
     let (pair, elsewhere) = (pair().await, pair().await);
     let wire = Wire::to(pair.server.address()).await;
     pair.peers.set_member(2, &member(wire.address));

@@ -90,7 +90,7 @@ fn commit(prev: u64) -> AppendEntriesRequest<RaftTypes> {
 
 /// A response would wake the leader needlessly, once per commit and follower.
 #[tokio::test]
-async fn what_is_committed_is_told_and_not_asked() {
+async fn commit_notification_needs_no_response() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
     // The peer answers the first, and would never answer the second.
@@ -103,7 +103,7 @@ async fn what_is_committed_is_told_and_not_asked() {
 }
 
 #[tokio::test]
-async fn a_claim_is_asked_before_it_is_told() {
+async fn commit_for_an_unconfirmed_log_position_waits_for_the_response() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
     *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(|_| AppendResponse::Conflict));
@@ -115,7 +115,7 @@ async fn a_claim_is_asked_before_it_is_told() {
 }
 
 #[tokio::test]
-async fn a_stream_stops_at_the_first_bad_answer() {
+async fn append_stream_stops_at_the_first_failed_response() {
     type Answers = Box<dyn Fn(u64) -> AppendResponse + Send + Sync>;
     let bad: [(Answers, _); 3] = [
         (
@@ -180,7 +180,7 @@ async fn a_heartbeat_has_a_short_deadline_and_a_connection_of_its_own() {
 }
 
 #[tokio::test]
-async fn votes_and_pre_votes_are_told_apart() {
+async fn votes_and_pre_votes_are_distinguished() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
     let mut request = VoteRequest::new(Vote::new(5, 1), Some(log_id(4)));
@@ -195,7 +195,7 @@ async fn votes_and_pre_votes_are_told_apart() {
 }
 
 #[tokio::test]
-async fn a_member_removed_meanwhile_is_told_when_it_campaigns() {
+async fn removed_member_is_notified_when_it_requests_votes() {
     let removed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let is_removed = removed.clone();
     let acceptor = Myself::judging(2, move |_| {

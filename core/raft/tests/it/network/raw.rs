@@ -52,7 +52,7 @@ async fn read_frame(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_greeting_has_golden_bytes() {
+async fn handshake_matches_golden_bytes() {
     let pair = pair().await;
     let mut stream = TcpStream::connect(pair.server.address()).await.unwrap();
     stream.write_all(&hello(1)).await.unwrap();
@@ -76,7 +76,7 @@ async fn the_greeting_has_golden_bytes() {
 }
 
 #[tokio::test]
-async fn a_newer_protocol_is_told_what_is_spoken_here() {
+async fn newer_protocol_is_rejected_with_the_supported_version() {
     let pair = pair().await;
     let received = conversation(pair.server.address(), &hello(4)).await;
     assert_eq!(received, frame(2, 0, &[5, 3, 0]));
@@ -115,7 +115,7 @@ async fn oversize_and_malformed_frames_close_only_their_connection() {
 }
 
 #[tokio::test]
-async fn random_bytes_harm_nobody() {
+async fn random_bytes_leave_the_peer_port_working() {
     let pair = pair().await;
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);

@@ -61,7 +61,7 @@ fn read(bytes: impl AsRef<[u8]>, trusted: &[&Issuer]) -> Result<Revoked, String>
 }
 
 #[test]
-fn a_list_names_certificates_of_its_own_authority() {
+fn crl_revokes_only_certificates_of_its_own_ca() {
     let [old, new, other] = ["ours", "ours", "other"].map(|name| authority(name, 1, None));
     let lists = [list(&[7, 0x80], &old), list(&[8], &new), list(&[9], &old)].map(|one| one.pem().unwrap());
     let revoked = read(lists.concat(), &[&new, &old, &other]).unwrap();
@@ -74,7 +74,7 @@ fn a_list_names_certificates_of_its_own_authority() {
 }
 
 #[test]
-fn a_revoked_authority_takes_its_certificates_with_it() {
+fn revoking_a_ca_revokes_its_certificates() {
     let root = authority("root", 1, None);
     let [bad, good] = [("bad", 2), ("good", 3)].map(|(name, serial)| authority(name, serial, Some(&root)));
     let der = list(&[2], &root);
@@ -85,7 +85,7 @@ fn a_revoked_authority_takes_its_certificates_with_it() {
 }
 
 #[test]
-fn only_whole_lists_of_trusted_authorities_are_taken() {
+fn only_complete_crls_of_trusted_cas_are_accepted() {
     let [ours, alike] = ["ours", "ours"].map(|name| authority(name, 1, None));
     let pem = list(&[7], &ours).pem().unwrap();
     for (text, why) in [

@@ -77,7 +77,7 @@ fn has(bytes: &[u8], text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn two_nodes_talk_if_they_have_a_way_in_common() {
+async fn nodes_connect_if_they_share_an_authentication_method() {
     let (a, b, c) = (Secret::draw().unwrap(), Secret::draw().unwrap(), Secret::draw().unwrap());
     let ca = Authority::new();
     let tls = ca.certify("node", "127.0.0.1");
@@ -107,7 +107,7 @@ async fn two_nodes_talk_if_they_have_a_way_in_common() {
 }
 
 #[tokio::test]
-async fn who_is_refused_hears_why() {
+async fn rejected_peer_gets_the_reason() {
     let (a, b) = (Secret::draw().unwrap(), Secret::draw().unwrap());
     let ca = Authority::new();
     let tls = ca.certify("node", "127.0.0.1");
@@ -122,7 +122,7 @@ async fn who_is_refused_hears_why() {
 }
 
 #[tokio::test]
-async fn a_proof_shows_nothing_and_cannot_be_used_again() {
+async fn secret_handshake_reveals_nothing_and_cannot_be_replayed() {
     let (pair, secret) = closed().await;
     let sent = recorded(&pair).await;
     assert!(!has(&sent, &secret) && !has(&sent, "planted words"));
@@ -131,7 +131,7 @@ async fn a_proof_shows_nothing_and_cannot_be_used_again() {
 }
 
 #[tokio::test]
-async fn nobody_speaks_behind_the_proof_of_another() {
+async fn plaintext_injected_after_a_handshake_is_rejected() {
     let plain = recorded(&pair(Keyring::default(), Keyring::default()).await).await;
     assert!(has(&plain, "planted words"));
     let (pair, secret) = closed().await;
@@ -153,7 +153,7 @@ async fn nobody_speaks_behind_the_proof_of_another() {
 }
 
 #[tokio::test]
-async fn a_node_is_not_taken_in_by_its_own_proof() {
+async fn reflected_handshake_is_rejected() {
     let (pair, secret) = closed().await;
     let mirror = listen().await;
     pair.peers.set_member(2, &member(mirror.local_addr().unwrap()));
@@ -176,7 +176,7 @@ fn client(secret: &str) -> ClientConfig {
 }
 
 #[tokio::test]
-async fn its_name_and_its_public_key_prove_nothing() {
+async fn secrets_name_and_public_key_do_not_authenticate_a_peer() {
     let (pair, secret) = closed().await;
     let key = |config: &ClientConfig| {
         config.client_auth_cert_resolver.resolve(&[], &[SignatureScheme::ED25519]).unwrap()
@@ -200,13 +200,13 @@ async fn its_name_and_its_public_key_prove_nothing() {
 
 /// Members of two versions must derive the same key.
 #[test]
-fn the_key_of_a_secret_stays() {
+fn key_derivation_from_a_secret_is_stable() {
     let protocols = client("q3Jw0Zr8tYh1uVb6nXk2sLd9fGa4eCm7").alpn_protocols;
     assert_eq!(String::from_utf8_lossy(&protocols[0]), "coracle-secret-8YxhmS9q1xq5");
 }
 
 #[test]
-fn weak_secrets_are_refused_and_not_repeated() {
+fn weak_secrets_are_rejected_and_not_printed() {
     let good = Secret::draw().unwrap();
     for (text, why) in [
         ("hunter2".to_owned(), "line 1 is shorter than 32"),
@@ -241,7 +241,7 @@ fn weak_secrets_are_refused_and_not_repeated() {
 
 /// Secrets like those from `openssl rand -hex 16`, which are the shortest that are accepted.
 #[test]
-fn random_secrets_are_taken_and_junk_causes_no_panic() {
+fn random_secrets_are_accepted_and_junk_never_panics() {
     let mut random = StdRng::seed_from_u64(1);
     for _ in 0..300 {
         let text = format!("{:032x}", random.random::<u128>());

@@ -76,7 +76,7 @@ async fn a_cancelled_transfer_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn the_rate_is_kept() {
+async fn snapshot_transfer_respects_its_rate_limit() {
     let pair = pair().await;
     let mut client = client(&pair, Some(1_000_000)).await;
     let started = Instant::now();
@@ -88,7 +88,7 @@ async fn the_rate_is_kept() {
 }
 
 #[tokio::test]
-async fn a_refused_snapshot_says_why() {
+async fn rejected_snapshot_reports_the_reason() {
     let pair = pair().await;
     let mut client = client(&pair, None).await;
     let answer =

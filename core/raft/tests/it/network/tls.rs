@@ -74,14 +74,14 @@ pub fn assert_unreachable(result: &Result<(), CallError>, reason: &str) {
 }
 
 #[tokio::test]
-async fn peers_of_one_authority_talk() {
+async fn peers_of_one_ca_connect() {
     let ca = Authority::new();
     let (one, two) = (ca.certify("one", "127.0.0.1"), ca.certify("two", "127.0.0.1"));
     attempt(Some(&one), Some(&two)).await.unwrap();
 }
 
 #[tokio::test]
-async fn both_sides_insist_on_their_authority() {
+async fn both_sides_reject_certificates_of_another_ca() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let good = ours.certify("good", "127.0.0.1");
     // A client that trusts our server, but has no certificate from our CA.
@@ -112,7 +112,7 @@ async fn plain_and_tls_do_not_mix() {
 }
 
 #[tokio::test]
-async fn a_peer_without_a_certificate_is_shut_out() {
+async fn peer_without_a_certificate_is_rejected() {
     let ca = Authority::new();
     let tls = ca.certify("one", "127.0.0.1");
     let pair = pair_of(Myself::new(1), Myself::new(2), Some(&tls), Some(&tls)).await;
@@ -182,7 +182,7 @@ pub async fn edge(
 }
 
 #[tokio::test]
-async fn the_edge_knows_its_clients() {
+async fn client_port_verifies_certificates_according_to_its_mode() {
     let (ca, foreign) = (Authority::new(), Authority::new());
     let server = ca.certify("server", "127.0.0.1");
     let (ann, eve) = (ca.certify("ann", "ann.example"), foreign.certify("eve", "eve.example"));

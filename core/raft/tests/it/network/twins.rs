@@ -64,7 +64,7 @@ async fn two() -> (Process, Process) {
 }
 
 #[tokio::test]
-async fn a_copy_is_refused_before_it_is_heard() {
+async fn cloned_node_is_rejected_before_its_requests_are_handled() {
     for met_before in [true, false] {
         let (original, two) = two().await;
         if met_before {
@@ -81,7 +81,7 @@ async fn a_copy_is_refused_before_it_is_heard() {
 }
 
 #[tokio::test]
-async fn who_was_restarted_or_has_moved_is_greeted() {
+async fn restarted_or_moved_member_is_not_rejected_as_a_clone() {
     let (mut one, two) = two().await;
     let address = one.server.address();
     assert_eq!(one.ask("first").await.unwrap(), "first");
@@ -113,7 +113,7 @@ async fn who_was_restarted_or_has_moved_is_greeted() {
 }
 
 #[tokio::test]
-async fn a_copy_taken_for_its_original_is_refused_when_that_is_back() {
+async fn accepted_clone_is_rejected_when_its_original_returns() {
     let two = Process::start(2, 20, listen().await);
     // The original does not answer yet.
     let place = listen().await;

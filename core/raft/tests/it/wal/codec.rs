@@ -31,7 +31,7 @@ fn membership(voters: Vec<BTreeSet<u64>>, learners: &BTreeSet<u64>) -> Membershi
 }
 
 #[test]
-fn bytes_are_pinned() {
+fn record_encoding_matches_golden_bytes() {
     let blank = Entry { log_id: id(1, 2), payload: EntryPayload::Blank };
     assert_eq!(hex(&encoded(&blank)), "0001000000000000000200000000000000");
     let normal = hex(&encoded(&entry(3, 4, 2)));
@@ -80,7 +80,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_is_written_is_read(
+    fn records_round_trip(
         term in any::<u64>(), index in any::<u64>(), size in 0usize..300,
         voters in prop::collection::vec(prop::collection::btree_set(1u64..9, 1..4), 0..3),
         learners in prop::collection::btree_set(1u64..20, 0..4),
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_do_no_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_random_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = codec::entry(&bytes.clone().into());
         let _ = codec::stored_membership(&mut Input(&bytes));
     }

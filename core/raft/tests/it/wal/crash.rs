@@ -200,24 +200,24 @@ fn crash_everywhere(seed: u64, loss: DataLoss, options: &Options) {
 }
 
 #[test]
-fn of_the_process() {
+fn log_recovers_from_a_process_crash() {
     crash_everywhere(1, DataLoss::Nothing, &options());
 }
 
 #[test]
-fn of_the_power_with_everything_unsynced_lost() {
+fn log_recovers_from_power_loss_that_drops_all_unsynced_data() {
     crash_everywhere(2, DataLoss::All, &options());
 }
 
 #[test]
-fn of_the_power_with_sectors_lost_at_random() {
+fn log_recovers_from_power_loss_that_drops_random_sectors() {
     for seed in 3..6 {
         crash_everywhere(seed, DataLoss::Some, &options());
     }
 }
 
 #[test]
-fn with_a_lazy_mark_and_no_recycling() {
+fn log_recovers_with_a_lazy_commit_mark_and_no_recycling() {
     let lazy = Options {
         high_water_interval: std::time::Duration::from_hours(1),
         spares: 0,

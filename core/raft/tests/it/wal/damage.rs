@@ -88,7 +88,7 @@ fn image_byte(image: &[(PathBuf, Vec<u8>)], at: usize) -> u8 {
 }
 
 #[test]
-fn a_broken_record_with_a_later_batch_behind_it_is_corruption() {
+fn broken_record_before_a_later_batch_is_corruption() {
     let disk = SimDisk::new(1);
     let ends = six_batches(&disk);
     let image = disk.image();
@@ -117,7 +117,7 @@ fn zero_mark() -> Vec<u8> {
 }
 
 #[test]
-fn a_record_in_the_place_of_another_is_noticed() {
+fn misplaced_record_is_detected() {
     let disk = SimDisk::new(1);
     let (wal, _) = open(&disk).expect("opens");
     run(async {

@@ -69,7 +69,7 @@ fn pages_that_a_failed_sync_left_behind_are_written_again() {
 }
 
 #[test]
-fn a_full_disk_is_announced_a_segment_ahead_and_passes() {
+fn full_disk_is_reported_a_segment_early_and_clears_when_space_returns() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
@@ -96,7 +96,7 @@ fn a_full_disk_is_announced_a_segment_ahead_and_passes() {
 }
 
 #[test]
-fn a_purge_makes_room() {
+fn purge_frees_disk_space() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
@@ -122,7 +122,7 @@ fn a_purge_makes_room() {
 }
 
 #[test]
-fn beyond_the_spare_the_log_waits_and_goes_on() {
+fn append_beyond_the_spare_segment_waits_for_disk_space() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
@@ -147,7 +147,7 @@ fn beyond_the_spare_the_log_waits_and_goes_on() {
 
 /// Regression test: on Btrfs, a full disk stopped the log when it began a segment, and then kept it from opening.
 #[test]
-fn room_is_waited_for_where_writing_over_takes_some() {
+fn append_waits_for_space_on_a_full_copy_on_write_disk() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
@@ -249,7 +249,7 @@ fn a_committed_index_is_written_without_a_sync() {
 }
 
 #[test]
-fn what_is_queued_is_written_before_the_log_closes() {
+fn queued_entries_are_written_before_the_log_closes() {
     let disk = SimDisk::new(1);
     let (wal, _) = open(&disk).expect("opens");
     run(async {

@@ -154,7 +154,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn behaves_like_a_map_of_entries(
+    fn log_agrees_with_a_map_of_entries(
         steps in prop::collection::vec(step(), 1..50),
         tail_bytes in prop_oneof![Just(0usize), Just(3000), Just(1 << 20)],
     ) {

@@ -19,7 +19,7 @@ fn with_uncommitted(term: u64, end: u64) -> SimDisk {
 }
 
 #[test]
-fn a_purge_to_an_earlier_term_is_not_taken_for_a_rollback() {
+fn purge_to_an_earlier_term_is_not_treated_as_a_rollback() {
     let disk = with_uncommitted(3, 20);
     let (wal, _) = open_with(&disk, unmarked()).expect("opens");
     run(async {

@@ -101,11 +101,11 @@ impl StoreBuilder<RaftTypes, Wal, Machine, TempDir> for Builder {
 }
 
 #[test]
-fn passes_with_entries_in_memory() {
+fn openraft_suite_passes_with_entries_in_memory() {
     run(Suite::test_all(Builder { tail_bytes: 1 << 20 })).expect("the suite passes");
 }
 
 #[test]
-fn passes_with_entries_on_disk() {
+fn openraft_suite_passes_with_entries_on_disk() {
     run(Suite::test_all(Builder { tail_bytes: 0 })).expect("the suite passes");
 }

@@ -7,7 +7,7 @@ use coracle_store::{Attach, ContentType, Epoch};
 use super::*;
 
 #[test]
-fn sessions_end_behind_the_last_id_also_in_the_past() {
+fn session_list_after_the_maximum_id_is_empty_at_any_revision() {
     let mut node = Node::new();
     node.ask(EtcdCommand::Grant(SessionId(u64::MAX), Millis(2_000)));
     node.step(put("a", b"1", None));
@@ -17,7 +17,7 @@ fn sessions_end_behind_the_last_id_also_in_the_past() {
 }
 
 #[test]
-fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
+fn revision_bump_can_reach_a_past_epoch_but_not_a_future_one() {
     let (mut node, epoch) = (Node::new(), Epoch(1_800_000_000));
     node.now = epoch.0 * 1000;
     assert!(node.ask(EtcdCommand::BumpRevision(Revision(epoch.long_start().0 + 5))).result.is_ok());
@@ -25,7 +25,7 @@ fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
 }
 
 #[test]
-fn a_long_key_is_named_only_from_level_five_on() {
+fn long_key_is_accepted_only_from_level_5() {
     let get = || Action::One(Operation::Get(kv(&"k".repeat(513))));
     let mut legacy = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
     assert_eq!(

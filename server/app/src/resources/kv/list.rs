@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix() {
+    fn prefix_end_is_the_first_key_after_the_prefix() {
         assert_eq!(successor(b"app/"), Some(b"app0".to_vec()));
         assert_eq!(successor(b"a\xff\xff"), Some(b"b".to_vec()));
         assert_eq!(successor(b"\xff"), None);

@@ -192,7 +192,7 @@ fn unavailable_errors_report_their_effect() {
 }
 
 #[test]
-fn members_and_history() {
+fn membership_and_history_errors_become_problems() {
     for (error, expect) in [
         (MemberError::Unknown(9).into(), "404 member_not_found after_change none [id] no such member id=9"),
         (

@@ -63,7 +63,7 @@ async fn full_queues_and_topics_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subscriptions_show_their_lag_and_what_retention_took() {
+async fn subscriptions_report_their_lag_and_messages_lost_to_retention() {
     let running = start(|_| {}).await;
     assert!(call(&running, "PUT", "/v1/topics/a.t", r#"{"max_messages":3}"#).await < 300);
     for subject in ["a.t", "a.*"] {

@@ -135,7 +135,7 @@ const ROWS: &[(&str, LimitCheck)] = &[
         "waiters_per_object_max",
         Elsewhere(
             "recipes/tests/recipes/lock/edge_cases.rs",
-            "fn a_full_line_moves_without_touching_those_behind",
+            "fn full_wait_queue_advances_without_touching_later_waiters",
         ),
     ),
     ("waiting_requests_max", Scenario(|running, client, most| Box::pin(waits(running, client, most)))),
@@ -248,7 +248,7 @@ const ROWS: &[(&str, LimitCheck)] = &[
         "members_per_group_max",
         Elsewhere(
             "recipes/tests/recipes/group/properties.rs",
-            "fn a_group_is_as_large_as_it_may_be_and_goes_at_once",
+            "fn group_is_limited_in_size_and_its_members_can_expire_together",
         ),
     ),
     (
@@ -288,20 +288,26 @@ const ROWS: &[(&str, LimitCheck)] = &[
         "idempotency_retention",
         Elsewhere(
             "core/store/tests/store/replies.rs",
-            "fn a_key_is_known_for_an_hour_and_then_refused_or_new",
+            "fn idempotency_key_is_replayed_for_an_hour_and_then_rejected_or_treated_as_new",
         ),
     ),
     (
         "idempotency_bytes_max",
-        Elsewhere("core/store/tests/store/replies.rs", "fn the_oldest_go_for_want_of_room_and_are_refused"),
+        Elsewhere(
+            "core/store/tests/store/replies.rs",
+            "fn full_cache_evicts_the_oldest_replies_and_rejects_their_retries",
+        ),
     ),
     (
         "transaction_deletes_max",
-        Elsewhere("core/store/tests/store/traps.rs", "fn a_transaction_deletes_so_many_keys_or_none"),
+        Elsewhere("core/store/tests/store/traps.rs", "fn transaction_above_the_delete_limit_deletes_nothing"),
     ),
     (
         "body_items_max",
-        Elsewhere("tests/it/limits/request_cost/input.rs", "fn every_list_and_map_of_a_json_body_filled"),
+        Elsewhere(
+            "tests/it/limits/request_cost/input.rs",
+            "fn json_body_with_every_list_and_map_filled_has_bounded_cost",
+        ),
     ),
     ("page_bytes_max", Elsewhere("tests/it/limits/request_cost/responses.rs", "fn pages")),
     ("transaction_response_bytes_max", Elsewhere("core/store/tests/store/cost.rs", "returns_up_to_its")),

@@ -4,7 +4,7 @@ use crate::support::client::{Client, Frames, request};
 use crate::support::server::start;
 
 #[tokio::test]
-async fn size_limits() {
+async fn size_limits_are_enforced() {
     let running = start(|config| config.max_value.0 = 2000).await;
     let mut client = Client::connect(running.address).await;
     let limits = client.get("/v1/limits").await.json();
@@ -55,7 +55,7 @@ async fn size_limits() {
 }
 
 #[tokio::test]
-async fn service_limits() {
+async fn service_limits_are_enforced() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let limits = client.get("/v1/limits").await.json();
@@ -119,7 +119,7 @@ async fn service_limits() {
 }
 
 #[tokio::test]
-async fn transaction_limits() {
+async fn transaction_limits_are_enforced() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let txn = |part: &str, each: &dyn Fn(usize) -> String, count: usize| {
@@ -144,7 +144,7 @@ async fn transaction_limits() {
 }
 
 #[tokio::test]
-async fn queue_limits() {
+async fn queue_limits_are_enforced() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let limits = client.get("/v1/limits").await.json();
@@ -278,7 +278,7 @@ async fn a_large_delete_runs_in_slices() {
 }
 
 #[tokio::test]
-async fn waiter_stream_and_request_limits() {
+async fn waiter_stream_and_request_limits_are_enforced() {
     let running = start(|config| {
         config.max_waiters = 1;
         config.max_streams = 1;

@@ -314,7 +314,7 @@ async fn over_h2(
 }
 
 #[tokio::test]
-async fn http2_on_both_ports() {
+async fn http2_works_on_both_ports() {
     let running = start(|_| {}).await;
     over_h2(TcpStream::connect(running.address).await.unwrap(), 421).await;
     let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());

@@ -230,7 +230,7 @@ async fn a_change_that_is_too_large_is_a_gap_only_for_readers_of_too_much_of_it(
 }
 
 #[tokio::test]
-async fn long_polls_and_changed_names_tell_changed_from_unchanged() {
+async fn long_polls_and_changed_names_distinguish_changed_from_unchanged() {
     for tail in TAILS {
         let running = start_with_tail(tail).await;
         let first = put(&running, "app/a", "1").await;

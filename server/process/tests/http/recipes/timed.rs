@@ -42,7 +42,7 @@ async fn a_blocked_schedule_is_reported_and_then_fires_the_time_that_it_kept() {
 }
 
 #[tokio::test]
-async fn a_take_that_waits_holds_its_place_and_is_sent_elsewhere_when_the_node_stops() {
+async fn waiting_take_keeps_its_position_and_is_redirected_when_the_node_stops() {
     const TAKE: &str = "/v1/rates/r/take?rate=1/5m";
     let running = start(|_| {}).await;
     running.expect(200, "POST", TAKE, "").await;
