@@ -328,15 +328,15 @@ conversations! {
     session_losses
     session_liveness
     locks
-    lock_line
+    lock_wait_queue
     lock_claims
-    lock_handover
+    lock_transfer
     semaphores
-    lowered
+    semaphore_lowered_limit
     elections
     watch
     events
-    events_families
+    events_resource_types
     idempotency
     browser
     bad_input
@@ -344,11 +344,11 @@ conversations! {
     queue_operators
     counters
     latches
-    prefixes
-    arrivals
-    taken_out
-    misplaced
-    never_delivered
+    delete_by_prefix
+    barrier_retries
+    barrier_removed_waiter
+    parameters_in_body
+    undeliverable_messages
     groups
     services
     service_health
