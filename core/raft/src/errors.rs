@@ -85,7 +85,8 @@ pub enum MemberError {
     Loopback(NodeId),
     /// The name or address belongs to this existing member, which had a different data directory.
     Replaced(NodeId),
-    Circumstance(Unavailable),
+    /// The cluster cannot process the change now.
+    Unavailable(Unavailable),
 }
 
 /// Why the cluster settings were not changed.

@@ -289,7 +289,7 @@ impl From<MemberError> for PeerResponse {
             MemberError::NoVoter(id) => MemberRejection::NoVoter(id),
             MemberError::Loopback(id) => MemberRejection::Loopback(id),
             MemberError::Replaced(id) => MemberRejection::Replaced(id),
-            MemberError::Circumstance(cause) => return Self::Failed(PeerFailure::from(&cause)),
+            MemberError::Unavailable(cause) => return Self::Failed(PeerFailure::from(&cause)),
         };
         Self::MemberRejected(rejection)
     }

@@ -93,7 +93,7 @@ pub fn counts(view: View<'_>) -> ActionCounts {
     HistoryHead::read(view).counts
 }
 
-/// Counts an event and evicts old ones. The event is stored for watchers only if `is_told` is true.
+/// Counts an event and evicts old ones. The event is stored for watchers only if `is_reported` is true.
 pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
     let mut head = HistoryHead::read(txn.view());
     head.index = event.index;

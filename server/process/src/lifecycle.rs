@@ -352,8 +352,8 @@ fn check_quota(config: &Config, node: &Node) {
 
 /// Logs how to add members, if this is a single-node cluster that was started without `--join` or `--initial-cluster`.
 fn log_how_to_add_members(config: &Config, node: &Node, client: &str) {
-    let is_told_of_others = config.joins() || !config.initial_cluster.0.is_empty();
-    if node.members().len() > 1 || is_told_of_others {
+    let expects_peers = config.joins() || !config.initial_cluster.0.is_empty();
+    if node.members().len() > 1 || expects_peers {
         return;
     }
     if config.listen.ip().is_loopback() || config.peer_listen.ip().is_loopback() {

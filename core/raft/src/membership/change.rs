@@ -67,7 +67,7 @@ impl NodeInner {
                 _ => Err(MemberError::Busy),
             }
         });
-        let lost = |cause| Err(MemberError::Circumstance(cause));
+        let lost = |cause| Err(MemberError::Unavailable(cause));
         let result = match timeout_at(deadline, change).await {
             Ok(ended) => ended.unwrap_or_else(|_| lost(Unavailable::Lost)),
             Err(_) => lost(Unavailable::CommitTimeout),
@@ -86,7 +86,7 @@ impl NodeInner {
                     return Err(MemberError::Busy);
                 }
                 // Without a quorum, or during a leadership transfer. Callers retry at once, so pace them here.
-                Err(error @ MemberError::Circumstance(Unavailable::NoLeader)) if self.is_leader() => {
+                Err(error @ MemberError::Unavailable(Unavailable::NoLeader)) if self.is_leader() => {
                     if self.majority_lost.load(Ordering::Acquire) {
                         self.warn_blocked("the leader has no quorum");
                     }
@@ -108,9 +108,9 @@ impl NodeInner {
                 (state.membership_state.effective(), state.membership_state.committed());
             (effective.clone(), effective.log_id() != committed.log_id())
         });
-        let (current, is_pending) = state.await.map_err(|_| MemberError::Circumstance(Unavailable::Lost))?;
+        let (current, is_pending) = state.await.map_err(|_| MemberError::Unavailable(Unavailable::Lost))?;
         if !self.holds_lease() {
-            return Err(MemberError::Circumstance(Unavailable::NoLeader));
+            return Err(MemberError::Unavailable(Unavailable::NoLeader));
         }
         if is_pending {
             return Err(MemberError::Busy);
@@ -224,7 +224,7 @@ impl NodeInner {
             let next_leader = self.best_next_leader().await.ok_or(MemberError::WouldLoseQuorum)?;
             self.transfer_and_wait(next_leader, deadline).await?;
             // The caller retries the removal on the new leader.
-            return Err(MemberError::Circumstance(Unavailable::NoLeader));
+            return Err(MemberError::Unavailable(Unavailable::NoLeader));
         }
         self.write_members(&ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await?;
         Ok(id)
@@ -244,7 +244,7 @@ impl NodeInner {
 
     /// Transfers leadership to `to`, and waits until it is the leader.
     async fn transfer_and_wait(&self, to: NodeId, deadline: Instant) -> Result<(), MemberError> {
-        let gone = |_| MemberError::Circumstance(Unavailable::NoLeader);
+        let gone = |_| MemberError::Unavailable(Unavailable::NoLeader);
         self.raft.trigger().transfer_leader(to).await.map_err(gone)?;
         let mut changes = self.shared.leader_changes();
         loop {
@@ -254,7 +254,7 @@ impl NodeInner {
                 Some(leader) if leader != self.id => return Err(MemberError::Silent(to)),
                 _ => {}
             }
-            let late = |_| MemberError::Circumstance(Unavailable::CommitTimeout);
+            let late = |_| MemberError::Unavailable(Unavailable::CommitTimeout);
             drop(timeout_at(deadline, changes.changed()).await.map_err(late)?);
         }
     }
@@ -408,7 +408,7 @@ fn to_member_error(error: RaftWriteError) -> MemberError {
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => return MemberError::Busy,
         _ => Unavailable::Lost,
     };
-    MemberError::Circumstance(cause)
+    MemberError::Unavailable(cause)
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl MemberOutage {
     fn is_due(&mut self, reason: &str, now: Instant) -> bool {
         let due = match &self.last_logged {
             None => self.since + WARN_AFTER,
-            Some((said, at)) => *at + if said == reason { REPEAT_INTERVAL } else { NEW_REASON_INTERVAL },
+            Some((logged, at)) => *at + if logged == reason { REPEAT_INTERVAL } else { NEW_REASON_INTERVAL },
         };
         if now >= due {
             self.last_logged = Some((reason.to_owned(), now));

@@ -49,8 +49,8 @@ impl NodeInner {
                 Ok(removed.unwrap_or_default())
             }
             Ok(PeerResponse::MemberRejected(rejection)) => Err(rejection.into()),
-            Ok(_) => Err(MemberError::Circumstance(Unavailable::Lost)),
-            Err(cause) => Err(MemberError::Circumstance(cause)),
+            Ok(_) => Err(MemberError::Unavailable(Unavailable::Lost)),
+            Err(cause) => Err(MemberError::Unavailable(cause)),
         }
     }
 

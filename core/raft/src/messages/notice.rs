@@ -83,25 +83,25 @@ mod tests {
             MemberKey::read_or_generate(own.path()).unwrap(),
             MemberKey::read_or_generate(other.path()).unwrap(),
         );
-        let said = |key: &MemberKey, peer: &str, before| {
+        let sign = |key: &MemberKey, peer: &str, before| {
             AddressNotice::sign(key, 7, 2, (peer.to_owned(), "http://h".to_owned()), before)
         };
         let founder = Member::new("n2", "old:1", "");
-        let notice = said(&own, "new:1", None);
+        let notice = sign(&own, "new:1", None);
         assert!(notice.is_signed_by(&founder, 7), "no key is recorded yet");
         assert!(!notice.is_signed_by(&founder, 8), "signed for another cluster");
         let known = notice.updated_member(&founder).expect("the notice changes the member");
         assert_eq!((known.peer.as_str(), known.name.as_str()), ("new:1", "n2"));
         assert_eq!(notice.updated_member(&known), None);
         assert!(
-            !said(&other, "new:2", Some(notice.since)).is_signed_by(&known, 7),
+            !sign(&other, "new:2", Some(notice.since)).is_signed_by(&known, 7),
             "signed with another key"
         );
         assert!(
             !AddressNotice { peer: "new:2".into(), ..notice.clone() }.is_signed_by(&known, 7),
             "changed on the way"
         );
-        let later = said(&own, "new:2", Some(notice.since));
+        let later = sign(&own, "new:2", Some(notice.since));
         assert!(later.is_signed_by(&known, 7));
         let moved = later.updated_member(&known).expect("the notice changes the member");
         assert_eq!(notice.updated_member(&moved), None, "an old notice that is passed on");

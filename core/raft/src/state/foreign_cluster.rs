@@ -176,8 +176,8 @@ mod tests {
             (Some(""), "joined"),
             (None, "or --cluster-token"),
         ] {
-            let said = foreign_clusters.describe_difference(theirs);
-            assert!(said.contains(expected), "{said}");
+            let message = foreign_clusters.describe_difference(theirs);
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

@@ -269,7 +269,7 @@ impl From<MemberError> for ApiError {
                 format!("member {id} already has this name or peer address, with a different data directory; choose another --name, or run `coracle cluster replace {id}` if that member is permanently lost"),
             )
             .with("id", id.to_string()),
-            MemberError::Circumstance(unavailable) => unavailable.into(),
+            MemberError::Unavailable(unavailable) => unavailable.into(),
         }
     }
 }

@@ -54,9 +54,9 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         let ObjectAtRevision { value: shown, revision, is_large: is_crowd } =
             call.state.read_object(self.resource, name).await?;
         let Some(shown) = shown else { return Err(absent(name).at_revision(revision).into()) };
-        let mut said = [(self.to_json)(name, shown)];
-        self.fill_in_validity(call, &mut said).await;
-        let json = move || respond::json(StatusCode::OK, revision, &said[0]);
+        let mut bodies = [(self.to_json)(name, shown)];
+        self.fill_in_validity(call, &mut bodies).await;
+        let json = move || respond::json(StatusCode::OK, revision, &bodies[0]);
         // Serialize a large object off the async runtime.
         Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
     }
@@ -99,9 +99,9 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     }
 
     /// Fills in the `valid_for` of every session in the bodies.
-    async fn fill_in_validity(&self, call: &HttpCall, said: &mut [B]) {
+    async fn fill_in_validity(&self, call: &HttpCall, bodies: &mut [B]) {
         let Some(sessions) = self.sessions else { return };
-        let mut sessions: Vec<_> = said.iter_mut().flat_map(sessions).collect();
+        let mut sessions: Vec<_> = bodies.iter_mut().flat_map(sessions).collect();
         let ids: Vec<_> = sessions.iter().map(|(id, _)| SessionId(id.value())).collect();
         let valid = call.state.remaining_ttls(&ids).await;
         for ((_, valid_for), left) in sessions.iter_mut().zip(valid) {

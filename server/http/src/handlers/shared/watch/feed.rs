@@ -234,7 +234,7 @@ impl WatchFeed {
             let is_large = change.bytes() > SMALL;
             let is_traced = change.trace.is_some();
             let mut written = None;
-            let is_told = self.write_cached(
+            let is_written = self.write_cached(
                 is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
                 |feed| {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
@@ -244,17 +244,17 @@ impl WatchFeed {
                         change,
                         if is_degraded { DEGRADED } else { b"" },
                         |out, event, index| {
-                            let is_told = selection.matches(event) && write_event(out, event);
-                            if is_told {
+                            let is_written = selection.matches(event) && write_event(out, event);
+                            if is_written {
                                 add_details(out, attribution, change, index);
                             }
-                            *written += usize::from(is_told);
-                            is_told
+                            *written += usize::from(is_written);
+                            is_written
                         },
                     )
                 },
             );
-            if is_told {
+            if is_written {
                 let shared =
                     || change.events.iter().filter(|event| self.stream.selection().matches(event)).count();
                 self.state.metrics.events.inc_by(written.unwrap_or_else(shared) as u64);
