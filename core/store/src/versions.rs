@@ -173,7 +173,7 @@ pub struct VersionPolicy {
 }
 
 /// An index of the stored policies by prefix.
-#[derive(Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct VersionPolicies(BTreeMap<Key, VersionPolicy>);
 
 impl VersionPolicies {
@@ -251,7 +251,7 @@ impl Txn<'_> {
         {
             if !bounds.contains(&actual) {
                 let nearest = actual.clamp(*bounds.start(), *bounds.end());
-                return Err(Rejection::OutOfBounds(what.into(), nearest, actual));
+                return Err(Rejection::OutOfBounds { what: what.into(), limit: nearest, actual });
             }
         }
         let policies = &self.state.version_policies;

@@ -119,7 +119,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(60))]
 
     #[test]
-    fn a_tree_is_a_map_of_paths(
+    fn v2_tree_agrees_with_the_model(
         steps in vec((vec(prop::sample::select(vec!["/a", "/a\0", "/ab"]), 1..4), verb(), 0..8_u64), 1..50),
     ) {
         let (mut driver, mut model) = (Driver::new(), Model::new());
@@ -146,7 +146,7 @@ proptest! {
 }
 
 #[test]
-fn a_large_directory_is_gone_at_once_and_spares_the_one_made_after_it() {
+fn large_directory_is_deleted_immediately_without_affecting_its_successor() {
     let mut driver = Driver::new();
     for number in 0..1_200 {
         set(&mut driver, &format!("/d/{}/{number}", number % 2), Some(50));
@@ -171,7 +171,7 @@ fn a_large_directory_is_gone_at_once_and_spares_the_one_made_after_it() {
 }
 
 #[test]
-fn keys_that_run_out_together_have_an_index_each() {
+fn keys_that_expire_together_get_distinct_indexes() {
     let mut driver = Driver::new();
     let last = (0..300).map(|number| set(&mut driver, &format!("/k{number}"), Some(5)).index).max().unwrap();
     let before = driver.store.revision();
@@ -182,7 +182,7 @@ fn keys_that_run_out_together_have_an_index_each() {
 }
 
 #[test]
-fn a_thousand_events_are_kept_however_old_but_only_so_many_bytes() {
+fn event_history_is_limited_by_count_and_bytes_but_not_by_age() {
     let mut driver = Driver::new();
     let first = set(&mut driver, "/k", None).index;
     for _ in 1..etcd_v2::MAX_EVENTS {
@@ -191,16 +191,19 @@ fn a_thousand_events_are_kept_however_old_but_only_so_many_bytes() {
     driver.action(coracle_store::Action::Compact(driver.store.revision())).unwrap();
     assert_eq!(recalled(&driver, first).unwrap().len(), 1_000);
     set(&mut driver, "/k", None);
-    assert_eq!(recalled(&driver, first), Err(Reason::Cleared(first + 1, first)));
+    assert_eq!(recalled(&driver, first), Err(Reason::Cleared { oldest: first + 1, requested: first }));
 
     // Each has its value and the one before.
     let large = TreeOperation::Set(write(&vec![b'x'; 1_000_000], None));
     let last = (0..20).map(|_| run(&mut driver, "/k", large.clone()).unwrap().index).max().unwrap();
-    assert_eq!(recalled(&driver, last - 16), Err(Reason::Cleared(last - 15, last - 16)));
+    assert_eq!(
+        recalled(&driver, last - 16),
+        Err(Reason::Cleared { oldest: last - 15, requested: last - 16 })
+    );
 }
 
 #[test]
-fn at_the_quota_events_give_way_and_a_delete_makes_room() {
+fn full_quota_evicts_events_and_a_delete_frees_space() {
     let mut driver = Driver::new();
     let settings = Settings { quota_bytes: 100_000, ..driver.store.settings().clone() };
     driver.action(coracle_store::Action::Configure(settings)).unwrap();
@@ -209,7 +212,7 @@ fn at_the_quota_events_give_way_and_a_delete_makes_room() {
     };
     let taken = (0..20).take_while(|number| put(&mut driver, *number).is_ok()).count();
     assert_eq!(taken, 8, "room for nine values, one of which is in the newest event");
-    assert!(matches!(put(&mut driver, 8), Err(DriverError::Store(StoreRejection::QuotaExceeded(..)))));
+    assert!(matches!(put(&mut driver, 8), Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))));
     let refresh = Write { is_refresh: true, ..write(b"", Some(1_000)) };
     run(&mut driver, "/k1", TreeOperation::Update(refresh)).unwrap();
     run(&mut driver, "/k0", TreeOperation::Delete(DeleteScope::Value)).unwrap();
@@ -217,7 +220,7 @@ fn at_the_quota_events_give_way_and_a_delete_makes_room() {
 }
 
 #[test]
-fn a_restore_keeps_the_tree_and_gives_no_index_again() {
+fn restore_keeps_the_tree_and_reuses_no_index() {
     let mut driver = Driver::new();
     let before = set(&mut driver, "/k", Some(1_000));
     let epoch = driver.store.next_epoch();
@@ -225,14 +228,14 @@ fn a_restore_keeps_the_tree_and_gives_no_index_again() {
     driver.store.begin_epoch(epoch);
     let mut driver = Driver::from_rows(&driver.store.rows(), driver.now);
     assert_eq!(etcd_v2::find(driver.store.view(), &before.path).ok(), before.node);
-    assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared(..))));
+    assert!(matches!(recalled(&driver, before.index + 1), Err(Reason::Cleared { .. })));
     driver.wait(1_000);
     let expired = recalled(&driver, epoch.long_start().0 + 1).unwrap();
     assert_eq!((expired[0].action, expired[0].index), (Action::Expire, epoch.long_start().0 + 1));
 }
 
 #[test]
-fn nothing_is_taken_below_its_level_or_beyond_its_limits() {
+fn v2_operations_are_rejected_below_their_level_or_beyond_their_limits() {
     let verb = || TreeOperation::Set(write(b"x", None));
     assert_eq!(
         run(&mut Driver::at(FeatureLevel::EPOCHS), "/k", verb()),
@@ -244,7 +247,10 @@ fn nothing_is_taken_below_its_level_or_beyond_its_limits() {
         (format!("/{}", "b".repeat(etcd_v2::MAX_PATH_BYTES - 1)), "b"),
     ] {
         let refused = run(&mut driver, &format!("{most}{more}"), verb());
-        assert!(matches!(refused, Err(DriverError::Store(StoreRejection::OutOfBounds(..)))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(DriverError::Store(StoreRejection::OutOfBounds { .. }))),
+            "{refused:?}"
+        );
         run(&mut driver, &most, verb()).unwrap();
     }
     let rejection = etcd_v2::Rejection { reason: Reason::Root, index: 3 };

@@ -71,7 +71,9 @@ fn universe() -> Vec<Key> {
 
 fn apply(store: &mut Store, principal: Principal, action: Action) -> Result<(), Rejection> {
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-    store.apply(Timestamp(1), &command.encode()).result.map(drop)
+    let reply = store.apply(Timestamp(1), &command.encode()).result.map(drop);
+    store.check_invariants().unwrap();
+    reply
 }
 
 fn restarted(store: &Store) -> Store {
@@ -81,11 +83,11 @@ fn restarted(store: &Store) -> Store {
 }
 
 fn user(name: &str, roles: &[&str], password: Option<PasswordHash>) -> AuthChange {
-    AuthChange::User(
-        name.into(),
-        User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
-        Precondition::None,
-    )
+    AuthChange::User {
+        name: name.into(),
+        user: User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
+        precondition: Precondition::None,
+    }
 }
 
 fn password() -> PasswordHash {
@@ -94,8 +96,10 @@ fn password() -> PasswordHash {
 
 fn closed(level: FeatureLevel) -> (Store, Result<(), Rejection>) {
     let mut store = Store::new(Box::new(NoProgram), level);
-    let role = |name: &str, rules| {
-        AuthChange::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None)
+    let role = |name: &str, rules| AuthChange::Role {
+        name: name.into(),
+        role: Role { rules, ..Role::default() },
+        precondition: Precondition::None,
     };
     let roles = [role("admin", vec![Rule::admin()]), role("0", Vec::new()), role("1", Vec::new())];
     let rest = [
@@ -132,7 +136,7 @@ proptest! {
     #![proptest_config(runs(512))]
 
     #[test]
-    fn names_are_allowed_if_each_of_them_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
+    fn name_set_is_allowed_only_if_each_name_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
         let (rights, universe) = (Rights::from_roles(&roles.iter().collect::<Vec<_>>()), universe());
         for (names, verb) in asked.iter().zip([Verb::Read, Verb::Write].into_iter().cycle()) {
             let mut each = universe.iter().filter(|key| has(names, key));
@@ -144,9 +148,9 @@ proptest! {
     }
 
     #[test]
-    fn entries_are_judged_and_counted_by_the_rules_of_their_revision(steps in vec(step(), 0..40)) {
+    fn entries_are_authorized_and_counted_by_the_rules_at_their_revision(steps in vec(step(), 0..40)) {
         let (mut store, mut roles) = (closed(FeatureLevel::NEWEST).0, [Role::default(), Role::default()]);
-        let set = |which: usize, role| AuthChange::Role(which.to_string().into(), role, Precondition::None);
+        let set = |which: usize, role| AuthChange::Role { name: which.to_string().into(), role, precondition: Precondition::None };
         for step in steps {
             match step {
                 Step::Role(which, role) => {
@@ -183,7 +187,7 @@ proptest! {
 
 /// Regression test: each principal had its own copy of the rights, of up to several megabytes.
 #[test]
-fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
+fn principals_with_the_same_roles_share_rights_until_the_last_is_removed() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let mut change = |change| {
         apply(&mut store, Principal::cluster(), Action::Auth(vec![change])).unwrap();
@@ -200,7 +204,7 @@ fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
 }
 
 #[test]
-fn below_its_level_nobody_closes_a_cluster() {
+fn authentication_cannot_be_enabled_below_its_feature_level() {
     assert_eq!(closed(FeatureLevel::ETCD_API).1, Err(Rejection::Malformed));
 }
 
@@ -213,12 +217,13 @@ fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
     {
         let mut store = closed(level).0;
         // Level 6 stores any role, so the node waits for level 7 before it proposes this one.
-        let privileged = AuthChange::Role("backup".into(), role.clone(), Precondition::None);
+        let privileged =
+            AuthChange::Role { name: "backup".into(), role: role.clone(), precondition: Precondition::None };
         assert_eq!(privileged.required_level(), FeatureLevel::WAITER_EVICTION);
         assert_eq!(apply(&mut store, Principal::user("root"), Action::Auth(vec![privileged])), Ok(()));
         for (who, change) in [
-            ("ann", AuthChange::IssueOwn("laptop".into(), old, Millis(99))),
-            ("ann", AuthChange::Rotate(old, new, Millis(9))),
+            ("ann", AuthChange::IssueOwn { label: "laptop".into(), digest: old, ttl: Millis(99) }),
+            ("ann", AuthChange::Rotate { current: old, new, overlap: Millis(9) }),
         ] {
             assert_eq!(apply(&mut store, Principal::user(who), Action::Auth(vec![change])), expected);
         }
@@ -236,12 +241,20 @@ fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
         let action = Action::WithCredential(basis, Box::new(Action::Auth(vec![change])));
         apply(&mut store, Principal::user("root"), action)
     };
-    change(CredentialId::Password(password().salt), AuthChange::Login(password(), login, Millis(99)))
-        .unwrap();
-    change(CredentialId::Token(login), AuthChange::IssueOwn("laptop".into(), token, Millis(99))).unwrap();
-    for own in
-        [AuthChange::IssueOwn("copy".into(), copy, Millis(999)), AuthChange::RevokeOwn("laptop".into())]
-    {
+    change(
+        CredentialId::Password(password().salt),
+        AuthChange::Login { password: password(), digest: login, ttl: Millis(99) },
+    )
+    .unwrap();
+    change(
+        CredentialId::Token(login),
+        AuthChange::IssueOwn { label: "laptop".into(), digest: token, ttl: Millis(99) },
+    )
+    .unwrap();
+    for own in [
+        AuthChange::IssueOwn { label: "copy".into(), digest: copy, ttl: Millis(999) },
+        AuthChange::RevokeOwn("laptop".into()),
+    ] {
         assert_eq!(
             change(CredentialId::Token(token), own),
             Err(Denial::MissingPermission(RequiredPermission::admin()).into())
@@ -251,12 +264,13 @@ fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
 }
 
 #[test]
-fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
+fn user_keeps_its_newest_logins_and_cannot_log_in_with_an_old_password() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let password = password();
     apply(&mut store, Principal::cluster(), Action::Auth(vec![user("ann", &[], Some(password))])).unwrap();
     let digest = |n: usize| std::array::from_fn(|place| n.to_le_bytes()[place % 8]).into();
-    let login = |password, n| Action::Auth(vec![AuthChange::Login(password, digest(n), Millis(9))]);
+    let login =
+        |password, n| Action::Auth(vec![AuthChange::Login { password, digest: digest(n), ttl: Millis(9) }]);
     (0..=MAX_LOGINS).for_each(|n| apply(&mut store, Principal::user("ann"), login(password, n)).unwrap());
     let other = login(PasswordHash { salt: [1; 16].into(), ..password }, 0);
     assert_eq!(apply(&mut store, Principal::user("ann"), other), Err(Denial::Unauthenticated.into()));
@@ -267,7 +281,7 @@ fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
 }
 
 #[test]
-fn an_administrator_with_only_a_certificate_counts_once_it_has_asked() {
+fn certificate_only_admin_counts_as_an_admin_only_in_its_own_requests() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let mut apply_auth =
         |who: &str, change| apply(&mut store, Principal::user(who), Action::Auth(vec![change]));

@@ -17,7 +17,12 @@ const KEEP_DELETED: Millis = Millis(5_000);
 
 fn apply_as(store: &mut Store, principal: Principal, action: Action) -> Result<Outcome, Rejection> {
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-    store.apply(store.now(), &command.encode()).result
+    let reply = store.apply(store.now(), &command.encode());
+    // The check reads every key, which is too slow for the tests with thousands of them.
+    if store.live_bytes() < 64 * 1024 {
+        store.check_invariants().unwrap();
+    }
+    reply.result
 }
 
 fn apply(store: &mut Store, action: Action) -> Result<Outcome, Rejection> {
@@ -117,7 +122,7 @@ fn a_prefix_cannot_be_versioned_again_until_its_old_versions_are_removed() {
 #[test]
 fn limits_reject_the_whole_command() {
     let limit_of = |result| match result {
-        Err(Rejection::OutOfBounds(what, ..)) => what.into_string(),
+        Err(Rejection::OutOfBounds { what, .. }) => what.into_string(),
         other => panic!("{other:?}"),
     };
     let mut store = filled(limits::ROLLBACK_KEYS + 1, 1);
@@ -162,12 +167,12 @@ fn versions_count_towards_the_byte_limit_of_a_role() {
         Some(PasswordHash { memory_kib: 1, iterations: 1, salt: [0; 16].into(), hash: [0; 32].into() });
     let mut changes = Vec::new();
     for (name, role) in [("ann", limited), ("root", Role { rules: vec![Rule::admin()], ..Role::default() })] {
-        changes.push(AuthChange::Role(name.into(), role, Precondition::None));
-        changes.push(AuthChange::User(
-            name.into(),
-            User { roles: vec![name.into()], password },
-            Precondition::None,
-        ));
+        changes.push(AuthChange::Role { name: name.into(), role, precondition: Precondition::None });
+        changes.push(AuthChange::User {
+            name: name.into(),
+            user: User { roles: vec![name.into()], password },
+            precondition: Precondition::None,
+        });
     }
     changes.push(AuthChange::SetEnabled(true));
     apply(&mut store, Action::Auth(changes)).unwrap();

@@ -19,7 +19,7 @@ fn selection() -> impl Strategy<Value = Selection> {
         4 => (key(), 0..5_usize).prop_map(|(key, length)| {
             Selection::Prefix(key.as_bytes()[..length.min(key.as_bytes().len())].to_vec())
         }),
-        2 => (key(), key()).prop_map(|(start, end)| Selection::Range(start, end)),
+        2 => (key(), key()).prop_map(|(start, end)| Selection::Range { start, end }),
         3 => session().prop_map(Selection::Session),
     ]
 }
@@ -63,7 +63,7 @@ proptest! {
     #![proptest_config(crate::runs::runs(256))]
 
     #[test]
-    fn found_are_those_that_select_an_event(
+    fn event_wakes_exactly_the_watchers_that_select_it(
         selections in vec((selection(), any::<bool>()), 0..20),
         events in vec(event(), 1..5),
     ) {

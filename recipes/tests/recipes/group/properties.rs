@@ -17,9 +17,18 @@ const SESSIONS: u64 = 5;
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    /// The option holds a session and whether it is private. `None` keeps the member's current session.
-    Join(usize, usize, Option<(u64, bool)>, u8),
-    Leave(usize, usize, Option<u64>),
+    /// `session` also says whether the session is private. `None` keeps the member's current session.
+    Join {
+        name: usize,
+        id: usize,
+        session: Option<(u64, bool)>,
+        data: u8,
+    },
+    Leave {
+        name: usize,
+        id: usize,
+        session: Option<u64>,
+    },
     Expire(Vec<u64>),
     Close(BTreeSet<u64>),
     Compact,
@@ -34,8 +43,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         4 => session.clone().prop_map(Step::Open),
-        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, member_data)| Step::Join(n, id, s, member_data)),
-        4 => (name, id, prop::option::of(session.clone())).prop_map(|(n, id, s)| Step::Leave(n, id, s)),
+        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, member_data)| Step::Join { name: n, id, session: s, data: member_data }),
+        4 => (name, id, prop::option::of(session.clone())).prop_map(|(n, id, s)| Step::Leave { name: n, id, session: s }),
         2 => vec(session.clone(), 1..4).prop_map(Step::Expire),
         1 => btree_set(session, 1..3).prop_map(Step::Close),
         1 => Just(Step::Compact),
@@ -76,7 +85,7 @@ impl Model {
                 self.sessions.entry(*id).or_insert(false);
                 fresh
             }
-            Step::Join(name, id, live, member_data) => {
+            Step::Join { name, id, session: live, data: member_data } => {
                 let group = &mut self.groups[*name];
                 let current = group.members.get(IDS[*id]).map(|(session, _)| *session);
                 let session = match live {
@@ -96,7 +105,7 @@ impl Model {
                 }
                 session.is_some()
             }
-            Step::Leave(name, id, session) => {
+            Step::Leave { name, id, session } => {
                 let group = &mut self.groups[*name];
                 let holder = group.members.get(IDS[*id]).map(|(session, _)| *session);
                 let may = holder.is_none() || session.is_none() || *session == holder;
@@ -132,14 +141,14 @@ proptest! {
     #![proptest_config(crate::runs::runs(300))]
 
     #[test]
-    fn a_group_is_a_map_of_members(steps in steps()) {
+    fn group_agrees_with_the_model(steps in steps()) {
         let mut driver = Driver::new();
         let mut model = Model::default();
         for step in steps {
             let revision = driver.store.revision().0 + 1;
             let accepted = match &step {
                 Step::Open(id) => driver.open(*id),
-                Step::Join(name, id, live, member_data) => {
+                Step::Join { name, id, session: live, data: member_data } => {
                     let attach = live.map_or(Attach::Keep, |(session, private)| attach(session, private));
                     let join = Join {
                         group: NAMES[*name].into(),
@@ -151,7 +160,7 @@ proptest! {
                     };
                     driver.run(&Operation::Group(group::Operation::Join(join))).is_ok()
                 }
-                Step::Leave(name, id, session) => {
+                Step::Leave { name, id, session } => {
                     let session = session.map(SessionId);
                     let leave = Leave { group: NAMES[*name].into(), id: IDS[*id].into(), session };
                     let there = model.groups[*name].members.contains_key(IDS[*id]);
@@ -195,7 +204,7 @@ proptest! {
     }
 
     #[test]
-    fn who_goes_leaves_only_its_own_slots(ids in btree_set("[a-z]{1,8}", 2..12), gone in any::<prop::sample::Index>()) {
+    fn leaving_member_gives_up_only_its_own_slots(ids in btree_set("[a-z]{1,8}", 2..12), gone in any::<prop::sample::Index>()) {
         let ids: Vec<String> = ids.into_iter().collect();
         let gone = gone.index(ids.len());
         let rest: Vec<&String> = ids.iter().filter(|id| **id != ids[gone]).collect();
@@ -209,7 +218,7 @@ proptest! {
 
 /// Pins the slot assignment, on which nodes of different versions must agree.
 #[test]
-fn the_division_never_changes() {
+fn slot_assignment_is_stable_across_versions() {
     let ids = ["a", "b", "c", "worker-1", "é"];
     assert_eq!(group::assign_slots(&ids, 16), [3, 3, 3, 0, 1, 2, 4, 1, 2, 2, 2, 1, 2, 4, 2, 3]);
     let many: Vec<String> = (0..10).map(|n| format!("10.0.0.{n}:7070")).collect();
@@ -221,7 +230,7 @@ fn the_division_never_changes() {
 }
 
 #[test]
-fn a_group_is_as_large_as_it_may_be_and_goes_at_once() {
+fn group_is_limited_in_size_and_its_members_can_expire_together() {
     let mut driver = Driver::new();
     let join = |driver: &mut Driver, id: u64| {
         let join = Join {

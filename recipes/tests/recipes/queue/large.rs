@@ -59,9 +59,10 @@ fn purged(level: FeatureLevel, count: usize) -> (Driver, Receipt) {
     run(&mut driver, Operation::Configure(QUEUE.into(), Some(config)));
     send(&mut driver, count);
     let first = receive(&mut driver).expect("released");
-    while let Outcome::Moved(_, true) =
-        run(&mut driver, Operation::Purge(QUEUE.into(), Revision(u64::MAX), false))
-    {}
+    while let Outcome::Moved(_, true) = run(
+        &mut driver,
+        Operation::Purge { queue: QUEUE.into(), until: Revision(u64::MAX), in_flight: false },
+    ) {}
     (driver, first)
 }
 
@@ -83,7 +84,7 @@ fn on_a_small_stack(test: fn()) {
 /// stack.
 #[test]
 #[ignore = "slow tier: creates thousands of generations"]
-fn empty_generations_are_passed_over_on_a_small_stack() {
+fn empty_generations_are_skipped_on_a_small_stack() {
     on_a_small_stack(|| {
         let count = if crate::runs::runs(1).cases > 1 { 100_000 } else { 10_000 };
         let (mut driver, first) = purged(FeatureLevel::FIRST, count);
@@ -112,7 +113,7 @@ fn empty_generations_are_passed_over_on_a_small_stack() {
 
 /// A fully purged generation ends immediately, so it does not wait and need not be skipped later.
 #[test]
-fn a_purged_generation_is_not_in_line() {
+fn purged_generation_does_not_count_as_waiting() {
     let (mut driver, first) = purged(FeatureLevel::NEWEST, 3_000);
     let seen = queue::progress(driver.store.view(), QUEUE).unwrap();
     assert_eq!((seen.waiting, seen.draining.map(|first| first.number)), (0, Some(1)));
@@ -188,7 +189,7 @@ fn a_large_queue_is_deleted_at_once() {
 
 /// A worker crashes with many large messages on their last attempt. Several entries dead-letter them, and none is lost.
 #[test]
-fn large_messages_die_one_after_the_other() {
+fn large_messages_are_dead_lettered_over_several_entries() {
     let mut driver = Driver::new();
     assert!(driver.open(1));
     let config = Config { max_deliveries: 1, ..Config::default() };
@@ -221,7 +222,7 @@ fn many_receivers_are_served_in_their_order() {
             &mut driver,
             Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }),
         );
-        let Outcome::Waiting(ticket, ..) = outcome else { panic!("{outcome:?}") };
+        let Outcome::Waiting { ticket, .. } = outcome else { panic!("{outcome:?}") };
         tickets.push(ticket);
     }
     run(&mut driver, Operation::Pause(QUEUE.into(), false));

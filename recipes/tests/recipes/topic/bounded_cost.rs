@@ -44,7 +44,7 @@ fn name(subject: &str, name: &str) -> SubscriptionName {
 }
 
 fn subscribe(driver: &mut Driver, name: &SubscriptionName, settings: Settings, start: Start) {
-    run(driver, Operation::Subscribe(name.clone(), settings, start)).unwrap();
+    run(driver, Operation::Subscribe { name: name.clone(), settings, start }).unwrap();
 }
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, attach: Attach) -> Received {
@@ -84,7 +84,7 @@ fn lags(driver: &Driver, subject: &str, names: &[SubscriptionName]) -> Vec<topic
 
 /// Counting lags together gives the same results as counting each subscription alone.
 #[test]
-fn subscriptions_are_counted_in_short_looks() {
+fn subscription_lag_is_counted_in_short_scans() {
     let mut driver = Driver::new();
     publish(&mut driver, "log", 12_500, 10);
     publish(&mut driver, "other", 500, 10);
@@ -115,7 +115,7 @@ fn subscriptions_are_counted_in_short_looks() {
 
 /// Thousands of discarded deliveries disappear for readers at once, and are deleted in batches.
 #[test]
-fn what_was_handed_out_is_forgotten_in_slices() {
+fn old_deliveries_are_deleted_in_batches() {
     let mut driver = Driver::new();
     publish(&mut driver, "jobs", 3_000, 10);
     let name = name("jobs", "workers");
@@ -126,11 +126,16 @@ fn what_was_handed_out_is_forgotten_in_slices() {
         old.extend(receive(&mut driver, &name, Attach::None).deliveries);
     }
     let settle = |driver: &mut Driver, receipt: Receipt, how: Settle| {
-        let outcome = run(driver, Operation::Settle(name.clone(), vec![receipt], how)).unwrap();
+        let outcome =
+            run(driver, Operation::Settle { name: name.clone(), receipts: vec![receipt], how }).unwrap();
         matches!(outcome, topic::Outcome::Settled(settled, _) if settled == [true])
     };
     let nacked: Vec<_> = old.iter().take(1_000).map(|delivery| delivery.receipt).collect();
-    run(&mut driver, Operation::Settle(name.clone(), nacked, Settle::Nack(Nack::default()))).unwrap();
+    run(
+        &mut driver,
+        Operation::Settle { name: name.clone(), receipts: nacked, how: Settle::Nack(Nack::default()) },
+    )
+    .unwrap();
     run(&mut driver, Operation::Seek(name.clone(), Start::First)).unwrap();
     let snapshot = topic::subscription(driver.store.view(), &name).unwrap();
     assert_eq!((snapshot.in_flight, snapshot.returned), (0, 0));
@@ -166,7 +171,9 @@ fn what_was_handed_out_is_forgotten_in_slices() {
     wait(&mut driver, 1_000);
     assert_eq!(topic::subscription(driver.store.view(), &name).unwrap().in_flight, 100);
     run(&mut driver, Operation::Unsubscribe(name.clone())).unwrap();
-    while let Ok(topic::Outcome::Deleted(_, _, true)) = run(&mut driver, Operation::Delete("jobs".into())) {}
+    while let Ok(topic::Outcome::Deleted { more: true, .. }) =
+        run(&mut driver, Operation::Delete("jobs".into()))
+    {}
     wait(&mut driver, 1_000);
     assert_eq!(driver.store.due(), None, "nothing waits");
     let mut left = driver.store.view().scan(topic::RESOURCE_TYPE, &[]);
@@ -176,7 +183,7 @@ fn what_was_handed_out_is_forgotten_in_slices() {
 /// A session crashes with the maximum number of deliveries, each on its last attempt. All count as dead at once, and
 /// are published in batches.
 #[test]
-fn the_dead_are_buried_in_slices() {
+fn dead_letters_are_published_in_batches() {
     let mut driver = Driver::new();
     publish(&mut driver, "jobs", 900, 1_000);
     let name = name("jobs", "workers");
@@ -199,7 +206,7 @@ fn the_dead_are_buried_in_slices() {
 /// The number of tombstones is bounded. Topics without one start after the evicted ones.
 #[test]
 #[ignore = "slow tier: deletes thousands of topics"]
-fn the_gone_take_a_bounded_room() {
+fn tombstones_of_deleted_topics_are_bounded() {
     let mut driver = Driver::new();
     let seq = |driver: &mut Driver, topic: &str| {
         publish(driver, topic, 1, 1);

@@ -54,10 +54,10 @@ impl KeySelector {
             Self::Prefix(prefix) => Selection::Prefix([&[ResourceType::KV.0], prefix.as_slice()].concat()),
             Self::Range(start, end) => {
                 let end = end.as_deref().map(name);
-                Selection::Range(
-                    name(start),
-                    end.unwrap_or_else(|| Key::new(ResourceType(ResourceType::KV.0 + 1), &[])),
-                )
+                Selection::Range {
+                    start: name(start),
+                    end: end.unwrap_or_else(|| Key::new(ResourceType(ResourceType::KV.0 + 1), &[])),
+                }
             }
         }
     }
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix() {
+    fn prefix_end_is_the_first_key_after_the_prefix() {
         assert_eq!(successor(b"app/"), Some(b"app0".to_vec()));
         assert_eq!(successor(b"a\xff\xff"), Some(b"b".to_vec()));
         assert_eq!(successor(b"\xff"), None);
