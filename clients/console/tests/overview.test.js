@@ -20,7 +20,7 @@ inBothModes('says whether a node can be lost, before and after one stops', async
   await sees(page.getByRole('figure').first(), 'Requests/s', 'peak');
 });
 
-withAuth('links to what needs attention, and names a token that expires soon', async ({ api, open }) => {
+withAuth('names a token that expires soon, but not a lock that has just got a waiter', async ({ api, open }) => {
   await api.put('/v1/auth/roles/overview-role', { allow: ['read kv/overview/*'] });
   await api.put('/v1/auth/tokens/overview-token', { roles: ['overview-role'], ttl: '20m' });
   for (const owner of ['ci-1', 'ci-2']) {
@@ -28,9 +28,7 @@ withAuth('links to what needs attention, and names a token that expires soon', a
     await api.request('POST', path`/v1/locks/a-contended/acquire?session=${session}&wait=1ms&keep=true`);
   }
   const page = await open('#/overview');
-  await sees(page, /overview-token expires in (19|20) min/, 'a-contended has 1 waiter');
-  await page.getByRole('link', { name: 'a-contended' }).click();
-  await sees(page, 'held by ci-1');
-  await seesNo(page, 'Needs attention');
+  await sees(page, /overview-token expires in (19|20) min/, /Locks ?[1-9]/);
+  await seesNo(page, 'a-contended');
   await api.delete('/v1/auth/tokens/overview-token');
 });

@@ -2,7 +2,7 @@
 
 mod health;
 pub(crate) mod maintenance;
-mod members;
+pub mod members;
 pub(crate) mod ready;
 pub(crate) mod replace;
 pub(crate) mod settings;

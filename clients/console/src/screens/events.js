@@ -33,7 +33,11 @@ const FAMILIES = [
   'fences',
 ];
 /** The resource types whose name is not the plural of their noun with an `s`. */
-const NOUNS = new Map([['kv', 'key'], ['rates', 'rate limit'], ['latches', 'latch']]);
+const NOUNS = new Map([
+  ['kv', 'key'],
+  ['rates', 'rate limit'],
+  ['latches', 'latch'],
+]);
 const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'until', 'cursor'];
 const REJECTIONS = new Map([
   [400, 'This filter is not valid.'],

@@ -48,7 +48,12 @@ const overview = defineScreen({
     heading('Overview'),
     section('Needs attention', attention(summary, isOffline)),
     summary.deadlocks.length > 0 && section('Rejected deadlocks', deadlockTable(summary)),
-    section('Members', answer(isOffline ? unknownTolerance(summary) : tolerance(summary)), memberTable(summary), storageFacts(summary)),
+    section(
+      'Members',
+      answer(isOffline ? unknownTolerance(summary) : tolerance(summary)),
+      memberTable(summary),
+      storageFacts(summary),
+    ),
     section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
     section('Contents', counts(summary)),
   ],

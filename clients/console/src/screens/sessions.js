@@ -44,7 +44,12 @@ const list = defineScreen({
   dependsOn: (family) => family === 'sessions',
 
   view: (listing, { route }) => [
-    listingHeading('Sessions', listing, listSentence(listing, route.params.has('contains')), !seesAll() && ' You may not read the sessions of all other users and tokens, so those are not listed.'),
+    listingHeading(
+      'Sessions',
+      listing,
+      listSentence(listing, route.params.has('contains')),
+      !seesAll() && ' You may not read the sessions of all other users and tokens, so those are not listed.',
+    ),
     listingView(listing, route, {
       attention: 'Suspect or stalled',
       empty: () =>

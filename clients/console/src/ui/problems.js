@@ -34,7 +34,8 @@ export function problemPanel({ items, total, complete }) {
         'section.problems',
         { 'aria-label': 'Needs attention' },
         problemList(shown),
-        total > shown.length && hint(`There ${total - shown.length === 1 ? 'is' : 'are'} ${plural(total - shown.length, 'more problem')}.`),
+        total > shown.length &&
+          hint(`There ${total - shown.length === 1 ? 'is' : 'are'} ${plural(total - shown.length, 'more problem')}.`),
       ),
     !complete && hint('This list is too long to check for problems completely. The Overview checks everything.'),
   ];
@@ -47,7 +48,12 @@ export function problemList(items) {
     h(
       'li',
       { key: JSON.stringify([item.kind, item.family, item.name ?? index]) },
-      h('span.severity', null, badge(toneOf(item), item.severity), item.since && h('span.muted', null, ' ', age(item.since))),
+      h(
+        'span.severity',
+        null,
+        badge(toneOf(item), item.severity),
+        item.since && h('span.muted', null, ' ', age(item.since)),
+      ),
       h('span', null, linkedMessage(item)),
     );
   return h('ul.attention', null, items.map(row));

@@ -35,10 +35,15 @@ export function affectsEtcdClaim(object, family, changed) {
 
 /** @type {(object: Named) => View} */
 export function etcdWarning({ family, name: objectName }) {
-  const command = (/** @type {string} */ program) => h('code', null, `${program} ${COMMANDS.get(family)} `, name(objectName));
+  const command = (/** @type {string} */ program) =>
+    h('code', null, `${program} ${COMMANDS.get(family)} `, name(objectName));
   return notice(
     'warn',
-    ['An etcd client also claims this name, with ', h('a', { href: href(['keys'], { prefix: `${objectName}/` }) }, 'leased keys'), '. '],
+    [
+      'An etcd client also claims this name, with ',
+      h('a', { href: href(['keys'], { prefix: `${objectName}/` }) }, 'leased keys'),
+      '. ',
+    ],
     [command('etcdctl'), ' and ', command('coracle'), ' do not exclude each other, so both can hold it at once. '],
     [h('a', { href: GUIDE }, 'Migrate in a safe order'), '.'],
   );
@@ -49,7 +54,13 @@ export function etcdHint(family) {
   return (
     COMMANDS.has(family) &&
     hint(
-      ['The ', family, ' of etcd clients, such as ', h('code', null, `etcdctl ${COMMANDS.get(family)}`), ', appear under Keys. '],
+      [
+        'The ',
+        family,
+        ' of etcd clients, such as ',
+        h('code', null, `etcdctl ${COMMANDS.get(family)}`),
+        ', appear under Keys. ',
+      ],
       ['They ', h('a', { href: GUIDE }, 'do not exclude'), ` the ${family} on this page.`],
     )
   );

@@ -33,7 +33,12 @@ export function objectScreen(kind) {
 
     async load(reader, route) {
       const object = { family: kind.family, name: route.path.join('/') };
-      const [claims, history, problems, isEtcdClaim] = await Promise.all([readClaims(reader, 'find', object), loadHistory(reader, object), loadProblems(reader, object), isClaimedThroughEtcd(reader, object)]);
+      const [claims, history, problems, isEtcdClaim] = await Promise.all([
+        readClaims(reader, 'find', object),
+        loadHistory(reader, object),
+        loadProblems(reader, object),
+        isClaimedThroughEtcd(reader, object),
+      ]);
       const graph = emptyGraph();
       graph.objects.set(keyOf(object), claims);
       const next = claims?.waiters[0];
@@ -43,7 +48,8 @@ export function objectScreen(kind) {
       return { object, claims, history, graph, problems, isEtcdClaim };
     },
 
-    dependsOn: (family, changed, _, { object, graph }) => affectsGraph(graph, family, changed) || affectsEtcdClaim(object, family, changed),
+    dependsOn: (family, changed, _, { object, graph }) =>
+      affectsGraph(graph, family, changed) || affectsEtcdClaim(object, family, changed),
 
     view({ object, claims, history, graph, problems, isEtcdClaim }, context) {
       const isUnused = !claims || (claims.holders.length + claims.waiting === 0 && !claims.lock?.closed_until);

@@ -136,7 +136,9 @@ export async function requeue(holder, { id, since }) {
     detail:
       'It is delivered again at once, and this delivery does not count as failed. Its current consumer can no longer acknowledge it, but is not stopped, so the job may run twice.',
     label: 'Requeue',
-    requests: () => [{ method: 'POST', path: path`v1/queues/${holder}/nack`, params: { receipt, count: 'false', delay: '0s' } }],
+    requests: () => [
+      { method: 'POST', path: path`v1/queues/${holder}/nack`, params: { receipt, count: 'false', delay: '0s' } },
+    ],
     handles: ['receipt_stale'],
   });
   return outcome && (outcome.error ? ended : notice('ok', `Requeued message ${id}.`));

@@ -27,7 +27,8 @@ export function diagnose(queue) {
   /** @type {(Finding | false | null)[]} */
   const candidates = [
     config.paused && {
-      tone: 'idle', isObstacle: true,
+      tone: 'idle',
+      isObstacle: true,
       label: 'paused',
       sentence: `is paused${length > 0 ? ` with ${plural(length, 'message')}` : ''}, and delivers nothing until it is resumed.`,
     },
@@ -47,7 +48,8 @@ export function diagnose(queue) {
     ...barrierFindings(queue),
     config.max_length !== undefined &&
       length >= config.max_length && {
-        tone: 'idle', isObstacle: true,
+        tone: 'idle',
+        isObstacle: true,
         label: 'full',
         sentence: `is full. ${config.overflow === 'reject' ? 'New messages are rejected' : 'A new message displaces the oldest'}.`,
       },
@@ -68,7 +70,8 @@ function readyFinding(queue) {
   const { label, sentence, ...rest } = whyNotDelivered(queue);
   if (isDeadLetterName(queue.name) && label === 'no consumer') {
     return {
-      tone: 'idle', isObstacle: true,
+      tone: 'idle',
+      isObstacle: true,
       label: 'dead-letter queue',
       sentence: `holds ${plural(queue.ready, 'dead letter')}, which no consumer is reading.`,
     };

@@ -78,7 +78,9 @@ function queueTable(queues, problems) {
       labels.length === 0 || (it.tone !== 'ok' && !labels.includes(it.label));
     return [
       problemBadges(problems, queue.name),
-      diagnose(queue).filter(isShown).map(({ tone, label }, index) => [index > 0 && ' ', badge(tone, label)]),
+      diagnose(queue)
+        .filter(isShown)
+        .map(({ tone, label }, index) => [index > 0 && ' ', badge(tone, label)]),
       missing && [', ', missing],
     ];
   };

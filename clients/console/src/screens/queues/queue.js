@@ -62,7 +62,10 @@ export const queueScreen = defineScreen({
   local: () => ({ result: null, selected: new Set(), samples: [] }),
 
   async load(reader, { path: [queueName], params }, local) {
-    const [queueState, problems] = await Promise.all([readQueue(reader, queueName), loadProblems(reader, { family: 'queues', name: queueName })]);
+    const [queueState, problems] = await Promise.all([
+      readQueue(reader, queueName),
+      loadProblems(reader, { family: 'queues', name: queueName }),
+    ]);
     const state = { ...queueState, problems };
     local.samples = addSample(local.samples, state.queue?.totals, performance.now());
     const [id, shown, cursor] = ['id', 'state', 'cursor'].map((it) => params.get(it));
@@ -95,7 +98,13 @@ export const queueScreen = defineScreen({
     const shown = route.params.get('state');
     return [
       heading(queueName, { parents: [['Queues', href(['queues'])]], actions: pause }),
-      answer(name(queueName), ' ', main?.sentence ?? absence, dead > 0 && [' ', deadSentence(data)], isDeadUnknown && [' You may not read its dead letters in ', name(deadName ?? ''), '.']),
+      answer(
+        name(queueName),
+        ' ',
+        main?.sentence ?? absence,
+        dead > 0 && [' ', deadSentence(data)],
+        isDeadUnknown && [' You may not read its dead letters in ', name(deadName ?? ''), '.'],
+      ),
       h(
         'p.findings',
         null,
@@ -232,7 +241,8 @@ function messageSection({ queueName, queue }, page, context) {
 function deadSection(state, page, context) {
   const { queueName, deadName, dead, isDeadUnknown } = state;
   const { route } = context;
-  if (deadName === null || (dead === 0 && !isDeadUnknown)) return section('Dead letters', hint('There are no dead letters.'));
+  if (deadName === null || (dead === 0 && !isDeadUnknown))
+    return section('Dead letters', hint('There are no dead letters.'));
   if (!hasReadableDeadLetters(state))
     return section('Dead letters', hint('You may not read ', name(deadName), ', which holds them.'));
   // With a dead-letter queue's name in the path, a redrive would move that queue's own messages.

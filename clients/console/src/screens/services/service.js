@@ -33,7 +33,7 @@ import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges
 /** @typedef {import('./picking.js').Pool} Pool */
 /** @typedef {import('./drain.js').Local} Local */
 /** @typedef {import('../../live/visit.js').Context<Local>} Context */
-/** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History }} Data */
+/** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History, problems: import('../../ui/problems.js').Problems }} Data */
 
 /** All but `attached` and `detached`, which only accompany other events. */
 const SHOWN_EVENTS = 'registered,updated,draining,ejected,restored,lost,expired,deregistered,configured,reset';
