@@ -6,12 +6,12 @@
 //!
 //! - `apply` applies one operation.
 //! - `on_sessions_ended` reacts to the end of sessions, for example by granting a lock to the next waiter.
-//! - `on_timer` runs when one of the recipe's [`timer`]s fires.
+//! - `on_timer` runs when one of the recipe's [timers](shared::timer) fires.
 //! - `drains` returns whether an operation only frees resources, which is allowed even when the store is full.
 //! - `describe` turns a store event into a readable description.
 //! - `selection` returns the keys to watch for one object.
 //!
-//! To add a recipe, write its module, add a line to the [`recipes`] list, and state in [`auth`] which permissions its
+//! To add a recipe, write its module, add a line to the `recipes!` list, and state in [`auth`] which permissions its
 //! operations require.
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]

@@ -20,8 +20,8 @@ const MAX_RECENT_LOSSES: usize = 1024;
 pub enum SessionState {
     /// Renewals are succeeding.
     Active,
-    /// The last renewal failed or was [rejected](Session::refused). The session remains valid for
-    /// [`Session::valid_for`].
+    /// The last renewal failed or was [rejected](crate::Session::refused). The session remains valid for
+    /// [`Session::valid_for`](crate::Session::valid_for).
     Suspended,
     /// The session has ended permanently.
     Lost(LossReason),

@@ -92,7 +92,7 @@ pub struct Acquire {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct AcquireMany {
-    /// 1..=[`MAX_LOCKS_PER_CLAIM`] distinct locks.
+    /// 1..=[`super::MAX_LOCKS_PER_CLAIM`] distinct locks.
     #[n(0)]
     pub locks: Vec<(Box<str>, Mode)>,
     #[n(1)]
@@ -109,7 +109,7 @@ pub struct AcquireMany {
 /// The timing rules of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Config {
-    /// After a holder's session expires, nothing is granted for this long. At most [`MAX_LOCK_DELAY_MS`].
+    /// After a holder's session expires, nothing is granted for this long. At most [`super::MAX_LOCK_DELAY_MS`].
     #[n(0)]
     pub lock_delay: Millis,
     /// After an exclusive hold ends, nothing is granted until this long after the hold started.

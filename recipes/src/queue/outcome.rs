@@ -11,8 +11,8 @@ pub enum Outcome {
     Sent(#[n(0)] Vec<Sent>),
     #[n(1)]
     Delivered(#[n(0)] Delivered),
-    /// The receiver is waiting, attached to the session. Poll it with [`receiver_state`], and then collect. `acked`
-    /// reports which of the receive's `acks` were current.
+    /// The receiver is waiting, attached to the session. Poll it with [`super::receiver_state`], and then collect.
+    /// `acked` reports which of the receive's `acks` were current.
     #[n(2)]
     Waiting {
         #[n(0)]

@@ -53,7 +53,7 @@ pub enum Operation {
 pub struct Publish {
     #[n(0)]
     pub topic: Box<str>,
-    /// 1..=[`MAX_PUBLISH_BATCH`] messages, with a total size of at most [`MAX_PUBLISH_BYTES`].
+    /// 1..=[`super::MAX_PUBLISH_BATCH`] messages, with a total size of at most [`super::MAX_PUBLISH_BYTES`].
     #[n(1)]
     pub messages: Vec<NewTopicMessage>,
     /// If set, this must be the seq of the newest message, retained or not. 0 also matches a topic that has had no

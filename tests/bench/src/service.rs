@@ -12,7 +12,7 @@ pub trait Service {
     /// The total number of connections that `clients` clients use.
     fn connections(&self, clients: usize) -> usize;
 
-    /// A client that will repeat its part of the workload ([`Workload::cast`]); clients are spread over the nodes by
+    /// A client that will repeat its part of the workload ([`Workload::roles`]); clients are spread over the nodes by
     /// their number.
     async fn client(&self, workload: Workload, number: usize) -> Result<Self::Client>;
 

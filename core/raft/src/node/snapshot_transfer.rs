@@ -10,7 +10,7 @@ use crate::transport;
 impl transport::SnapshotSource for RaftSnapshotData {
     type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;
 
-    /// Returns zero if the file cannot be written. [`Self::chunks`] then returns the error.
+    /// Returns zero if the file cannot be written. `chunks` then returns the error.
     fn bytes(&self) -> u64 {
         self.file().map_or(0, |file| file.length())
     }

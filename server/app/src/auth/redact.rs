@@ -9,7 +9,7 @@ use coracle_store::auth::{NameSet, Rights, Verb};
 use coracle_store::etcd::{self, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdTxnResult};
 use coracle_store::{Action, Key, Operation, Outcome, Rejection, Reply};
 
-/// Redacts replies for a principal with [write-only permissions](Rights::writes_blindly).
+/// Redacts replies for a principal with [write-only permissions](Rights::has_write_without_read).
 #[derive(Clone, Copy)]
 pub(crate) struct Redactor<'a>(pub &'a Rights);
 

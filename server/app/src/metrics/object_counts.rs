@@ -1,8 +1,8 @@
 //! Computes totals over all locks, queues, subscriptions, service instances, schedules and rate limits, for metrics.
 //!
-//! The state does not maintain these totals, so they are counted incrementally: [`SLICE`] objects per acquisition of
-//! the state lock, and at most [`STEP`] objects of a resource type per scrape. The next scrape continues an unfinished
-//! count. Every scrape gets the last finished count and its age.
+//! The state does not maintain these totals, so they are counted incrementally: [`OBJECTS_PER_BATCH`] objects per
+//! acquisition of the state lock, and at most [`OBJECTS_PER_SCRAPE`] objects of a resource type per scrape. The next
+//! scrape continues an unfinished count. Every scrape gets the last finished count and its age.
 
 mod instances;
 mod schedules;
@@ -58,7 +58,7 @@ pub struct QueueTotals {
     pub all: u64,
     /// Message counts in the order of [`Backlog::states`], excluding dead letters.
     pub messages: [u64; 5],
-    /// Messages in queues whose names end with [`DEAD`].
+    /// Messages in queues whose names end with `.dead`.
     pub dead: u64,
     /// The age of the oldest message, excluding dead letters.
     pub oldest: Duration,

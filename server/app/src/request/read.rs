@@ -216,7 +216,7 @@ pub struct PendingLongPoll {
     selection: Selection,
     after: Revision,
     end: Instant,
-    /// See [`App::stays`].
+    /// See [`App::tolerates_partition`].
     tolerates_partition: bool,
     slot: AdmissionSlot,
 }

@@ -1,4 +1,4 @@
-//! Service discovery: registers the instances of a service and picks one to call. Reads are in [`read`].
+//! Service discovery: registers the instances of a service and picks one to call. Reads are in [`mod@read`].
 
 mod heartbeat;
 mod read;

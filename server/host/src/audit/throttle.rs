@@ -1,8 +1,8 @@
 //! Fair shares of the audit log for rejected requests, so that one client in a retry loop cannot hide the others.
 //!
 //! A source is a principal at one address. In each second, its first rejection always gets a line. Further ones get
-//! lines up to [`SHARE`], while [`SHARED_LINES`] last. The rest is folded: counted, and written as one line per
-//! distinct request when the second is over.
+//! lines up to [`LINES_PER_SOURCE`], while [`SHARED_LINES`] last. The rest is folded: counted, and written as one line
+//! per distinct request when the second is over.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

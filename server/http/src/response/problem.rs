@@ -1,4 +1,4 @@
-//! Converts a [`Fault`] to an HTTP problem. The errors themselves and their messages are defined in `coracle_app`.
+//! Converts an [`ApiError`] to an HTTP problem. The errors and their messages are defined in `coracle_app`.
 
 use std::time::Duration;
 
@@ -104,7 +104,7 @@ impl From<ApiError> for HttpError {
     }
 }
 
-/// Implements the conversion for errors that already convert to [`Fault`].
+/// Implements the conversion for errors that already convert to [`ApiError`].
 macro_rules! faults {
     ($($error:ty)*) => {
         $(impl From<$error> for HttpError {

@@ -59,7 +59,7 @@ const OTHER_FORMATS: &[(&[u8], &str)] = &[
     (b"redb", "it is the checkpoint of a data directory: `coracle recover` reads those"),
 ];
 
-/// Runs [`snapshot::survey`], and reports an invalid file as an [`InvalidBackup`].
+/// Runs [`snapshot::verify_and_summarize`], and reports an invalid file as an [`InvalidBackup`].
 pub(super) fn scan(
     mut bytes: impl Read,
     name: &Path,

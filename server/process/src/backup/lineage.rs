@@ -54,7 +54,7 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
-    /// `backups` have the cluster id of `state`, and are sorted by [`State::position`].
+    /// `backups` have the cluster id of `state`, and are sorted by [`BackupState::position`].
     pub fn of(state: &BackupState, backups: &[BackupState]) -> Self {
         let newest_first = |incarnation, until: &BackupState| -> Vec<usize> {
             let matches =

@@ -1,6 +1,6 @@
 //! Paginates lists. All pages of a list show the state at the revision of the first page.
 //!
-//! A [`Many`] is read as of a given revision, so later pages need only the history and no server-side state.
+//! A list is read as of a given revision, so later pages need only the history and no server-side state.
 
 use coracle_api as api;
 use coracle_app::request::objects::{self, ObjectBatch, ObjectLister};
