@@ -17,7 +17,7 @@ extended=(
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:40m generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
-	other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
+	doc_links:20m other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
 )
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
@@ -153,6 +153,12 @@ step_advisories() {
 	else
 		echo "NOT CHECKED: security advisories, because the RustSec database on GitHub is not reachable"
 	fi
+}
+
+# A public item may link to a private one, because most crates are read only with their private items.
+step_doc_links() {
+	RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links' \
+		cargo doc --workspace --locked --keep-going --no-deps --document-private-items
 }
 
 step_server_packages() { install_packages binutils && with_release clients/check server-packages; }
