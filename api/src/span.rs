@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_and_their_canonical_form() {
+    fn durations_parse_and_print_in_canonical_form() {
         for (text, ms, canonical) in [
             ("0", 0, "0s"),
             ("0s", 0, "0s"),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn json_takes_text_and_seconds_and_writes_text() {
+    fn json_accepts_text_or_seconds_and_serializes_as_text() {
         assert_eq!(serde_json::from_str::<Span>("\"1m\"").unwrap(), serde_json::from_str("60").unwrap());
         assert_eq!(serde_json::to_string(&Span { ms: 61_000 }).unwrap(), "\"1m1s\"");
         for bad in ["-1", "1.5", "null", "true", "18446744073709551615", "\"1 year\""] {

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn written_as_rfc_3339_in_utc() {
+    fn an_instant_serializes_as_rfc_3339_in_utc() {
         assert_eq!(Instant::from_unix_ms(1_795_326_011_000).to_string(), "2026-11-22T05:40:11Z");
         assert_eq!(Instant::from_unix_ms(1_795_326_011_250).to_string(), "2026-11-22T05:40:11.25Z");
         assert_eq!(Instant::from_unix_ms(0).to_string(), "1970-01-01T00:00:00Z");
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn read_with_any_offset_and_no_finer_than_milliseconds() {
+    fn an_instant_parses_with_any_offset_to_millisecond_precision() {
         let instant: Instant = "2026-11-22T06:40:11.2509+01:00".parse().unwrap();
         assert_eq!(instant.unix_ms(), 1_795_326_011_250);
         assert_eq!(serde_json::to_string(&instant).unwrap(), "\"2026-11-22T05:40:11.25Z\"");

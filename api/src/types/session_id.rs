@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sixteen_hex_digits_and_nothing_else() {
+    fn a_session_id_must_be_sixteen_hex_digits() {
         let id = SessionId::new(0x7587_d8aa).unwrap();
         assert_eq!(id.to_string(), "000000007587d8aa");
         assert_eq!("000000007587D8AA".parse(), Ok(id));

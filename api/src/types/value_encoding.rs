@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_ends_even_with_a_panic() {
+    fn the_encoding_is_restored_after_a_panic() {
         let inner = || ValueEncoding::Inline.scope(ValueEncoding::current);
         let seen = ValueEncoding::Base64.scope(|| (inner(), ValueEncoding::current()));
         assert_eq!(seen, (ValueEncoding::Inline, ValueEncoding::Base64));

@@ -21,11 +21,11 @@ inBothModes("shows one object's timeline, newest first, with reason and author",
 withoutAuth('starts the timeline at a time', async ({ api, open }) => {
   await api.put('/v1/kv/until/key', 'x');
   const page = await open('#/events?family=kv&prefix=until/');
-  await sees(page, 'The latest event is put on until/key');
+  await sees(page, 'The latest change was to the key until/key');
   await page.getByLabel('Until').fill('2001-01-01 03:12');
   await sees(page, 'No recent event matches.');
   await page.getByLabel('Until').fill('2100-01-01 03:12');
-  await sees(page, 'This page starts with put on until/key');
+  await sees(page, 'This page starts with a change to the key until/key');
   await page.getByLabel('Until').fill('2100-02-30 03:12');
   await sees(page, 'This filter is not valid.');
 });
@@ -37,12 +37,12 @@ withoutAuth('filters the live feed, and pages back through it', async ({ api, op
   await sees(page, 'No recent event matches.');
 
   await api.put('/v1/kv/feed/oldest', 'x');
-  await sees(page, 'The latest event is put on feed/oldest');
+  await sees(page, 'The latest change was to the key feed/oldest');
   await Promise.all(Array.from({ length: 99 }, (_, index) => api.put(`/v1/kv/feed/${index}`, 'x')));
   await api.put('/v1/kv/feed/newest', 'x');
   await api.put('/v1/kv/not-in-the-feed', 'x');
-  await sees(page, 'The latest event is put on feed/newest');
+  await sees(page, 'The latest change was to the key feed/newest');
   await seesNo(page, 'feed/oldest', 'not-in-the-feed');
   await page.getByRole('link', { name: 'Older events' }).click();
-  await sees(page, 'This page starts with put on feed/oldest');
+  await sees(page, 'This page starts with a change to the key feed/oldest');
 });

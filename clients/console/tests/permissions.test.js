@@ -38,7 +38,7 @@ withAuth('a sentence covers only the names that its list covers', async ({ api, 
   await page.getByLabel('Name starts with').fill('we');
   await sees(answer(page), 'You may not read these events.');
   await page.getByLabel('Name starts with').fill('west.');
-  await sees(answer(page), 'on west.deploy');
+  await sees(answer(page), 'the lock west.deploy');
   await seesNo(page, 'You may not');
 });
 

@@ -24,7 +24,7 @@ withoutAuth('shows the worst problem first on the Overview, the list and the pag
   for (const status of [201, 201, 409]) {
     assert.equal((await api.request('POST', '/v1/queues/z-full/messages?delay=1h', 'x')).status, status);
   }
-  const page = await open('#/overview', { url: cluster.url, viewport: { width: 360, height: 640 } });
+  const page = await open('#/overview', { url: cluster.url, width: 360 });
   await sees(
     problems(page),
     /queue_full.*z-full is full.*a-unread has 1 message ready, but no consumer\. Start a worker/,
@@ -40,6 +40,15 @@ withoutAuth('shows the worst problem first on the Overview, the list and the pag
   await sees(page.getByRole('table', { name: 'Queues' }), /z-full.*full.*a-unread.*no consumer/);
   const width = async (label) => (await page.getByRole('img', { name: label }).locator('rect').boundingBox()).width;
   assert.equal(Math.round((await width('2 delayed')) / (await width('1 ready'))), 2);
+});
+
+withoutAuth('shows a problem that arises while nothing changes', async ({ api, open }) => {
+  await api.put('/v1/queues/p-silent', { visibility: '1s' });
+  await api.post('/v1/queues/p-silent/messages', 'x');
+  await api.post(path`/v1/queues/p-silent/receive?session=${await api.session('hung-worker')}`);
+  const page = await open('#/queues/p-silent');
+  await sees(page, 'hung-worker');
+  await sees(problems(page), 'in flight for over ten visibility timeouts');
 });
 
 withoutAuth('suggests commands that work as printed, for any name', async ({ t, open }) => {
@@ -88,14 +97,13 @@ inBothModes('requeues a delivery without counting it as failed', async ({ api, o
   assert.equal((await api.get('/v1/queues/p-hung/messages')).items[0].deliveries, 0);
 });
 
-inBothModes('deletes a key, but not one that has changed', async ({ api, open, problems: errors }) => {
+inBothModes('deletes a key, but not one that has changed', async ({ api, open }) => {
   await api.put('/v1/kv/p-delete', 'one');
   const page = await open('#/keys/p-delete');
   await click(page, 'Delete');
   await api.put('/v1/kv/p-delete', 'two');
   await click(page.getByRole('dialog'), 'Delete');
   await sees(page.getByRole('dialog'), 'The request was rejected');
-  errors(page).length = 0;
   await confirm(page, 'Cancel');
   await sees(page.getByRole('region', { name: 'Value' }), 'two');
   await click(page, 'Delete');
@@ -108,6 +116,8 @@ inBothModes('warns that an etcd client holds a lock of the same name', async ({ 
   const page = await open('#/locks/p-job');
   await sees(answer(page), 'is free');
   await seesNo(page, 'do not exclude each other');
+  // An older key under the prefix would keep etcd's lock from being granted.
+  await api.delete('/v1/kv/p-job/config');
   const { ID } = await api.post('/v3/lease/grant', { TTL: 600 });
   await api.post('/v3/lock/lock', { name: btoa('p-job'), lease: ID });
   await sees(page, 'etcdctl lock p-job and coracle lock p-job do not exclude each other');
