@@ -29,6 +29,9 @@ func Subject(t testing.TB, count int, certificates *Certificates) *Cluster {
 	return found(t, "n", count, certificates, coracle)
 }
 
+// EtcdCluster starts count real etcd nodes, and waits until all serve.
+func EtcdCluster(t testing.TB, count int) *Cluster { return found(t, "etcd", count, nil, etcd) }
+
 // Etcd starts one real etcd node, and waits until it knows its own version. It can serve up to four seconds before
 // that, and reports storage version 3.5 in the meantime.
 func Etcd(t testing.TB) *Node {
