@@ -7,7 +7,7 @@ mod deadlock;
 
 use std::iter;
 
-use coracle_store::{Key, Record, ResourceType, View};
+use coracle_store::{Key, Record, ResourceType, Timestamp, View};
 
 use crate::shared::names;
 use crate::wait_queue::{BROKEN, COUNT, HOLD, WAIT, WaitQueue, decoded};
@@ -123,5 +123,16 @@ impl SurveyedObject<'_> {
     /// Returns all keys of a wait queue, unless there are too many, or a bulk break has left invalid holds among them.
     fn claim_parts(&self) -> Option<&[(&[u8], &Record)]> {
         self.parts.as_deref().filter(|parts| parts.iter().all(|(part, _)| *part != [HOLD]))
+    }
+}
+
+/// Returns when the newest hold of a lock or semaphore was granted.
+#[must_use]
+pub fn last_grant(view: View<'_>, resource_type: ResourceType, name: &str) -> Option<Timestamp> {
+    match resource_type {
+        lock::RESOURCE_TYPE => {
+            WaitQueue::<lock::Mode>::new(name).holds(view).next_back().map(|(_, it)| it.since)
+        }
+        _ => Semaphore::new(name).holds(view).next_back().map(|(_, it)| it.since),
     }
 }

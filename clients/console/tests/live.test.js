@@ -69,36 +69,39 @@ withAuth('ten visible tabs are all live', async ({ api, cluster, open }) => {
   for (const tab of tabs) await sees(tab, 'third value');
 });
 
-withoutAuth('while nothing changes, a screen sends no requests except its check for problems', async ({ cluster, open }) => {
-  const page = await open();
-  await page.clock.install();
-  await page.reload();
-  await sees(status(page), 'Live');
-  await page.evaluate(() => {
-    const send = fetch;
-    window.requests = 0;
-    window.fetch = (...args) => (window.requests++, send(...args));
-  });
+withoutAuth(
+  'while nothing changes, a screen sends no requests except its check for problems',
+  async ({ cluster, open }) => {
+    const page = await open();
+    await page.clock.install();
+    await page.reload();
+    await sees(status(page), 'Live');
+    await page.evaluate(() => {
+      const send = fetch;
+      window.requests = 0;
+      window.fetch = (...args) => (window.requests++, send(...args));
+    });
 
-  const links = page.getByRole('navigation', { name: 'Sections' }).getByRole('link');
-  const addresses = await links.evaluateAll((all) => all.map((link) => link.hash));
-  for (const address of addresses) {
-    await page.goto(`${cluster.url}/${address}`);
-    await page.locator(`[href="${address}"][aria-current]`).first().waitFor();
-    const checksForProblems = /locks|semaphores|elections|queues|schedules|services|topics|sessions/.test(address);
-    // The first attempts may include a reload that was still due. A screen that polls fails every attempt.
-    await until(
-      async () => {
-        await page.locator('main[aria-busy=false]').waitFor();
-        const before = await page.evaluate(() => window.requests);
-        for (let step = 0; step < 3; step++) await page.clock.fastForward(checksForProblems ? '00:05' : '10:00');
-        return (await page.evaluate(() => window.requests)) === before;
-      },
-      () => `${address} keeps sending requests`,
-    );
-  }
-  assert.ok(addresses.length >= 10 && (await page.evaluate(() => window.requests)) > 0);
-});
+    const links = page.getByRole('navigation', { name: 'Sections' }).getByRole('link');
+    const addresses = await links.evaluateAll((all) => all.map((link) => link.hash));
+    for (const address of addresses) {
+      await page.goto(`${cluster.url}/${address}`);
+      await page.locator(`[href="${address}"][aria-current]`).first().waitFor();
+      const checksForProblems = /locks|semaphores|elections|queues|schedules|services|topics|sessions/.test(address);
+      // The first attempts may include a reload that was still due. A screen that polls fails every attempt.
+      await until(
+        async () => {
+          await page.locator('main[aria-busy=false]').waitFor();
+          const before = await page.evaluate(() => window.requests);
+          for (let step = 0; step < 3; step++) await page.clock.fastForward(checksForProblems ? '00:05' : '10:00');
+          return (await page.evaluate(() => window.requests)) === before;
+        },
+        () => `${address} keeps sending requests`,
+      );
+    }
+    assert.ok(addresses.length >= 10 && (await page.evaluate(() => window.requests)) > 0);
+  },
+);
 
 withoutAuth('a paused page keeps its data until updates are resumed', async ({ api, cluster, open }) => {
   await api.put('/v1/kv/paused', 'first value');

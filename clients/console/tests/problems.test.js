@@ -27,7 +27,7 @@ withoutAuth('shows the worst problem first on the Overview, the list and the pag
   const page = await open('#/overview', { url: cluster.url, width: 360 });
   await sees(
     problems(page),
-    /queue_full.*z-full is full.*a-unread has 1 message ready, but no consumer\. Start a worker/,
+    /queue_full.*z-full is full.*a-unread has 1 message ready, but no consumer is waiting or working\. Start a worker/,
   );
   assert.ok((await problems(page).getByRole('listitem').first().boundingBox()).y < 320);
 

@@ -70,7 +70,7 @@ withAuth("shows a user's own sessions only", async ({ api, open }) => {
   const foreign = await api.session('foreign-process');
   const token = await tokenWith(api, 'newcomer', 'read,write locks/newcomer.*');
   const page = await open('#/sessions', { token });
-  await sees(answer(page), 'There are no sessions.');
+  await sees(answer(page), 'You have no sessions.');
   const { id } = await runShownCommand(page, { token });
   await sees(page, '1 session is open.', 'worker-1');
   await go(page, `#/sessions/${foreign}`);

@@ -97,7 +97,7 @@ withAuth("a team sees its own objects, and never receives another team's names",
   for (const [label, object] of Object.entries({ ...screens, Events: 'topic', Locks: 'lock' })) {
     await navigation.getByRole('link', { name: label }).click();
     await sees(page.getByRole('main'), `team-red.${object}`);
-    await seesNo(page, 'You may not');
+    await seesNo(page, 'You may not see', 'You may not read any');
   }
   await sees(page, 'Live');
   for (const team of ['team-blue', 'team-red']) {

@@ -2,6 +2,7 @@
 
 use coracle_store::{Key, Revision, Timestamp, View};
 
+use super::dropped::DroppedCount;
 use super::keys::{MessageId, QueueKeys};
 use super::state::{MessageBody, QueueHead};
 use super::{MessageQuery, MessageStateKind, Throttle, decoded, flow, groups, positions, progress, read};
@@ -16,6 +17,7 @@ pub struct Backlog {
     held: u64,
     /// The number of messages that were removed without being acknowledged or dead-lettered.
     pub dropped: u64,
+    pub last_dropped: Option<Timestamp>,
     /// When the oldest remaining message was sent.
     pub oldest: Option<Timestamp>,
     /// Why the ready messages are not being delivered. `None` if there are none.
@@ -47,12 +49,13 @@ pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
     let throttle =
         config.and_then(|config| flow::throttle(&config, &head, view.now())).filter(|_| head.ready > 0);
     let QueueHead { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
+    let last_dropped = dropped.map(DroppedCount::latest);
     let dropped = dropped.map_or(0, |dropped| dropped.count);
     let oldest = view
         .forward_from_prefix(keys.bodies())
         .next()
         .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
-    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest, throttle })
+    Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, last_dropped, oldest, throttle })
 }
 
 /// How long a message has been ready.
@@ -65,7 +68,7 @@ pub struct ReadyAge {
 }
 
 /// Returns the ages of the messages that have probably been ready the longest: the next to be delivered, and the oldest
-/// if it is ready. These differ if a queue has priorities or is fair.
+/// if it is ready. These differ if a queue has priorities or is fair. Dead letters are left out.
 #[must_use]
 pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
     let keys = QueueKeys::current(view, queue);
@@ -82,7 +85,7 @@ pub fn longest_ready(view: View<'_>, queue: &str) -> Vec<ReadyAge> {
     let released = barrier.and_then(|barrier| Some(barrier.draining?.released?.at));
     let age = |key: Key| {
         let body = view.get(&keys.body(MessageId::from_end(key.as_bytes())?))?;
-        let sent = decoded::<MessageBody<'_>>(&body.value).sent;
+        let MessageBody { sent, death: None, .. } = decoded(&body.value) else { return None };
         Some(ReadyAge {
             since: released.map_or(sent, |at| at.max(sent)),
             revision: view.get(&key)?.mod_revision,

@@ -1,6 +1,6 @@
 //! Finds deliveries that last unusually long. A worker renews them even if its handler hangs.
 
-use coracle_store::{Timestamp, View};
+use coracle_store::{Record, Timestamp, View};
 
 use super::keys::QueueKeys;
 use super::state::InFlightMessage;
@@ -29,11 +29,16 @@ pub(super) fn longest(
     now: Timestamp,
 ) -> Option<(Receipt, Timestamp)> {
     let deliveries = view.forward_from_prefix(keys.all_in_flight()).take(EXAMINED);
-    let if_overdue = |it: InFlightMessage| {
+    let if_overdue = |record: &Record| {
+        let it: InFlightMessage = decoded(&record.value);
+        // A delivery that was never renewed ends by itself at its timeout.
+        if it.until.is_some() && record.mod_revision == it.delivery {
+            return None;
+        }
         // A receiver may have asked for a longer timeout than the queue's.
         let visibility = it.until.map_or(0, |until| until.since(now).0).max(config.visibility.0);
         (now.since(it.since).0 > visibility.saturating_mul(VISIBILITIES))
             .then_some((Receipt { id: it.position.id, delivery: it.delivery }, it.since))
     };
-    deliveries.filter_map(|(_, record)| if_overdue(decoded(&record.value))).min_by_key(|(_, since)| *since)
+    deliveries.filter_map(|(_, record)| if_overdue(record)).min_by_key(|(_, since)| *since)
 }

@@ -19,7 +19,7 @@ use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};
 use crate::App;
 use crate::auth::ReadFilter;
 pub use kind::Kind;
-pub(crate) use kind::rank;
+pub(crate) use kind::{is_critical, rank};
 
 /// The resource types that have rules.
 pub const FAMILIES: [&str; 8] = [
@@ -95,7 +95,7 @@ impl Rules {
             }
             recipes::queue::RESOURCE_TYPE => queue::assess(self, view, name, read_filter),
             recipes::schedule::RESOURCE_TYPE => schedule::assess(self, view, name),
-            recipes::service::RESOURCE_TYPE => service::assess(view, name),
+            recipes::service::RESOURCE_TYPE => service::assess(self, view, name),
             _ => Assessment::default(),
         }
     }

@@ -5,7 +5,7 @@ import { href } from '../router.js';
 import { h } from '../ui/dom.js';
 import { bytes, count, elapsed, plural } from '../ui/format.js';
 import { plot } from '../ui/plot.js';
-import { problemList } from '../ui/problems.js';
+import { problemList, toneOf } from '../ui/problems.js';
 import { table } from '../ui/table.js';
 import {
   answer,
@@ -113,14 +113,14 @@ function tolerance({ leader, voters, healthy_voters: healthy, fault_tolerance: s
 }
 
 /** @type {(summary: Summary) => View} */
-function memberTable({ members, node }) {
+function memberTable({ members, node, attention: items }) {
   return table('Members', members, (it) => it.id, [
     { label: 'Name', cell: (it) => [consoleLink(it, node), it.name === node && h('span.muted', null, ' this node')] },
     { label: 'Role', kind: 'tight', cell: (it) => (it.leader ? h('strong', null, 'leader') : it.role) },
     { label: 'State', cell: memberState },
     { label: 'Lag', kind: 'number', cell: ({ lag }) => typeof lag === 'number' && plural(lag, 'entry', 'entries') },
     { label: 'Fsync', kind: 'number', cell: (it) => it.fsync },
-    { label: 'Disk', kind: 'tight', cell: disk },
+    { label: 'Disk', kind: 'tight', cell: (it) => disk(it, items) },
     members.some((it) => it.certificate_expires) && {
       label: 'Certificate',
       kind: 'tight',
@@ -142,14 +142,15 @@ function memberState({ state, problem }) {
   return [label, problem && [' ', name(problem, 200)]];
 }
 
-/** @type {(member: Member) => View} */
-function disk({ disk_free_bytes: free, disk_total_bytes: total }) {
-  return typeof free === 'number' && total ? [usage(1 - free / total), `${bytes(free)} free`] : null;
+/** @type {(member: Member, problems: Summary['attention']) => View} */
+function disk({ name: member, disk_free_bytes: free, disk_total_bytes: total }, problems) {
+  const problem = problems.find((it) => it.kind === 'disk' && it.name === member);
+  return typeof free === 'number' && total ? [usage(1 - free / total, problem), `${bytes(free)} free`] : null;
 }
 
-/** @type {(fraction: number) => View} */
-function usage(fraction) {
-  return meter(fraction, fraction >= 0.95 ? 'bad' : fraction >= 0.85 ? 'warn' : undefined);
+/** @type {(fraction: number, problem: Summary['attention'][number] | undefined) => View} */
+function usage(fraction, problem) {
+  return meter(fraction, problem && toneOf(problem));
 }
 
 /** @type {(time: string) => View} */
@@ -169,13 +170,23 @@ function historySize({ oldest_at: oldest, bytes: size, missing_changes: missing 
 /** @type {(summary: Summary) => View} */
 function storageFacts({
   storage: { used_bytes: used, quota_bytes: quota },
+  attention: items,
   history,
   revision,
   token_expiry: token,
   cluster_id: id,
 }) {
   return facts([
-    ['Storage quota', [usage(used / quota), `${bytes(used)} of ${bytes(quota)}`]],
+    [
+      'Storage quota',
+      [
+        usage(
+          used / quota,
+          items.find((it) => it.kind === 'quota'),
+        ),
+        `${bytes(used)} of ${bytes(quota)}`,
+      ],
+    ],
     ['History on this node', history && historySize(history)],
     ['Next token to expire', token && [name(token.name), ' ', expiry(token.expires)]],
     ['Revision', revision],

@@ -75,7 +75,7 @@ export function labelOf({ kind }) {
 }
 
 /** @type {(problem: Problem) => import('./text.js').Tone} */
-function toneOf({ severity }) {
+export function toneOf({ severity }) {
   return severity === 'critical' ? 'bad' : 'warn';
 }
 

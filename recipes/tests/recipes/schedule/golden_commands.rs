@@ -26,7 +26,7 @@ impl GoldenCommands for Commands {
                 let mut text = format!(
                     "next={next:?} blocked={:?} attention={}",
                     state.blocked,
-                    state.needs_attention()
+                    !state.paused && (state.blocked.is_some() || state.bad_run().is_some())
                 );
                 for run in &state.runs {
                     let _ = write!(text, "\n- {}s {:?} count={}", run.time.0 / 1_000, run.state, run.count);

@@ -24,9 +24,9 @@ pub(super) fn assess_lock(rules: &Rules, view: View<'_>, name: &str) -> Assessme
     };
     let long_wait = || {
         // With `max_hold`, the lock itself states how long a hold may last.
-        let is_unlimited =
-            lock.holders.is_empty() || lock.config.as_ref().is_none_or(|it| it.max_hold.0 == 0);
-        let since = stalled_since(rules, waiting_since?, lock.holders.last().map(|hold| hold.since))?;
+        let is_unlimited = lock.config.as_ref().is_none_or(|it| it.max_hold.0 == 0);
+        let since =
+            stalled_since(rules, waiting_since?, survey::last_grant(view, lock::RESOURCE_TYPE, name)?)?;
         let text = format!(
             "has {}, and is not being released. Find the holder with {show}. If it hangs, stop it or run {release}. \
              If long holds are normal, set the lock's max_hold.",
@@ -46,7 +46,8 @@ pub(super) fn assess_semaphore(rules: &Rules, view: View<'_>, name: &str) -> Ass
     let subject = Subject::new(semaphore::NAME, name);
     let waiting_since = semaphore.waiters.first().map(|waiter| waiter.since);
     let long_wait = || {
-        let since = stalled_since(rules, waiting_since?, semaphore.holders.last().map(|hold| hold.since))?;
+        let since =
+            stalled_since(rules, waiting_since?, survey::last_grant(view, semaphore::RESOURCE_TYPE, name)?)?;
         let text = format!(
             "has {}, and grants no permits. Find the holders with {}. Stop those that hang, or raise the limit.",
             quantity(semaphore.waiting as u64, "waiter"),
@@ -59,12 +60,9 @@ pub(super) fn assess_semaphore(rules: &Rules, view: View<'_>, name: &str) -> Ass
 }
 
 /// Returns since when a wait queue has stood still, if that is too long. A long queue that advances is not stalled.
-fn stalled_since(
-    rules: &Rules,
-    waiting_since: Timestamp,
-    last_grant: Option<Timestamp>,
-) -> Option<Timestamp> {
-    Some(waiting_since).max(last_grant).filter(|since| *since <= rules.stalled.time)
+/// Neither is one without a holder, which waits for `min_hold`, `lock_delay` or another lock.
+fn stalled_since(rules: &Rules, waiting_since: Timestamp, last_grant: Timestamp) -> Option<Timestamp> {
+    Some(waiting_since.max(last_grant)).filter(|since| *since <= rules.stalled.time)
 }
 
 fn deadlock(
@@ -78,7 +76,7 @@ fn deadlock(
     let since = waiting_since.filter(|since| *since <= cutoff)?;
     survey::is_deadlocked(view, resource_type, subject.name, cutoff).then(|| {
         let text = format!(
-            "is blocked by a deadlock: its holder waits in turn, and will never be granted. Find the holder with {} and \
+            "is blocked by a deadlock: its holder waits for a lock or semaphore that can never become free. Find the holder with {} and \
              restart it. Then acquire locks and semaphores in the same order everywhere.",
             subject.command("show")
         );

@@ -42,6 +42,7 @@ kinds! {
     ScheduleBlocked "schedule_blocked" WorkIsStuck;
     Stalled "stalled" WorkIsStuck;
     UnhealthyInstances "unhealthy_instances" Risk;
+    DroppedMessages "dropped_messages" WorkHasFailed;
     DeadLetters "dead_letters" WorkHasFailed;
     BrokenGeneration "broken_generation" WorkHasFailed;
     RunFailed "run_failed" WorkHasFailed;
@@ -51,17 +52,22 @@ kinds! {
 impl Kind {
     /// Creates an item that is not about one object.
     pub(crate) fn item(self, message: String) -> AttentionItem {
-        let (_, name, harm) = KINDS[self as usize];
-        let severity = if harm == Harm::RequestsFail { Severity::Critical } else { Severity::Warning };
+        let (_, name, _) = KINDS[self as usize];
+        let severity = if is_critical(name) { Severity::Critical } else { Severity::Warning };
         AttentionItem::new(name, severity, message)
     }
+}
+
+/// Returns whether the problems with this kind name are critical.
+pub(crate) fn is_critical(kind: &str) -> bool {
+    KINDS.iter().any(|(_, name, harm)| *name == kind && *harm == Harm::RequestsFail)
 }
 
 /// Returns the key that sorts items by severity, then by harm, then the oldest first. One without an age comes last.
 pub(crate) fn rank(item: &AttentionItem) -> impl Ord + use<> {
     let of_cluster = if item.severity == Severity::Critical { Harm::Cluster } else { Harm::Risk };
     let harm = KINDS.iter().find(|(_, name, _)| *name == item.kind).map_or(of_cluster, |(.., harm)| *harm);
-    (item.severity, harm, item.since.map_or(u64::MAX, |since| since.unix_ms()))
+    (item.severity, harm, item.since.map_or(u64::MAX, coracle_api::Instant::unix_ms))
 }
 
 #[cfg(test)]

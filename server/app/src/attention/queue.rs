@@ -17,16 +17,20 @@ struct Queue<'a> {
 pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&ReadFilter>) -> Assessment {
     let Some(statistics) = queue::read(view, name) else { return Assessment::default() };
     let queue = Queue { rules, view, subject: Subject::new(queue::NAME, name), statistics };
+    let hung = queue.hung_delivery();
+    // A hung worker is the likely cause of a backlog, and starting more workers would be the wrong remedy.
+    let waiting = queue.waiting_messages(hung.is_none());
     let problems = [
         queue.full(),
-        queue.hung_delivery(),
-        queue.waiting_messages(),
+        hung,
+        waiting,
+        queue.dropped_messages(),
         queue.dead_letters(filter),
         queue.broken_generation(),
     ];
     Assessment {
         problems: problems.into_iter().flatten().collect(),
-        is_notable: queue.statistics.config.paused,
+        is_notable: queue.statistics.config.paused || queue.statistics.dead > 0,
     }
 }
 
@@ -40,9 +44,9 @@ impl Queue<'_> {
         let config = &self.statistics.config;
         let rejects = config.overflow == Overflow::Reject || config.barrier.is_some();
         let max_length = config.max_length.filter(|max| rejects && self.length() >= *max)?;
-        let text = format!(
-            "is full, and rejects new messages. Start more consumers, or raise its max_length of {max_length}."
-        );
+        let remedy = if config.paused { "Resume it" } else { "Check its consumers" };
+        let text =
+            format!("is full, and rejects new messages. {remedy}, or raise its max_length of {max_length}.");
         Some(self.subject.problem(Kind::Full, None, &text))
     }
 
@@ -50,9 +54,9 @@ impl Queue<'_> {
         let Self { rules, view, subject, statistics } = self;
         let (receipt, since) = queue::overdue_delivery(*view, subject.name, statistics, rules.now)?;
         let text = format!(
-            "has had message {} in flight for over ten visibility timeouts. Find the worker with {}. If it hangs, \
-             restart it, or requeue the message on the queue's page in the console. If such long jobs are normal, \
-             raise the queue's visibility timeout.",
+            "has had message {} in flight for over ten visibility timeouts. {} shows it, and the `owner` of its \
+             worker if that has one. If the worker hangs, restart it, or requeue the message on the queue's page in the \
+             console. If such long jobs are normal, raise the queue's visibility timeout.",
             receipt.id,
             subject.command("peek --state in-flight")
         );
@@ -60,7 +64,7 @@ impl Queue<'_> {
     }
 
     /// Explains why ready messages have not been delivered for too long. Dead letters are expected to wait.
-    fn waiting_messages(&self) -> Option<AttentionItem> {
+    fn waiting_messages(&self, reports_backlog: bool) -> Option<AttentionItem> {
         let Statistics { ready, in_flight, waiting, consumer, throttle, .. } = self.statistics;
         if ready == 0 || self.subject.name.ends_with(DEAD_LETTER_SUFFIX) {
             return None;
@@ -82,10 +86,13 @@ impl Queue<'_> {
             ),
             _ if in_flight == 0 && waiting == 0 => (
                 Kind::NoConsumer,
-                "but no consumer. Start a worker, or check why the workers stopped.".to_owned(),
+                "but no consumer is waiting or working. Start a worker, or check why the workers stopped or poll so rarely.".to_owned(),
             ),
-            _ => (Kind::Backlog, "and its consumers do not keep up. Start more of them.".to_owned()),
+            _ => (Kind::Backlog, "and its consumers do not keep up. Check that none hangs, or start more.".to_owned()),
         };
+        if kind == Kind::Backlog && !reports_backlog {
+            return None;
+        }
         let since =
             self.ready_since(if kind == Kind::Backlog { self.rules.backlog } else { self.rules.stalled })?;
         Some(self.subject.problem(
@@ -105,6 +112,18 @@ impl Queue<'_> {
             .min()
     }
 
+    fn dropped_messages(&self) -> Option<AttentionItem> {
+        let backlog =
+            (self.statistics.dropped > 0).then(|| queue::backlog(self.view, self.subject.name))??;
+        backlog.last_dropped.filter(|latest| *latest > self.rules.stalled.time)?;
+        let text = format!(
+            "is losing messages that nothing has consumed, {} in total. Check its consumers, or raise its retention or \
+             the messages' TTL.",
+            backlog.dropped
+        );
+        Some(self.subject.problem(Kind::DroppedMessages, None, &text))
+    }
+
     /// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself
     /// if `NAME` no longer exists, has another dead-letter queue, or is hidden from the caller.
     fn dead_letters(&self, filter: Option<&ReadFilter>) -> Option<AttentionItem> {
@@ -118,6 +137,9 @@ impl Queue<'_> {
             subject.name.strip_suffix(DEAD_LETTER_SUFFIX).is_some_and(|origin| !reports_them(origin));
         let (count, since, peek) = match &statistics.dead_letter {
             _ if is_orphan && self.length() > 0 => (self.length(), statistics.oldest, "peek"),
+            Some(holder) if holder.strip_suffix(DEAD_LETTER_SUFFIX) != Some(subject.name) => {
+                return self.shared_dead_letters();
+            }
             Some(holder) if statistics.dead > 0 => {
                 let since = queue::backlog(*view, holder).and_then(|it| it.oldest);
                 (statistics.dead, since, "peek --state dead")
@@ -133,12 +155,25 @@ impl Queue<'_> {
         Some(subject.problem(Kind::DeadLetters, since, &text))
     }
 
+    /// A dead-letter queue with another name may be shared, and a redrive would retry the other queues' messages too.
+    fn shared_dead_letters(&self) -> Option<AttentionItem> {
+        let Statistics { dead, totals, .. } = self.statistics;
+        (dead > 0 && totals.is_none_or(|totals| totals.dead > 0)).then(|| {
+            let text = format!(
+                "has had dead letters, and its dead-letter queue is not empty. Read why with {}, fix the cause, and \
+                 retry those that came from this queue.",
+                self.subject.command("peek --state dead")
+            );
+            self.subject.problem(Kind::DeadLetters, None, &text)
+        })
+    }
+
     fn broken_generation(&self) -> Option<AttentionItem> {
         self.statistics.config.barrier.as_ref()?;
         queue::progress(self.view, self.subject.name)?.filling.broken?;
         let text = format!(
             "had its previous generation broken. Read the reason with {}, and send the missing items.",
-            self.subject.command("show")
+            self.subject.command("show -o json")
         );
         Some(self.subject.problem(Kind::BrokenGeneration, None, &text))
     }

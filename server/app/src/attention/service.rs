@@ -1,22 +1,27 @@
 //! The rules for services.
 
 use coracle_api::AttentionItem;
-use coracle_recipes::service::{self, Instance, InstanceCounts};
+use coracle_recipes::service::{self, Instance, InstanceCounts, Status};
 use coracle_store::View;
 
-use super::{Assessment, Kind, Subject};
+use super::{Assessment, Kind, Rules, Subject};
 
 /// The number of a service's instances that are read. A larger service is also judged by its counts.
 const EXAMINED: usize = 1_000;
 
-pub(super) fn assess(view: View<'_>, name: &str) -> Assessment {
+pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str) -> Assessment {
     let counts = service::read(view, name);
     let is_notable = counts.up.saturating_sub(counts.ejected) < counts.instances;
-    let problem = problem(view, Subject::new(service::NAME, name), counts);
+    let problem = problem(rules, view, Subject::new(service::NAME, name), counts);
     Assessment { problems: problem.into_iter().collect(), is_notable }
 }
 
-fn problem(view: View<'_>, subject: Subject<'_>, counts: InstanceCounts) -> Option<AttentionItem> {
+fn problem(
+    rules: &Rules,
+    view: View<'_>,
+    subject: Subject<'_>,
+    counts: InstanceCounts,
+) -> Option<AttentionItem> {
     let instances = || service::instances(view, subject.name, None).take(EXAMINED).map(|row| row.read().1);
     let (healthy, all) = (counts.up.saturating_sub(counts.ejected), counts.instances);
     let is_complete = all <= EXAMINED as u64;
@@ -33,8 +38,14 @@ fn problem(view: View<'_>, subject: Subject<'_>, counts: InstanceCounts) -> Opti
         let text = "cannot be picked, because its healthy instances all have weight 0. Register one with a higher weight.";
         return Some(subject.problem(Kind::NoHealthyInstance, None, text));
     }
-    // Draining, maintenance and a first health check are part of every deployment.
-    let has_failed = |it: Instance| it.is_expected_up() && !it.is_healthy();
+    // Draining, maintenance and a start are part of every deployment, but a start that takes too long has failed.
+    let has_failed = |it: Instance| match it.status() {
+        Status::Draining | Status::Maintenance => false,
+        status if status == Status::Starting || it.unverified.is_some() => {
+            it.registered <= rules.stalled.time
+        }
+        _ => !it.is_healthy(),
+    };
     (healthy < all && (!is_complete || instances().any(has_failed))).then(|| {
         let text = format!("has {healthy} of {all} instances healthy. See what is wrong with {}.", show());
         subject.problem(Kind::UnhealthyInstances, None, &text)

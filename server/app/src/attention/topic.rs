@@ -118,6 +118,14 @@ fn dead_letters(
     let named = subscription.settings.dead_letter.as_deref();
     let holder = named.map_or_else(|| topic::dead_letter(name), str::to_owned);
     let (_, since) = topic::read(view, &holder)?.first?;
+    if named.is_some() {
+        // That topic may hold other messages, and the caller may not be allowed to read it.
+        let text = format!(
+            "has a subscription, `{}`, that has had dead letters. Read them in its dead_letter topic, and fix the cause.",
+            name.name
+        );
+        return Some(subject.problem(Kind::DeadLetters, None, &text));
+    }
     let text = format!(
         "has a subscription, `{}`, with dead letters. Read them with {}, fix the cause, and delete that topic.",
         name.name,

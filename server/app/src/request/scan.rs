@@ -119,7 +119,9 @@ impl ObjectScan<'_> {
                 if is_notable || !problems.is_empty() {
                     found.names.push(name.clone());
                 }
-                problems.into_iter().for_each(|problem| found.problems.add(problem));
+                for problem in problems {
+                    found.problems.add(problem);
+                }
                 found.resume_after = Some(name);
             }
             if slice.resume_after.is_none() {

@@ -52,7 +52,7 @@ pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
 mod tests {
     use super::*;
 
-    /// Every page of release 4db29bd3.
+    /// Every page of the releases 4db29bd3 and 443b6134.
     const RELEASED: &str = include_str!("moved/released-pages.txt");
 
     #[test]

@@ -1,11 +1,11 @@
 //! Selects the problems of objects that a summary shows to one caller.
 
-use coracle_api::AttentionItem;
+use coracle_api::{AttentionItem, Severity};
 use coracle_recipes::{self as recipes, queue};
 use coracle_store::Store;
 
 use crate::App;
-use crate::attention::{Kind, noun, quantity};
+use crate::attention::{Kind, is_critical, noun, quantity};
 use crate::auth::ReadFilter;
 use crate::request::scan::Problems;
 
@@ -26,10 +26,18 @@ pub(super) fn visible(
     let others = problems.total().saturating_sub(items.len() as u64);
     if others > 0 {
         let others = quantity(others, if items.is_empty() { "problem" } else { "more problem" });
-        let mut item = Kind::Objects.item(format!(
-            "The {family} have {others}. `coracle {} ls --attention` lists those that you may read.",
-            noun(family)
-        ));
+        let all = recipes::resource_type_by_name(family).map(|it| recipes::auth::with_prefix(it, ""));
+        let remedy = if all.is_none_or(|all| filter.allows_names(|| Some(all))) {
+            format!("Find them with `coracle {} ls --attention`.", noun(family))
+        } else {
+            format!("Ask someone who may read all {family}.")
+        };
+        let mut item = Kind::Objects.item(format!("The {family} have {others}. {remedy}"));
+        let critical: u64 =
+            problems.by_kind().filter(|(kind, _)| is_critical(kind)).map(|(_, count)| count).sum();
+        if critical > items.iter().filter(|it| it.severity == Severity::Critical).count() as u64 {
+            item.severity = Severity::Critical;
+        }
         item.family = Some(family.to_owned());
         items.push(item);
     }

@@ -60,11 +60,12 @@ async fn names_are_hidden_but_counted() {
         assert!(!some.to_string().contains("hidden"), "{some:#}");
         assert_eq!(
             object_items(&some),
-            ["critical no_healthy_instance services/a.web", "warning objects services/"]
+            ["critical no_healthy_instance services/a.web", "critical objects services/"]
         );
         assert_eq!(find(&some["counts"], "family", "services")["attention"], 2);
         assert_eq!(some["deadlocks"][0]["locks"], json!(["a.open"]));
         assert!(some["token_expiry"].is_null());
+        assert!(!some.to_string().contains("ls --attention"), "that command would be denied");
     }
 
     admin.allow("team", &["admin */a.*"]).await;

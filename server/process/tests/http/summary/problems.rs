@@ -32,7 +32,7 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
     };
     until(running.address, |summary| of_family(summary) == *items).await;
     let selected = texts(&pages(running, &format!("/v1/{family}?attention=true")).await, "items", "name");
-    let metrics = Client::connect(running.address).await.get("/metrics").await.text().to_owned();
+    let metrics = Client::connect(running.address).await.get("/metrics").await.text();
     for item in items {
         assert!(selected.contains(&text(item, "name")), "{selected:?}");
         let series = format!("coracle_problems{{family=\"{family}\",kind=\"{}\"}}", text(item, "kind"));
@@ -44,6 +44,24 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
 #[tokio::test]
 async fn a_busy_cluster_that_makes_progress_has_no_problems() {
     let running = start_impatient().await;
+    // This lock has a waiter but no holder.
+    let holder = running.session().await;
+    run(
+        &running,
+        &[r#"PUT locks/once {"min_hold":"1h"}"#, &format!("POST locks/once/acquire?session={holder}")],
+    )
+    .await;
+    run(&running, &[&format!("DELETE sessions/{holder}"), &format!("POST locks/once/acquire?{WAIT}")]).await;
+    run(
+        &running,
+        &[
+            r#"PUT queues/long {"visibility":"1s"}"#,
+            "POST queues/long/messages x",
+            "POST queues/long/receive?visibility=13s",
+        ],
+    )
+    .await;
+    sleep(Duration::from_secs(5)).await;
     let mut sessions = Vec::new();
     for _ in 0..5 {
         let session = running.session().await;
@@ -96,7 +114,7 @@ async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
     let expected = ["full full", "no_consumer unread", "paused paused", "backlog slow"];
     let problems = expect_problems(&running, "queues", &expected).await;
     assert!(problems[0]["severity"] == "critical" && problems[1]["since"].is_string(), "{problems:#}");
-    let metrics = Client::connect(running.address).await.get("/metrics").await.text().to_owned();
+    let metrics = Client::connect(running.address).await.get("/metrics").await.text();
     assert!(metrics.contains(r#"coracle_named_queue_problem{queue="unread",kind="no_consumer"} 1"#));
 
     for (query, total) in [("name=paused", 1), ("name=pause", 0), ("prefix=pause", 1)] {
@@ -108,11 +126,12 @@ async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
 
 #[tokio::test]
 async fn a_hung_delivery_is_reported_without_any_write_and_can_be_requeued() {
-    let running = start(|_| {}).await;
+    let running = start_impatient().await;
     let configure = r#"PUT queues/q {"visibility":"1s"}"#;
     run(&running, &[configure, "POST queues/q/messages x", "POST queues/q/receive?ttl=1h"]).await;
+    run(&running, &["POST queues/q/messages y"]).await;
     expect_problems(&running, "queues", &[]).await;
-    sleep(Duration::from_secs(11)).await;
+    sleep(PATIENCE * 4).await;
     expect_problems(&running, "queues", &["hung_delivery q"]).await;
 
     let listed = running.expect(200, "GET", "/v1/queues/q/messages", "").await.json();
@@ -121,7 +140,7 @@ async fn a_hung_delivery_is_reported_without_any_write_and_can_be_requeued() {
     let message = running.expect(200, "GET", &format!("{path}?with_receipt=true"), "").await.json();
     let receipt = message["receipt"].as_str().unwrap();
     run(&running, &[&format!("POST queues/q/nack?count=false&receipt={receipt}")]).await;
-    expect_problems(&running, "queues", &[]).await;
+    assert_eq!(running.expect(200, "GET", "/v1/queues/q", "").await.json()["ready"], 2);
 }
 
 #[tokio::test]
@@ -150,21 +169,45 @@ async fn a_deadlock_with_a_semaphore_is_distinguished_from_a_long_wait() {
 
 #[tokio::test]
 async fn a_service_is_reported_if_it_cannot_be_picked_or_has_failed_instances() {
-    let running = start(|_| {}).await;
+    let running = start_impatient().await;
     for (instance, field) in [
         ("weightless/instances/a", r#""weight":0"#),
         ("degraded/instances/a", r#""status":"critical""#),
+        ("starting/instances/a", r#""status":"passing""#),
+        ("starting/instances/b", r#""status":"critical","unverified":true"#),
         ("degraded/instances/b", r#""status":"passing""#),
     ] {
         run(&running, &[&format!(r#"PUT services/{instance}?ttl=1h {{"address":"10.0.0.7",{field}}}"#)])
             .await;
     }
-    expect_problems(
-        &running,
-        "services",
-        &["no_healthy_instance weightless", "unhealthy_instances degraded"],
-    )
-    .await;
+    let expected =
+        ["no_healthy_instance weightless", "unhealthy_instances degraded", "unhealthy_instances starting"];
+    expect_problems(&running, "services", &expected[..2]).await;
+    sleep(PATIENCE).await;
+    expect_problems(&running, "services", &expected).await;
+}
+
+#[tokio::test]
+async fn a_shared_dead_letter_queue_is_blamed_only_on_the_queue_that_failed() {
+    let running = start_impatient().await;
+    for queue in ["orders", "innocent"] {
+        run(&running, &[&format!(r#"PUT queues/{queue} {{"dead_letter":"failed"}}"#)]).await;
+    }
+    run(&running, &["POST queues/orders/messages x"]).await;
+    fail_one(&running, "queues/orders").await;
+    sleep(PATIENCE).await;
+    let problems = expect_problems(&running, "queues", &["dead_letters orders"]).await;
+    assert!(!problems.to_string().contains("redrive"), "{problems}");
+}
+
+#[tokio::test]
+async fn a_queue_is_reported_while_it_drops_messages() {
+    let running = start_impatient().await;
+    run(&running, &[r#"PUT queues/q {"retention":"1s"}"#, "POST queues/q/messages x"]).await;
+    sleep(PATIENCE * 3 / 4).await;
+    expect_problems(&running, "queues", &["dropped_messages q"]).await;
+    sleep(PATIENCE).await;
+    expect_problems(&running, "queues", &[]).await;
 }
 
 #[tokio::test]
