@@ -48,7 +48,10 @@ impl Node {
         let command =
             Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
         let reply = self.store.apply(Timestamp(self.now), &command.encode());
-        self.store.check_invariants().unwrap();
+        // The check reads every key, so it would make a test with many keys quadratic.
+        if self.store.live_bytes() < 64 * 1024 {
+            self.store.check_invariants().unwrap();
+        }
         reply
     }
 
