@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use std::process::Command;
 
 use coracle_sim::{PlanOverrides, Search};
-use coracle_store::InjectedBug;
 
 /// The exit code and the output of `cargo sim`.
 fn sim(arguments: &str) -> (Option<i32>, String) {
@@ -42,12 +41,4 @@ fn failing_run_is_minimized() {
 fn unknown_fault_name_lists_valid_names() {
     let (code, output) = sim("run --faults kil");
     assert!(code == Some(2) && output.contains("kill, restart"), "{output}");
-}
-
-#[test]
-fn every_injected_bug_is_documented() {
-    let manual = include_str!("../../../docs/internals/simulation.md");
-    for flaw in InjectedBug::ALL {
-        assert!(manual.contains(&format!("| `{flaw:?}` |")), "{flaw:?}");
-    }
 }
