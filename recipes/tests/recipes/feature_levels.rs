@@ -1,11 +1,15 @@
 //! Replays recorded log entries at each released feature level, and checks that they still produce the same state.
 //!
 //! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released,
-//! `LEVEL_ENDS=1` writes its file: the entries of the previous level and newly generated ones, hashed under the current
-//! rules. It also writes the [`digests`]. Then raise [`RELEASED`].
+//! `LEVEL_ENDS=1` writes its file: the entries of level 5 and newly generated ones, hashed under the current rules. It
+//! also writes the [`digests`].
+//!
+//! The fast tier replays the first and the last released level, which have the old and the new side of every rule. The
+//! levels between them are in the slow tier, so that a release does not make the fast tier slower.
 
 #![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
 
+mod coverage;
 mod digests;
 mod generator;
 
@@ -23,7 +27,7 @@ use coracle_store::{
 use crate::feature_levels::generator::Generator;
 
 /// The highest level of a release. Its rules must not change, even while it is still the newest level.
-const RELEASED: FeatureLevel = FeatureLevel::WAITER_EVICTION;
+const RELEASED: FeatureLevel = FeatureLevel(8);
 
 fn file(level: FeatureLevel) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
@@ -54,9 +58,13 @@ fn entries(tape: &[u8]) -> Vec<Entry> {
     found
 }
 
-/// Returns the entries of a level's recording that the previous level's lacks.
+/// Returns the entries that were generated for a level. They follow those of an earlier recording.
 fn added_entries(tape: &[u8], level: FeatureLevel) -> Vec<Entry> {
-    entries(tape).split_off(entries(&read(FeatureLevel(level.0 - 1))).len())
+    let earlier = match level {
+        FeatureLevel::WAITER_EVICTION => FeatureLevel::ACCESS_CONTROL,
+        _ => FeatureLevel::ETCD_API,
+    };
+    entries(tape).split_off(entries(&read(earlier)).len())
 }
 
 fn read(level: FeatureLevel) -> Vec<u8> {
@@ -80,7 +88,17 @@ fn replay(tape: &[u8], level: FeatureLevel, mut check: impl FnMut(usize, &Store,
 
 #[test]
 fn recorded_entries_of_released_levels_produce_the_same_state() {
-    for level in (1..=RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)).map(FeatureLevel) {
+    check_recordings([1, RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)]);
+}
+
+#[test]
+#[ignore = "slow tier: its time grows with each release"]
+fn recorded_entries_of_the_levels_in_between_produce_the_same_state() {
+    check_recordings(2..RELEASED.0);
+}
+
+fn check_recordings(levels: impl IntoIterator<Item = u8>) {
+    for level in levels.into_iter().map(FeatureLevel) {
         let tape = read(level);
         let mut count = 0;
         replay(&tape, level, |number, _, entry, hash| {
@@ -90,6 +108,7 @@ fn recorded_entries_of_released_levels_produce_the_same_state() {
             count += 1;
         });
         assert!(count > 10_000, "{count} entries of level {}", level.0);
+        digests::check(level);
     }
 }
 
@@ -307,7 +326,7 @@ fn newest_level_can_be_recorded() {
     if std::env::var_os("LEVEL_ENDS").is_none() || file(FeatureLevel::NEWEST).exists() {
         return;
     }
-    let mut tape = read(FeatureLevel(FeatureLevel::NEWEST.0 - 1));
+    let mut tape = read(FeatureLevel::ETCD_API);
     append_generated(&mut tape);
     let mut hashes = Vec::new();
     replay(&tape, FeatureLevel::NEWEST, |_, _, entry, hash| hashes.push((entry.command.end, hash)));

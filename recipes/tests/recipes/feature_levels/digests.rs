@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use coracle_recipes::Recipes;
 use coracle_store::{FeatureLevel, Store};
 
-use super::{RELEASED, added_entries, read};
+use super::{added_entries, read};
 
 pub fn file(level: FeatureLevel) -> PathBuf {
     super::file(level).with_extension("digests")
@@ -33,9 +33,9 @@ pub fn lines(level: FeatureLevel) -> Vec<String> {
     lines
 }
 
-#[test]
-fn replies_and_rows_are_those_of_the_release() {
-    for level in (FeatureLevel::WAITER_EVICTION.0..=RELEASED.0).map(FeatureLevel) {
+/// Asserts that the replies and rows are those of the release, if the level has digests.
+pub fn check(level: FeatureLevel) {
+    if level.0 >= FeatureLevel::WAITER_EVICTION.0 {
         let (actual, recorded) = (lines(level), std::fs::read_to_string(file(level)).unwrap());
         assert_eq!(actual.len(), recorded.lines().count());
         for (actual, recorded) in actual.iter().zip(recorded.lines()) {

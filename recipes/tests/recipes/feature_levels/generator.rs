@@ -5,6 +5,7 @@
 //! of a new level here before that level is recorded.
 
 mod level_7;
+mod level_8;
 
 use coracle_recipes::{Recipes, etcd_v2};
 use coracle_store::auth::{
@@ -15,8 +16,8 @@ use coracle_store::command::{Comparison, Delete, OpenSession, Precondition, Put}
 use coracle_store::etcd::{self, EtcdCommand, EtcdCompareTarget, EtcdKeyRange};
 use coracle_store::{
     Action, Attach, ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Command, ContentType, FeatureLevel,
-    IdempotencyKey, Key, Millis, Operation, Principal, Requester, ResourceType, Revision, SessionId, Store,
-    Timestamp, Value,
+    IdempotencyKey, Key, Millis, Operation, Principal, Reply, Requester, ResourceType, Revision, SessionId,
+    Store, Timestamp, Value,
 };
 
 const USERS: [&str; 3] = ["ann", "bob", "cat"];
@@ -36,7 +37,8 @@ impl Generator {
         let mut this = Self { random: seed, store, entries: Vec::new() };
         let policy = this.initial_policy();
         this.apply(Timestamp(0), &command(Principal::cluster(), Action::Auth(policy)));
-        for (time, original) in recorded {
+        for (time, mut original) in recorded {
+            this.add_level_8_fields(&mut original);
             this.issue_with_level_7(time, original);
             let action = match this.below(10) {
                 0 | 1 => Action::Auth(vec![this.access_change()]),
@@ -51,13 +53,15 @@ impl Generator {
             let idempotency = this.chance(30).then_some(IdempotencyKey { key, fingerprint: 1 });
             this.issue(time, Command { idempotency, ..command(Principal::cluster(), action) });
         }
+        this.issue_level_8();
         this.entries
     }
 
-    fn apply(&mut self, time: Timestamp, command: &Command) {
+    fn apply(&mut self, time: Timestamp, command: &Command) -> Reply {
         let encoded = command.encode();
-        self.store.apply(time, &encoded);
+        let reply = self.store.apply(time, &encoded);
         self.entries.push((time, encoded));
+        reply
     }
 
     /// Applies `asked` as a random principal, unless it is a command that only the leader issues.
@@ -67,7 +71,8 @@ impl Generator {
             Action::Expire(_) | Action::MarkSuspect(..) | Action::Advance | Action::RaiseLevel(_)
         ) {
             command.principal = Principal::cluster();
-            return self.apply(time, &command);
+            self.apply(time, &command);
+            return;
         }
         command.principal = match self.below(20) {
             0 => Principal::anonymous(None),
@@ -157,7 +162,8 @@ impl Generator {
         }
         let sessions = self.chance(30).then(|| self.below(3));
         let bytes = self.chance(30).then(|| self.below(4_000));
-        Role { rules, limits: RoleLimits { sessions, bytes, ..RoleLimits::default() } }
+        let write_rate = self.chance(50).then(|| 1 + self.below(20));
+        Role { rules, limits: RoleLimits { sessions, bytes, write_rate, ..RoleLimits::default() } }
     }
 
     fn user(&mut self, role: &str) -> User {
@@ -321,7 +327,7 @@ impl Generator {
                 without_values: self.chance(30),
                 created: None,
                 modified: None,
-                resolved_bytes: None,
+                resolved_bytes: self.chance(40).then(|| self.below(1_000)),
             }),
             _ => etcd::EtcdOp::Put(etcd::EtcdPut {
                 key: self.key(),
