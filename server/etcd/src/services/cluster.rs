@@ -12,9 +12,10 @@ use crate::auth::EtcdCaller;
 use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::wire::cluster::{
-    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberRequest, Members, MoveLeaderRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberRequest, MemberUpdateRequest,
+    Members, MoveLeaderRequest,
 };
-use crate::wire::{EmptyMessage, Header, HeaderResponse};
+use crate::wire::{Header, HeaderResponse};
 
 /// Converts a member to etcd's format. A member that was added by address and has not started yet has an empty name.
 /// Unauthenticated callers do not see peer URLs.
@@ -87,10 +88,19 @@ pub async fn promote(call: EtcdCall, request: MemberRequest) -> GrpcResult<Membe
     }
 }
 
-pub async fn update(_: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderResponse> {
-    Err(errors::unsupported(
-        "MemberUpdate is not supported: each member announces its own address; restart it with --advertise-peer",
-    ))
+/// `Cluster.MemberUpdate`. It only confirms the current URL, because each member announces its own address.
+pub async fn update(call: EtcdCall, request: MemberUpdateRequest) -> GrpcResult<Members> {
+    call.audit_detail(|| format!("id={}", request.id));
+    if request.peer_urls.is_empty() {
+        return Err(errors::invalid("given member URLs are invalid"));
+    }
+    let current = to_etcd_member(&call, member::read(&call.app, request.id).or_status()?).peer_urls.concat();
+    if request.peer_urls.iter().all(|url| url.trim().eq_ignore_ascii_case(&current)) {
+        return Ok(members(&call));
+    }
+    Err(errors::unsupported(&format!(
+        "MemberUpdate cannot change a URL: each member announces its own address; restart it with --advertise-peer or --initial-advertise-peer-urls current={current}"
+    )))
 }
 
 pub async fn move_leader(call: EtcdCall, request: MoveLeaderRequest) -> GrpcResult<HeaderResponse> {

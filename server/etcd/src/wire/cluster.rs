@@ -27,6 +27,10 @@ messages! {
     MemberRequest {
         1 id "ID": u64 = [uint64];
     }
+    MemberUpdateRequest {
+        1 id "ID": u64 = [uint64];
+        2 peer_urls "peerURLs": Vec<String> = [string, repeated];
+    }
     Members {
         1 header: Option<Header> = [message, optional];
         2 members: Vec<Member> = [message, repeated];

@@ -55,7 +55,6 @@ var wanted = []struct {
 	{"transactions 1\\d\\d deep", ".*", refused(3, 13), "the depth of a message is bounded"},
 	{"an alarm is raised by hand", ".*", refused(12), "alarms come and go with their causes"},
 	{"Downgrade", ".*", refused(12), "--hold-level keeps the way back"},
-	{"MemberUpdate", ".*", refused(12), "a member tells its own address"},
 
 	// Users.
 	{"users: .*", `.*[rR]evision`, always, "a login or a change of access takes a revision, and strangers are told none"},
