@@ -45,6 +45,8 @@ pub struct Options {
     pub refuse_entries: Vec<u64>,
     /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible (ADR 0015).
     pub holds_feature_level: bool,
+    /// Whether a data directory that holds only other programs' files counts as empty.
+    pub allows_foreign_files: bool,
     /// Heartbeat interval and election timeout.
     pub timing: Timing,
 }
@@ -69,6 +71,7 @@ impl Options {
             keep_bytes: 128 << 20,
             refuse_entries: Vec::new(),
             holds_feature_level: false,
+            allows_foreign_files: false,
             timing: Timing::DEFAULT,
         }
     }

@@ -3,6 +3,7 @@
 //! The input is an operator's file or a certificate from the network. `x509-parser` parses it (ADR 0023), and none of
 //! its types appear in the public API.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use x509_parser::asn1_rs::{Any, FromDer, Tag};
@@ -119,6 +120,23 @@ impl<'a> Facts<'a> {
             GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => Some(name),
             _ => None,
         })
+    }
+
+    /// Returns the IP addresses and the DNS names among the subject alternative names.
+    #[must_use]
+    pub fn hosts(&self) -> (Vec<IpAddr>, Vec<String>) {
+        let (mut addresses, mut names) = (Vec::new(), Vec::new());
+        for name in elements(self.extensions.alternative_names.and_then(sequence).unwrap_or_default()) {
+            match GeneralName::try_from(name) {
+                Ok(GeneralName::DNSName(name)) => names.push(name.to_owned()),
+                Ok(GeneralName::IPAddress(bytes)) => {
+                    addresses.extend(<[u8; 4]>::try_from(bytes).map(IpAddr::from));
+                    addresses.extend(<[u8; 16]>::try_from(bytes).map(|it| IpAddr::from(it).to_canonical()));
+                }
+                _ => {}
+            }
+        }
+        (addresses, names)
     }
 
     /// Whether this certificate's issuer is the subject of `authority`. The signature is not verified.

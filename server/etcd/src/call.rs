@@ -14,11 +14,9 @@ use tonic::Status;
 
 use crate::auth::EtcdCaller;
 use crate::errors;
+use crate::limits::RequestLimits;
 use crate::wire::kv::TxnRequest;
 use crate::wire::{Header, MESSAGE_BYTES, Message, count};
-
-/// Maximum size of a write request, the same as in etcd.
-pub const MAX_WRITE_BYTES: usize = 1536 * 1024;
 
 pub type GrpcResult<T> = Result<T, Status>;
 
@@ -34,23 +32,23 @@ pub enum MessageEncoding {
 }
 
 impl MessageEncoding {
-    pub fn read<M: Message>(self, bytes: Bytes) -> GrpcResult<M> {
+    pub fn read<M: Message>(self, bytes: Bytes, limits: RequestLimits) -> GrpcResult<M> {
         match self {
-            Self::Protobuf => match count::protobuf_fits::<M>(&bytes) {
+            Self::Protobuf => match count::protobuf_fits::<M>(&bytes, limits.operations) {
                 Some(true) => M::decode(bytes).map_err(|error| Status::internal(error.to_string())),
                 Some(false) => Err(too_many_items::<M>()),
                 None => {
                     Err(Status::internal("failed to decode Protobuf message: malformed or nested too deeply"))
                 }
             },
-            Self::Json if !count::json_fits(&bytes) => Err(too_many_items::<M>()),
+            Self::Json if !count::json_fits(&bytes, limits.operations) => Err(too_many_items::<M>()),
             Self::Json if bytes.trim_ascii().is_empty() => Ok(M::default()),
             Self::Json => {
                 let value = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
                 let message =
                     value.and_then(|value| M::read(&value, &[])).map_err(Status::invalid_argument)?;
-                if message.encoded_len() > MESSAGE_BYTES {
-                    Err(errors::message_too_large(message.encoded_len()))
+                if message.encoded_len() > limits.message_bytes() {
+                    Err(errors::message_too_large(message.encoded_len(), limits.message_bytes()))
                 } else {
                     Ok(message)
                 }
@@ -106,6 +104,10 @@ impl Deref for EtcdCall {
 }
 
 impl EtcdCall {
+    pub fn limits(&self) -> RequestLimits {
+        RequestLimits::of(&self.app)
+    }
+
     /// Sets the detail of this call's audit entry, if the call is audited.
     pub fn audit_detail(&self, detail: impl FnOnce() -> String) {
         if let Some(note) = &self.audit_detail {

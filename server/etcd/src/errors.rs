@@ -13,8 +13,6 @@ use http::StatusCode;
 use tonic::Code as Grpc;
 use tonic::Status;
 
-use crate::wire::MESSAGE_BYTES;
-
 pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 pub const NO_LEASE: &str = "etcdserver: requested lease not found";
 const NO_SPACE: &str = "mvcc: database space exceeded";
@@ -37,11 +35,9 @@ pub fn user_name_empty() -> Status {
     invalid("user name is empty")
 }
 
-/// The error for a message of `bytes` that exceeds [`MESSAGE_BYTES`].
-pub fn message_too_large(bytes: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message larger than max ({bytes} vs. {MESSAGE_BYTES})"
-    ))
+/// The error for a message of `bytes` that exceeds `limit`.
+pub fn message_too_large(bytes: usize, limit: usize) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {limit})"))
 }
 
 /// The error for an unsupported feature. `instead` names the alternative.

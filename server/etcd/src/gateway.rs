@@ -19,8 +19,9 @@ use crate::call::{EncodedRequests, EncodedResponses, GrpcResult, MessageEncoding
 use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors::{cause, http_status};
 use crate::http_message::{Response, full_response, streaming_response, with_retry_after};
+use crate::limits::RequestLimits;
 use crate::methods::EtcdMethod;
-use crate::request_body::{BodyReservation, MeteredBody, Request, read_body};
+use crate::request_body::{BODY_BYTES, BodyReservation, MeteredBody, Request, read_body_up_to};
 
 pub const JSON: &str = "application/json";
 
@@ -49,7 +50,8 @@ struct JsonCallBody(App, MeteredBody);
 
 impl CallBody for JsonCallBody {
     async fn single_message(self) -> GrpcResult<Bytes> {
-        read_body(&self.0, self.1).await.or_status()
+        let limit = BODY_BYTES.max(2 * RequestLimits::of(&self.0).message_bytes());
+        read_body_up_to(&self.0, self.1, limit).await.or_status()
     }
 
     fn reservation(&self) -> &BodyReservation {

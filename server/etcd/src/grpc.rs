@@ -19,6 +19,7 @@ use crate::call::{EncodedRequests, EncodedResponses, GrpcResult, MessageEncoding
 use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors;
 use crate::http_message::Response;
+use crate::limits::RequestLimits;
 use crate::methods::EtcdMethod;
 use crate::request_body::{BodyReservation, Request};
 use crate::wire::MESSAGE_BYTES;
@@ -29,13 +30,13 @@ pub async fn respond(
     method: Option<&'static EtcdMethod>,
     request: Request,
 ) -> Response {
+    let limit = RequestLimits::of(&app).message_bytes();
     let unknown = || Status::unimplemented(format!("unknown method {}", request.uri().path()));
     let serving = method.ok_or_else(unknown).map(|method| {
         (IncomingCall::new(app.clone(), identity, method, MessageEncoding::Protobuf, request.headers()), app)
     });
-    let mut grpc = Grpc::new(RawCodec)
-        .accept_compressed(CompressionEncoding::Gzip)
-        .max_decoding_message_size(MESSAGE_BYTES);
+    let mut grpc =
+        Grpc::new(RawCodec).accept_compressed(CompressionEncoding::Gzip).max_decoding_message_size(limit);
     let response =
         grpc.streaming(SingleCallService(Some(serving), request.body().reservation.clone()), request).await;
     let failure =
@@ -111,7 +112,9 @@ struct GrpcCallBody {
 impl CallBody for GrpcCallBody {
     async fn single_message(mut self) -> GrpcResult<Bytes> {
         match tokio::time::timeout(self.app.config.body_timeout.as_duration(), self.stream.next()).await {
-            Ok(Some(first)) => self.load.count_decompressed(&self.app, first.map_err(too_large)?),
+            Ok(Some(first)) => {
+                self.load.count_decompressed(&self.app, first.map_err(|status| too_large(&self.app, status))?)
+            }
             Ok(None) => Err(Status::internal("the request has no message")),
             Err(_) => {
                 Err(Status::deadline_exceeded("timed out waiting for the request message (--body-timeout)"))
@@ -124,15 +127,18 @@ impl CallBody for GrpcCallBody {
     }
 
     fn message_stream(self) -> EncodedRequests {
-        let Self { stream, load: reservation, .. } = self;
-        stream.map_err(too_large).inspect(move |_| reservation.clear()).boxed()
+        let Self { app, stream, load: reservation } = self;
+        stream.map_err(move |status| too_large(&app, status)).inspect(move |_| reservation.clear()).boxed()
     }
 }
 
 /// Rewords tonic's error for an oversized message to match other gRPC servers.
-fn too_large(status: Status) -> Status {
+fn too_large(app: &App, status: Status) -> Status {
+    let limit = RequestLimits::of(app).message_bytes();
     let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
-    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, errors::message_too_large)
+    bytes
+        .filter(|_| status.code() == Code::OutOfRange)
+        .map_or(status, |bytes| errors::message_too_large(bytes, limit))
 }
 
 /// A codec that passes messages through as bytes.

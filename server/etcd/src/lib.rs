@@ -11,6 +11,7 @@ mod errors;
 mod gateway;
 mod grpc;
 mod http_message;
+mod limits;
 mod methods;
 mod request_body;
 mod router;

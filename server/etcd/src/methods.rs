@@ -38,25 +38,28 @@ pub enum MethodHandler {
 macro_rules! run {
     (unary $run:path) => {
         MethodHandler::Unary(|call, bytes| {
-            let encoding = call.encoding;
-            async move { Ok(encoding.encode($run(call, encoding.read(bytes)?).await?).await) }.boxed()
+            let (encoding, limits) = (call.encoding, call.limits());
+            async move { Ok(encoding.encode($run(call, encoding.read(bytes, limits)?).await?).await) }.boxed()
         })
     };
     (server_streaming $run:path) => {
         MethodHandler::ServerStreaming(|mut call, bytes| {
-            let encoding = call.encoding;
+            let (encoding, limits) = (call.encoding, call.limits());
             call.release_slot();
             async move {
-                Ok($run(call, encoding.read(bytes)?).await?.map_ok(move |it| encoding.write(&it)).boxed())
+                Ok($run(call, encoding.read(bytes, limits)?)
+                    .await?
+                    .map_ok(move |it| encoding.write(&it))
+                    .boxed())
             }
             .boxed()
         })
     };
     (bidirectional $run:path) => {
         MethodHandler::Bidirectional(|mut call, requests| {
-            let encoding = call.encoding;
+            let (encoding, limits) = (call.encoding, call.limits());
             call.release_slot();
-            let requests = requests.map(move |bytes| encoding.read(bytes?));
+            let requests = requests.map(move |bytes| encoding.read(bytes?, limits));
             Ok($run(call, requests)?.map_ok(move |it| encoding.write(&it)).boxed())
         })
     };

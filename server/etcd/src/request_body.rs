@@ -16,7 +16,8 @@ use tonic::Status;
 
 use crate::{errors, http_message};
 
-/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts, in base64 or percent-encoding.
+/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts by default, in base64 or
+/// percent-encoding.
 pub const BODY_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
@@ -114,14 +115,17 @@ impl Body for MeteredBody {
 
 /// Reads a whole body of at most [`BODY_BYTES`] within `--body-timeout`.
 pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> {
+    read_body_up_to(app, body, BODY_BYTES).await
+}
+
+/// Like [`read_body`], with a limit of `limit` bytes.
+pub async fn read_body_up_to(app: &App, body: MeteredBody, limit: usize) -> Result<Bytes, ApiError> {
     let broken =
         |how: &str| ApiError::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
-    let collected = Limited::new(body, BODY_BYTES).collect();
+    let collected = Limited::new(body, limit).collect();
     match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(too_large("body_bytes", BODY_BYTES as u64, None))
-        }
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large("body_bytes", limit as u64, None)),
         Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
             Some(status) if status.code() == tonic::Code::ResourceExhausted => {
                 ApiError::new(Code::Overloaded, "too many large requests are in progress; retry later")

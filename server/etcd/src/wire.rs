@@ -13,7 +13,7 @@ pub mod watch;
 
 pub use json::{Json, Object, members};
 
-/// Maximum size of any request message.
+/// The size above which a response is large, and a watch that asks for it gets fragments.
 pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// A message that can be encoded and decoded as protobuf and as JSON.

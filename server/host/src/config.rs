@@ -183,7 +183,7 @@ settings! {
     "Addresses" {
         listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
         peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Listen address for traffic between nodes. The syntax, and the behavior when joining, are those of --listen";
-        metrics_listen: Vec<SocketAddr> = "" "ADDR,..." "Listen addresses of additional ports that serve only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen [default: none]";
+        metrics_listen: Vec<ClientPort> = "" "ADDR,..." "Listen addresses of additional ports that serve only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen. A port that is written as an https:// URL has the TLS settings of --listen [default: none]";
         advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => validation::base_url;
         advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => validation::peer;
         allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
@@ -263,6 +263,10 @@ settings! {
     "etcd compatibility" {
         etcd_listen: Vec<ClientPort> = "" "ADDR,..." "Listen addresses of additional client ports, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen, or a URL. A port whose URL begins with http:// has neither TLS nor client certificates [default: none]";
         etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This sets --history-age, --history-count and --history-bytes to unlimited, except for those that you set yourself. History still gives way when a disk runs low on space";
+        etcd_max_request: ByteSize = "1536KiB" "SIZE" "Maximum size of a write request in etcd's v3 API, at most 10MiB" => validation::positive;
+        etcd_max_txn_ops: usize = "128" "N" "Maximum number of comparisons, and of operations in each branch, in an etcd transaction, at most 32768";
+        peer_tls_check_address: bool = "false" "" "Reject a peer whose certificate names IP addresses or hosts, but none from which it connects";
+        metrics_check_address: bool = "false" "" "Apply the check of --peer-tls-check-address to the clients of https:// ports in --metrics-listen";
         etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => validation::positive;
     }
     "DNS" {
@@ -367,7 +371,7 @@ impl Config {
     /// The first address that overlaps with an earlier port, with its setting.
     fn overlapping_port(&self) -> Option<(&'static str, SocketAddr)> {
         let mut used = vec![self.listen, self.peer_listen];
-        let metrics = self.metrics_listen.iter().map(|address| ("metrics_listen", *address));
+        let metrics = self.metrics_listen.iter().map(|port| ("metrics_listen", port.address));
         metrics.chain(self.etcd_listen.iter().map(|port| ("etcd_listen", port.address))).find(
             |(_, address)| {
                 let overlaps = used.iter().any(|other| address_syntax::overlap(*address, *other));
@@ -418,6 +422,13 @@ impl Config {
             )
         } else if self.tls_cert.is_none() && self.etcd_listen.iter().any(|port| port.is_tls == Some(true)) {
             "an https URL in etcd_listen needs tls_cert and tls_key".to_owned()
+        } else if self.tls_cert.is_none() && self.metrics_listen.iter().any(|port| port.is_tls == Some(true))
+        {
+            "an https URL in metrics_listen needs tls_cert and tls_key".to_owned()
+        } else if self.etcd_max_request.0 > etcd::MAX_REQUEST_BYTES {
+            format!("etcd_max_request exceeds its limit limit={}", etcd::MAX_REQUEST_BYTES)
+        } else if self.etcd_max_txn_ops as u64 > etcd::MAX_TXN_OPS {
+            format!("etcd_max_txn_ops exceeds its limit limit={}", etcd::MAX_TXN_OPS)
         } else if let Some(folder) = self.console_dir.as_ref().filter(|it| !it.join("index.html").is_file()) {
             format!("console_dir must be a directory that contains index.html path={}", folder.display())
         } else if self.learner && !self.joins() {

@@ -135,7 +135,7 @@ impl Server {
             CredentialFiles::read(PortKind::Peers, &config)?,
         );
         let acceptor = Acceptor::new(clients.keyring.clone());
-        let probes = ports::probes(&config).await?;
+        let probes = ports::probes(&config, &acceptor).await?;
         let mut dns = ports::dns(&config).await?;
         let collector = OtlpCollector::from_config(&config)?;
         let audit = config.audit_log.clone();
@@ -170,7 +170,11 @@ impl Server {
         check_quota(&config, &node);
         let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
         let advertised = [host_of_url(&client), config.advertise_peer.clone(), own];
-        let hosts = AllowedHosts::new(&config.allowed_host, advertised.into_iter().flatten());
+        let hosts = if config.is_from_etcd() {
+            AllowedHosts::exactly(&config.allowed_host)
+        } else {
+            AllowedHosts::new(&config.allowed_host, advertised.into_iter().flatten())
+        };
         tracing::info!(
             name = config.name, id = node.id(), listen = %address, peers = %config.peer_listen,
             data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
@@ -329,6 +333,7 @@ fn options(config: &Config, member: Member, start: StartMode) -> Options {
     options.keep_bytes = config.keep_log_bytes.0;
     options.refuse_entries.clone_from(&config.refuse_entry);
     options.holds_feature_level = config.hold_level;
+    options.allows_foreign_files = config.is_from_etcd();
     options.timing = config.timing();
     options
 }

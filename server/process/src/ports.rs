@@ -8,15 +8,20 @@ use tokio::net::TcpListener;
 
 use crate::error::RunError;
 
-/// Opens the ports of `--metrics-listen`.
-pub async fn probes(config: &Config) -> Result<Vec<ProbeListener>, RunError> {
+/// Opens the ports of `--metrics-listen`. `main` is the acceptor of the first client port.
+pub async fn probes(config: &Config, main: &Acceptor) -> Result<Vec<ProbeListener>, RunError> {
     let mut ports = Vec::new();
-    for &address in &config.metrics_listen {
+    for &ClientPort { address, is_tls } in &config.metrics_listen {
         let failed = |reason| RunError::MetricsListen { address, reason };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let listen = listener.local_addr().map_err(failed)?;
         tracing::info!(%listen, "serving health and metrics");
-        ports.push(ProbeListener::listen(listener));
+        let acceptor = if is_tls == Some(true) {
+            main.clone().for_metrics(config.metrics_check_address)
+        } else {
+            Acceptor::plain()
+        };
+        ports.push(ProbeListener::listen(listener, acceptor));
     }
     Ok(ports)
 }

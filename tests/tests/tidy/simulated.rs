@@ -12,6 +12,7 @@ const NATIVE: &[&str] = &[
     "core/raft/src/transport/address.rs",
     "core/raft/src/transport/stream.rs",
     "core/raft/src/transport/tls/negotiation.rs",
+    "core/raft/src/transport/tls/source_address.rs",
     "tests/sim/src/main.rs",
     "tests/sim/src/search.rs",
 ];

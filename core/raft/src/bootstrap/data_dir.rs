@@ -34,12 +34,15 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
     let names = files::current()
         .list(data)
         .map_err(|error| StartError::Data(format!("cannot read {}: {error}", data.display())))?;
-    if let Some(foreign) = names.iter().find(|name| !member_key::is_ignorable_file(name.as_ref())) {
+    if let Some(foreign) = names
+        .iter()
+        .find(|name| member_key::prevents_first_start(name.as_ref(), options.allows_foreign_files))
+    {
         if let Some(unfinished) = unfinished_restore_error(data) {
             return Err(unfinished);
         }
         return Err(StartError::Data(format!(
-            "{} contains {foreign} but no IDENTITY file, so it is not a Coracle data directory. Set --data to an empty directory.",
+            "{} contains {foreign} but no IDENTITY file, so it is not a Coracle data directory. Use an empty directory.",
             data.display()
         )));
     }

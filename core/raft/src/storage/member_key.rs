@@ -88,6 +88,14 @@ pub fn is_ignorable_file(name: &std::ffi::OsStr) -> bool {
         || is_volume_metadata(name)
 }
 
+/// Returns whether this entry keeps a directory without an identity from becoming a new node's. What is left of an
+/// earlier node or of a restore always does.
+#[must_use]
+pub fn prevents_first_start(name: &std::ffi::OsStr, allows_foreign_files: bool) -> bool {
+    let is_own = is_created_by_node(name) || name == super::data_dir::RESTORING;
+    !is_ignorable_file(name) && (is_own || !allows_foreign_files)
+}
+
 /// Returns whether a node creates an entry with this name in its data directory.
 #[must_use]
 pub fn is_created_by_node(name: &std::ffi::OsStr) -> bool {

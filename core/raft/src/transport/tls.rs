@@ -3,6 +3,7 @@
 
 pub(crate) mod keyring;
 pub(crate) mod negotiation;
+mod source_address;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -110,6 +111,7 @@ impl ClientPortTls {
             servers: vec![Arc::new(config)],
             connectors: Vec::new(),
             allows_plain: false,
+            checks_address: false,
             revoked: trust.map(|trust| trust.revoked()).unwrap_or_default(),
         })
     }

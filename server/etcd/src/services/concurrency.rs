@@ -41,7 +41,7 @@ async fn wait(
     request: &ConcurrencyRequest,
     value: Option<Value>,
 ) -> GrpcResult<EtcdGrant> {
-    kv::check_write_size(request)?;
+    kv::check_write_size(call, request)?;
     require(call, Verb::Write, &request.name).await?;
     require(call, Verb::Read, &request.name).await?;
     if let Some(lease) = kv::lease(request.lease) {
@@ -85,7 +85,7 @@ async fn update_leader_key(
     request: &ProclaimRequest,
     value: Option<Value>,
 ) -> GrpcResult<(bool, HeaderResponse)> {
-    kv::check_write_size(request)?;
+    kv::check_write_size(call, request)?;
     let leader =
         request.leader.as_ref().ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     let (created, lease) = (Revision(leader.rev.cast_unsigned()), kv::lease(leader.lease));

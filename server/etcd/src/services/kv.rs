@@ -61,13 +61,13 @@ pub async fn range_stream(
 
 pub async fn put(call: EtcdCall, request: PutRequest) -> GrpcResult<PutResponse> {
     let step = request::put(&request)?;
-    check_write_size(&request)?;
+    check_write_size(&call, &request)?;
     run_step(&call, step).await?.put.ok_or_else(unexpected_reply)
 }
 
 pub async fn delete(call: EtcdCall, request: DeleteRangeRequest) -> GrpcResult<DeleteRangeResponse> {
     let step = request::delete(&request)?;
-    check_write_size(&request)?;
+    check_write_size(&call, &request)?;
     run_step(&call, step).await?.delete.ok_or_else(unexpected_reply)
 }
 
@@ -123,7 +123,7 @@ fn unexpected_reply() -> Status {
 }
 
 pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse> {
-    let transaction = request::transaction(&request)?;
+    let transaction = request::transaction(&request, call.limits().operations)?;
     let has = |is: fn(&EtcdOp) -> bool| transaction.any_op(&is);
     let writes = has(|step| !matches!(step, EtcdOp::Range(_)));
     let only_frees = || {
@@ -139,7 +139,7 @@ pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse>
     call.auth.count_request(&call.app, only_frees).or_status()?;
     authorize_transaction(&call, &transaction).await?;
     if writes {
-        check_write_size(&request)?;
+        check_write_size(&call, &request)?;
         authorize_partial_puts(&call, &transaction).await?;
         let (done, revision) =
             kv::transact(&call.app, call.caller(), transaction, false).await.or_status()?;

@@ -12,8 +12,8 @@ const JSON_ITEMS: usize = 64 * 1024;
 /// prost rejects messages that are nested more deeply.
 const DEPTH: usize = 100;
 
-/// Whether a JSON request is within [`JSON_ITEMS`].
-pub fn json_fits(json: &[u8]) -> bool {
+/// Whether a JSON request is within [`JSON_ITEMS`], or could be a transaction with three lists of `operations`.
+pub fn json_fits(json: &[u8], operations: usize) -> bool {
     if json.len() <= JSON_ITEMS {
         return true;
     }
@@ -27,13 +27,14 @@ pub fn json_fits(json: &[u8]) -> bool {
             _ => {}
         }
     }
-    items <= JSON_ITEMS
+    items <= JSON_ITEMS.max(3 * 16 * operations)
 }
 
-/// Whether a protobuf request is within [`LIST_ITEMS`]. `None` if it is malformed, in which case it must not be
-/// decoded: prost decodes a field that overruns its message before it reports the error.
-pub fn protobuf_fits<M: Counted>(bytes: &[u8]) -> Option<bool> {
-    Some(bytes.len() <= 2 * LIST_ITEMS || M::list_items(bytes, 0)? <= LIST_ITEMS)
+/// Whether a protobuf request is within [`LIST_ITEMS`] or three lists of `operations`. `None` if it is malformed, in
+/// which case it must not be decoded: prost decodes a field that overruns its message before it reports
+/// the error.
+pub fn protobuf_fits<M: Counted>(bytes: &[u8], operations: usize) -> Option<bool> {
+    Some(bytes.len() <= 2 * LIST_ITEMS || M::list_items(bytes, 0)? <= LIST_ITEMS.max(3 * operations))
 }
 
 /// The type of a protobuf field.

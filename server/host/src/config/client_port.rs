@@ -1,15 +1,16 @@
-//! Parses `--etcd-listen`, the additional client ports.
+//! Parses the additional ports of `--etcd-listen` and `--metrics-listen`.
 
 use std::net::SocketAddr;
 
 use super::address_syntax;
 use super::value::SettingValue;
 
-/// An additional client port.
+/// An additional port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientPort {
     pub address: SocketAddr,
-    /// Whether it was written with `https://` or with `http://`. Without a scheme, it uses TLS if `--listen` does.
+    /// Whether it was written with `https://` or with `http://`. Without a scheme, a client port uses TLS if
+    /// `--listen` does, and a metrics port does not.
     pub is_tls: Option<bool>,
 }
 

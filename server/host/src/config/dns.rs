@@ -36,7 +36,7 @@ pub(super) fn check(config: &Config) -> Result<(), String> {
     let Some(dns) = config.dns_listen else { return Ok(()) };
     let mut others = [config.listen, config.peer_listen]
         .into_iter()
-        .chain(config.metrics_listen.clone())
+        .chain(config.metrics_listen.iter().map(|port| port.address))
         .chain(config.etcd_listen.iter().map(|port| port.address));
     if others.any(|other| address_syntax::overlap(dns, other)) {
         return Err(format!("dns_listen needs its own port, such as 8600 address={dns}"));

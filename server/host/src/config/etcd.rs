@@ -1,21 +1,24 @@
 //! Configures a node from etcd's flags, `ETCD_*` variables or YAML file (ADR 0053).
 //!
-//! [`FLAGS`] lists every flag of etcd and its effect here. `input` and `yaml` collect the values as text, and `translate`
+//! [`FLAGS`] lists every flag of etcd and its effect here. `input` and `file` collect the values as text, and `translate`
 //! turns them into Coracle's settings, which are then validated like any others.
 
+mod file;
 mod flags;
 mod input;
+mod limits;
 mod listeners;
 mod translate;
 mod yaml;
 
 use std::ffi::OsString;
 
+pub(super) use file::looks_like_yaml;
 pub use flags::{Effect, EtcdFlags, FLAGS};
-pub(super) use yaml::looks_like_yaml;
+pub(super) use limits::{MAX_REQUEST_BYTES, MAX_TXN_OPS};
 
 use super::layers::Layers;
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, SettingOrigin};
 
 const VARIABLE_PREFIX: &str = "ETCD_";
 
@@ -36,6 +39,13 @@ impl Config {
         let mut layers = Layers::merge(settings, others, None)?;
         layers.warnings.extend(warnings);
         Self::from_layers(layers)
+    }
+
+    /// Whether the settings come from [`Self::from_etcd`]. etcd's rules then apply to the `Host` header, to the user
+    /// name in a certificate, and to other programs' files in the data directory.
+    #[must_use]
+    pub fn is_from_etcd(&self) -> bool {
+        self.origins.iter().any(|origin| matches!(origin, SettingOrigin::Etcd(_)))
     }
 }
 

@@ -10,6 +10,12 @@ use super::value::SettingValue;
 pub struct HostPattern(String);
 
 impl HostPattern {
+    /// Whether the pattern is literally the host of a `host` or `host:port`.
+    #[must_use]
+    pub fn is(&self, authority: &str) -> bool {
+        self.0.eq_ignore_ascii_case(host_of(authority))
+    }
+
     /// Whether the pattern matches a `host` or `host:port`.
     #[must_use]
     pub fn matches(&self, authority: &str) -> bool {

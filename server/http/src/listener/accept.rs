@@ -165,7 +165,9 @@ impl ClientConnection {
             },
         };
         let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
-        let (names, common) = (stream.alternative_names(), stream.common_name());
+        // etcd takes a user name only from the common name.
+        let names = if self.state.config.is_from_etcd() { Vec::new() } else { stream.alternative_names() };
+        let common = stream.common_name();
         let identity =
             Arc::new(ClientIdentity::new(from, &names, common.as_deref(), self.state.config.tls_client_cn));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());

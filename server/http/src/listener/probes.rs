@@ -1,7 +1,7 @@
-//! Serves the port for health probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics` over plain HTTP, for
-//! any `Host`.
+//! Serves the port for health probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics`, for any
+//! `Host`.
 //!
-//! The port shares neither certificates nor limits with the client port, and it opens before the node has started.
+//! The port shares no limits with the client port, and it opens before the node has started.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use coracle_app::auth::{ClientIdentity, ReadFilter};
 use coracle_host::file_limit::MAX_METRICS_CONNECTIONS;
+use coracle_raft::transport::tls::Acceptor;
 use http::{HeaderValue, Method, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
@@ -38,9 +39,12 @@ pub struct ProbeListener {
 impl ProbeListener {
     /// Starts serving. Until [`Self::attach`] is called, the node is reported as alive but not ready.
     #[must_use]
-    pub fn listen(listener: TcpListener) -> Self {
+    pub fn listen(listener: TcpListener, acceptor: Acceptor) -> Self {
         let node = Arc::new(OnceLock::new());
-        Self { _accepting: AbortOnDropHandle::new(tokio::spawn(accept(listener, node.clone()))), node }
+        Self {
+            _accepting: AbortOnDropHandle::new(tokio::spawn(accept(listener, acceptor, node.clone()))),
+            node,
+        }
     }
 
     /// Reports the health and metrics of this node from now on.
@@ -49,7 +53,7 @@ impl ProbeListener {
     }
 }
 
-async fn accept(listener: TcpListener, node: Arc<OnceLock<HttpState>>) {
+async fn accept(listener: TcpListener, acceptor: Acceptor, node: Arc<OnceLock<HttpState>>) {
     let mut open = VecDeque::<AbortOnDropHandle<()>>::new();
     loop {
         match listener.accept().await {
@@ -59,7 +63,11 @@ async fn accept(listener: TcpListener, node: Arc<OnceLock<HttpState>>) {
                 if open.len() == MAX_METRICS_CONNECTIONS {
                     open.pop_front();
                 }
-                open.push_back(AbortOnDropHandle::new(tokio::spawn(serve(tcp, node.clone()))));
+                open.push_back(AbortOnDropHandle::new(tokio::spawn(serve(
+                    tcp,
+                    acceptor.clone(),
+                    node.clone(),
+                ))));
                 // Let the new connection run, and an evicted one free its descriptor, before accepting the next.
                 tokio::task::yield_now().await;
             }
@@ -71,7 +79,8 @@ async fn accept(listener: TcpListener, node: Arc<OnceLock<HttpState>>) {
     }
 }
 
-async fn serve(tcp: TcpStream, node: Arc<OnceLock<HttpState>>) {
+async fn serve(tcp: TcpStream, acceptor: Acceptor, node: Arc<OnceLock<HttpState>>) {
+    let Ok(Ok(stream)) = tokio::time::timeout(CONNECTION_TIMEOUT, acceptor.accept(tcp)).await else { return };
     let service = hyper::service::service_fn(|request: http::Request<_>| {
         let state = node.get().cloned();
         async move {
@@ -84,7 +93,7 @@ async fn serve(tcp: TcpStream, node: Arc<OnceLock<HttpState>>) {
     });
     let mut server = http1::Builder::new();
     server.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES).header_read_timeout(None);
-    let connection = server.serve_connection(TokioIo::new(tcp), service);
+    let connection = server.serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
         tracing::debug!(%error, "connection on the metrics port ended with an error");
     }

@@ -15,14 +15,16 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 pub fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> HandlerResult<()> {
     let headers = request.headers();
     let host = authority(request.uri(), headers)?;
-    if host.is_none() && request.version() == Version::HTTP_11 {
+    if host.is_none() && (request.version() == Version::HTTP_11 || (state.hosts.is_exact && !client.secure)) {
         return Err(Problem::invalid("header", "host", "required").into());
     }
     if request.extensions().get::<AmbiguousFraming>().is_some() {
         let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
         return Err(Problem::invalid("header", "content-length", detail).into());
     }
-    let needs_known_host = || !client.secure && hosts::is_checked(request) && !state.is_auth_enabled();
+    let needs_known_host = || {
+        !client.secure && (state.hosts.is_exact || (hosts::is_checked(request) && !state.is_auth_enabled()))
+    };
     if let Some(host) = host
         && client.host.get().is_none_or(|known| **known != *host)
     {

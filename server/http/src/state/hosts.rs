@@ -19,6 +19,8 @@ const LOGGED_NAMES: usize = 100;
 #[derive(Debug)]
 pub struct AllowedHosts {
     allowed: Vec<HostPattern>,
+    /// Whether `allowed` is etcd's `--host-whitelist`, which has no exceptions.
+    pub(crate) is_exact: bool,
     logged: Mutex<BTreeSet<String>>,
 }
 
@@ -31,12 +33,26 @@ impl AllowedHosts {
         let short = machine.split('.').next().unwrap_or_default().to_owned();
         let own = ["localhost".to_owned(), machine, short].into_iter().chain(advertised);
         let own = own.filter(|name| !name.contains('*')).filter_map(|name| name.parse().ok());
-        Self { allowed: own.chain(allowed.iter().cloned()).collect(), logged: Mutex::default() }
+        Self {
+            allowed: own.chain(allowed.iter().cloned()).collect(),
+            is_exact: false,
+            logged: Mutex::default(),
+        }
+    }
+
+    /// Allows only the listed hosts on plain ports, whatever the client and the API, unless `*` is listed.
+    #[must_use]
+    pub fn exactly(allowed: &[HostPattern]) -> Self {
+        let is_exact = !allowed.iter().any(|name| name.is("*"));
+        Self { allowed: allowed.to_vec(), is_exact, logged: Mutex::default() }
     }
 
     /// Whether this authority (`host` or `host:port`) is allowed.
     #[must_use]
     pub fn allows(&self, authority: &str) -> bool {
+        if self.is_exact {
+            return self.allowed.iter().any(|name| name.is(authority));
+        }
         host_of(authority).parse::<IpAddr>().is_ok()
             || self.allowed.iter().any(|name| name.matches(authority))
     }
@@ -46,16 +62,16 @@ impl AllowedHosts {
         // No DNS name is longer than this.
         let host = authority.get(..260).unwrap_or(authority);
         let name = if host.parse::<HostPattern>().is_ok() { host_of(host) } else { "NAME" };
+        let flag = if self.is_exact { "--host-whitelist" } else { "--allowed-host" };
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.len() < LOGGED_NAMES && logged.insert(name.to_ascii_lowercase()) {
             tracing::warn!(
                 ?host,
-                "rejected a request for an unknown host name; to accept it, add --allowed-host {name}"
+                "rejected a request for an unknown host name; to accept it, add {flag} {name}"
             );
         }
-        let detail = format!(
-            "unknown host name; to accept it, start the server with --allowed-host {name} host={host:?}"
-        );
+        let detail =
+            format!("unknown host name; to accept it, start the server with {flag} {name} host={host:?}");
         Problem::new_v2(Code::HostNotAllowed, detail).with("host", host)
     }
 }

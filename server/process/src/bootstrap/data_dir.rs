@@ -9,7 +9,7 @@ use coracle_host::addresses;
 use coracle_host::config::{self, Config};
 use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
-use coracle_raft::storage::member_key::is_ignorable_file;
+use coracle_raft::storage::member_key::prevents_first_start;
 use coracle_raft::transport::tls::Keyring;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
@@ -32,7 +32,8 @@ impl DataDirState {
         if !config.join.is_empty() {
             coracle_raft::discard_unused_bootstrap(&config.data, || Box::new(Recipes));
         }
-        let trace = |entry: std::fs::DirEntry| is_ignorable_file(&entry.file_name());
+        let trace =
+            |entry: std::fs::DirEntry| !prevents_first_start(&entry.file_name(), config.is_from_etcd());
         match NodeIdentity::read(&config.data) {
             Ok(Some(identity)) => Self::Initialized(identity),
             // An interrupted start leaves files behind. The directory still counts as new, so that a node with `--join`
@@ -134,7 +135,8 @@ impl DataDirState {
 
 /// Fails if `data` is a data directory of etcd. Call it before anything is written there.
 pub fn reject_etcd_data(data: &Path) -> Result<(), RunError> {
-    let is_of_etcd = ["member/snap", "member/wal"].iter().any(|folder| data.join(folder).is_dir());
+    let is_of_etcd =
+        ["member/snap", "member/wal", "snap/db", "proxy/cluster"].iter().any(|it| data.join(it).exists());
     if is_of_etcd && !data.join("IDENTITY").exists() {
         Err(RunError::EtcdData(data.to_owned()))
     } else {

@@ -23,16 +23,29 @@ pub struct TlsCredentials {
     /// Tried in this order.
     pub(crate) connectors: Vec<Connector>,
     pub(crate) allows_plain: bool,
+    pub(crate) checks_address: bool,
     pub(crate) revoked: Arc<Revoked>,
 }
 
 impl Default for TlsCredentials {
     fn default() -> Self {
-        Self { servers: Vec::new(), connectors: Vec::new(), allows_plain: true, revoked: Arc::default() }
+        Self {
+            servers: Vec::new(),
+            connectors: Vec::new(),
+            allows_plain: true,
+            checks_address: false,
+            revoked: Arc::default(),
+        }
     }
 }
 
 impl TlsCredentials {
+    /// Sets whether a certificate that names hosts is accepted only from one of them.
+    #[must_use]
+    pub fn with_address_check(self, checks_address: bool) -> Self {
+        Self { checks_address, ..self }
+    }
+
     #[must_use]
     pub fn revoked(&self) -> &Revoked {
         &self.revoked

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 use super::keyring::{Keyring, Revocation};
+use super::source_address;
 use crate::transport::log_throttle::KeyedLogThrottle;
 use crate::transport::stream::Stream;
 
@@ -28,6 +29,8 @@ const TLS_PORT_ADVICE: &str = "this port requires TLS: use https://";
 pub struct Acceptor {
     keyring: Keyring,
     is_for_peers: bool,
+    is_for_metrics: bool,
+    checks_address: bool,
     refused: Arc<KeyedLogThrottle<(IpAddr, String)>>,
 }
 
@@ -40,6 +43,12 @@ impl Acceptor {
     #[must_use]
     pub fn new(keyring: Keyring) -> Self {
         Self { keyring, ..Self::default() }
+    }
+
+    /// Offers only HTTP/1.1. With `checks_address`, a certificate that names hosts is accepted only from one of them.
+    #[must_use]
+    pub fn for_metrics(self, checks_address: bool) -> Self {
+        Self { is_for_metrics: true, checks_address, ..self }
     }
 
     pub(crate) fn for_peers(self) -> Self {
@@ -89,18 +98,42 @@ impl Acceptor {
             ),
             [] if speaks_tls => (tcp, "the client uses TLS, and this port does not".to_owned(), advice),
             _ if credentials.allows_plain && !speaks_tls => return Ok(Stream::Plain(tcp)),
-            servers => match accept_tls(servers, tcp).await? {
+            servers => match accept_tls(servers, self.is_for_metrics, tcp).await? {
+                Ok(stream) if self.checks_address || credentials.checks_address => {
+                    return self.check_address(stream, from).await;
+                }
                 Ok(stream) => return Ok(stream),
                 Err((tcp, reason)) => (tcp, reason, None),
             },
         };
+        let error = self.reject(from, &reason);
+        let _ = tokio::time::timeout(LINGER.0, close_with_advice(tcp, advice)).await;
+        Err(error)
+    }
+
+    async fn check_address(&self, stream: Stream, from: IpAddr) -> io::Result<Stream> {
+        let has_secret = stream.protocol().is_some_and(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
+        let Some(certificate) = stream.certificate().filter(|_| !has_secret) else { return Ok(stream) };
+        if source_address::is_certified(certificate, from).await? {
+            return Ok(stream);
+        }
+        Err(self.reject(from, "the certificate does not name the address that the connection comes from: add it, or set etcd's skip-client-san-verification for this port"))
+    }
+
+    /// Logs a rejection, and returns its error.
+    fn reject(&self, from: IpAddr, reason: &str) -> io::Error {
         // The remote side controls the dates and numbers in a reason, so they must not defeat the throttling.
         if self.refused.should_log((from, reason.replace(char::is_numeric, ""))) {
-            let port = if self.is_for_peers { "peer" } else { "client" };
+            let port = if self.is_for_peers {
+                "peer"
+            } else if self.is_for_metrics {
+                "metrics"
+            } else {
+                "client"
+            };
             tracing::warn!(%from, "rejected a connection to the {port} port: {reason}");
         }
-        let _ = tokio::time::timeout(LINGER.0, close_with_advice(tcp, advice)).await;
-        Err(io::Error::new(io::ErrorKind::InvalidData, reason))
+        io::Error::new(io::ErrorKind::InvalidData, reason)
     }
 }
 
@@ -108,6 +141,7 @@ impl Acceptor {
 /// returns the socket and the reason.
 async fn accept_tls(
     servers: &[Arc<ServerConfig>],
+    is_http1_only: bool,
     tcp: TcpStream,
 ) -> io::Result<Result<Stream, (TcpStream, String)>> {
     let refused = |error: io::Error, tcp: Option<TcpStream>, reason: Option<&str>| match tcp {
@@ -135,7 +169,11 @@ async fn accept_tls(
         }
         _ => None,
     };
-    match start.into_stream(found.unwrap_or(&servers[0]).clone()).into_fallible().await {
+    let mut server = found.unwrap_or(&servers[0]).clone();
+    if is_http1_only {
+        Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != b"h2");
+    }
+    match start.into_stream(server).into_fallible().await {
         Ok(stream) => Ok(Ok(Stream::Tls(Box::new(stream.into())))),
         Err((error, tcp)) => refused(error, Some(tcp), reason),
     }

@@ -6,15 +6,18 @@ use coracle_store::command::Comparison;
 use coracle_store::etcd::{
     self, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdPut, EtcdTxn, RangeQuery, SortField,
 };
-use coracle_store::limits::OPERATIONS;
 use coracle_store::{Key, ResourceType, Revision, SessionId};
 
-use crate::call::{GrpcResult, MAX_WRITE_BYTES};
+use crate::call::{EtcdCall, GrpcResult};
 use crate::errors::invalid;
 use crate::wire::kv::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-pub fn check_write_size(request: &impl prost::Message) -> GrpcResult<()> {
-    if request.encoded_len() > MAX_WRITE_BYTES { Err(invalid("request is too large")) } else { Ok(()) }
+pub fn check_write_size(call: &EtcdCall, request: &impl prost::Message) -> GrpcResult<()> {
+    if request.encoded_len() > call.limits().write_bytes {
+        Err(invalid("request is too large"))
+    } else {
+        Ok(())
+    }
 }
 
 pub fn key(name: &[u8]) -> GrpcResult<Key> {
@@ -84,8 +87,8 @@ pub fn delete(request: &DeleteRangeRequest) -> GrpcResult<EtcdOp> {
     Ok(EtcdOp::Delete(keys(&request.key, &request.range_end)?, request.prev_kv))
 }
 
-pub fn transaction(request: &TxnRequest) -> GrpcResult<EtcdTxn> {
-    let transaction = nested(request, OPERATIONS)?;
+pub fn transaction(request: &TxnRequest, operations: usize) -> GrpcResult<EtcdTxn> {
+    let transaction = nested(request, operations)?;
     WriteSet::of(&transaction.then)?;
     WriteSet::of(&transaction.otherwise)?;
     Ok(transaction)

@@ -53,13 +53,44 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// The distinct URLs in a flag, or in `default` if it has none.
-fn urls(out: &Translation, flag: &str, default: &str) -> Result<Vec<Url>, String> {
+/// The distinct TCP URLs in a flag, or in `default` if it has no URL.
+fn urls(out: &mut Translation, flag: &str, default: &str) -> Result<Vec<Url>, String> {
+    let list = out.input.get(flag).filter(|list| items(list).next().is_some()).unwrap_or(default).to_owned();
     let mut urls = Vec::new();
-    for item in items(out.input.get(flag).filter(|list| items(list).next().is_some()).unwrap_or(default)) {
-        urls.extend(Some(Url::parse(flag, item)?).filter(|url| !urls.contains(url)));
+    for item in items(&list) {
+        if item.starts_with("unix:") || item.starts_with("unixs:") {
+            out.warn(format!(
+                "a URL in --{flag} is ignored, because Unix sockets are not supported url={item}"
+            ));
+        } else {
+            urls.extend(Some(Url::parse(flag, item)?).filter(|url| !urls.contains(url)));
+        }
+    }
+    if urls.is_empty() && !default.is_empty() {
+        return Err(format!(
+            "--{flag} needs a URL with http or https: Unix sockets are not supported value={list:?}"
+        ));
     }
     Ok(urls)
+}
+
+/// etcd uses no generated certificate if one is given, or if no URL needs one.
+pub fn drop_unused_auto_tls(out: &mut Translation) {
+    for (flag, certificate, ports) in [
+        ("auto-tls", "cert-file", "listen-client-urls"),
+        ("peer-auto-tls", "peer-cert-file", "listen-peer-urls"),
+    ] {
+        let has_tls = out.input.get(ports).is_some_and(|list| list.to_lowercase().contains("https:"));
+        if out.input.is_true(flag) && (!has_tls || out.input.get(certificate).is_some()) {
+            out.input.values.remove(flag);
+            let reason = if has_tls {
+                format!("--{certificate} is set")
+            } else {
+                format!("--{ports} has no https URL")
+            };
+            out.warn(format!("--{flag} is ignored, because {reason}"));
+        }
+    }
 }
 
 /// Go listens on IPv6 too if the address is `0.0.0.0`. A port from which the advertised address must be derived stays
@@ -88,8 +119,19 @@ fn require(out: &Translation, cause: &str, flags: &[&str]) -> Result<(), String>
 pub fn clients(out: &mut Translation) -> Result<(), String> {
     const LISTEN: &str = "listen-client-urls";
     let advertised = urls(out, "advertise-client-urls", "")?;
-    let ports = [urls(out, LISTEN, "http://localhost:2379")?, urls(out, "listen-client-http-urls", "")?];
-    let mut ports = dual_stack(ports.concat(), !advertised.is_empty());
+    let grpc = urls(out, LISTEN, "http://localhost:2379")?;
+    // On these ports, etcd reaches its keys only through the gateway, which is a client of a gRPC port.
+    let has_gateway = out.input.get("enable-grpc-gateway") != Some("false");
+    let (http, probes): (Vec<_>, Vec<_>) = urls(out, "listen-client-http-urls", "")?
+        .into_iter()
+        .partition(|url| has_gateway && (url.is_tls || grpc.iter().any(|port| !port.is_tls)));
+    for url in &probes {
+        out.warn(format!("this port of --listen-client-http-urls serves only health and metrics url={url}"));
+    }
+    if !has_gateway {
+        out.warn("--enable-grpc-gateway=false is ignored for --listen-client-urls: they serve JSON with the same access control as gRPC");
+    }
+    let mut ports = dual_stack([grpc, http].concat(), !advertised.is_empty());
     // The first port is --listen, which uses TLS if any port does, and from which a missing advertised URL is derived.
     ports.sort_by_key(|url| (!url.is_tls, url.is_loopback()));
     out.set(LISTEN, &ports[0].address);
@@ -107,6 +149,7 @@ pub fn clients(out: &mut Translation) -> Result<(), String> {
             out.warn(format!("this client port has neither TLS nor client certificates, because its URL begins with http url={url}"));
         }
     }
+    metrics(out, probes, ports[0].is_tls)?;
     if ports[0].is_tls { client_tls(out) } else { Ok(()) }
 }
 
@@ -146,19 +189,23 @@ fn client_tls(out: &mut Translation) -> Result<(), String> {
     Ok(())
 }
 
-pub fn metrics(out: &mut Translation) -> Result<(), String> {
+/// Sets the metrics ports: those of the flag, and `more`.
+fn metrics(out: &mut Translation, more: Vec<Url>, has_tls: bool) -> Result<(), String> {
+    const SKIP: &str = "skip-client-san-verification";
     out.set("metrics", "true");
-    let ports = dual_stack(urls(out, "listen-metrics-urls", "")?, true);
-    if let Some(url) = ports.iter().find(|url| url.is_tls) {
+    let own = urls(out, "listen-metrics-urls", "")?;
+    if own.iter().any(|url| url.is_tls) && !out.input.is_true(SKIP) {
+        out.set(SKIP, "true");
+    }
+    let ports = dual_stack([own, more].concat(), true);
+    if let Some(url) = ports.iter().find(|url| url.is_tls && !has_tls) {
         return Err(format!(
-            "--listen-metrics-urls cannot use TLS: scrape /metrics on an https client port instead url={url}"
+            "a metrics port cannot use TLS unless one of --listen-client-urls does url={url}"
         ));
     }
     if !ports.is_empty() {
-        out.set(
-            "listen-metrics-urls",
-            ports.into_iter().map(|url| url.address).collect::<Vec<_>>().join(","),
-        );
+        let spell = |url: Url| if url.is_tls { url.to_string() } else { url.address };
+        out.set("listen-metrics-urls", ports.into_iter().map(spell).collect::<Vec<_>>().join(","));
     }
     Ok(())
 }
@@ -195,6 +242,9 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         )?;
         for flag in ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-crl-file"] {
             out.copy(flag);
+        }
+        if !out.input.is_true("peer-skip-client-san-verification") {
+            out.set("peer-skip-client-san-verification", "true");
         }
     } else if out.input.get("peer-cert-file").is_some() || out.input.is_true("peer-client-cert-auth") {
         out.warn(format!(

@@ -1,3 +1,5 @@
+mod strictness;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -100,7 +102,7 @@ fn values_are_converted_from_etcds_units_and_syntax() {
 #[test]
 fn a_setting_that_cannot_be_honored_is_rejected_by_name() {
     for (line, expected) in [
-        ("--auto-tls".into(), "--auto-tls is not supported"),
+        ("--auto-tls --listen-client-urls=https://127.0.0.1:1".into(), "--auto-tls is not supported"),
         ("--peer-cert-allowed-cn=a".into(), "--peer-cert-allowed-cn is not supported"),
         ("--tls-max-version=TLS1.2".into(), "--tls-max-version is not supported"),
         ("--force-new-cluster".into(), "coracle recover"),
@@ -152,7 +154,10 @@ fn flags_override_variables_and_coracle_variables_fill_the_gaps() {
     ];
     let config = load("--name b", &variables).unwrap();
     assert_sets(&config, "name=b data=/none/a hold_level=true");
-    assert_eq!(config.warnings(), ["the variable ETCD_NAEM is not a setting of etcd and is ignored"]);
+    let expected =
+        ["strips quotes", "ETCD_NAEM is not a setting", "--name differs from the variable ETCD_NAME"];
+    assert!(expected.iter().all(|text| warns(&config, text)) && !warns(&config, "secret"));
+    assert_eq!(config.warnings().len(), expected.len());
 }
 
 #[test]
@@ -193,11 +198,13 @@ fn the_file_replaces_the_flags_in_any_encoding() {
 fn a_file_that_would_be_misread_is_rejected() {
     for (yaml, expected) in [
         ("peer-transport-security:\n  allowed-cn: [a]\n", "--peer-cert-allowed-cn is not supported"),
-        ("peer-transport-security:\n  auto-tls: true\n", "--peer-auto-tls is not supported"),
+        (
+            "peer-transport-security:\n  auto-tls: true\nlisten-peer-urls: https://127.0.0.1:1",
+            "--peer-auto-tls is not supported",
+        ),
         ("client-transport-security: true\n", "wrong type"),
         ("name:\n  first: a\n", "wrong type"),
-        ("name: a\nname: b\n", "duplicated key"),
-        ("name: a\n---\nname: b\n", "several YAML documents"),
+        ("---\n---\nname: b\n", "only the first YAML document"),
         ("ETCD_NAME=a\n", "expected YAML lines"),
     ] {
         let error = load_file(yaml.as_bytes()).expect_err(yaml);

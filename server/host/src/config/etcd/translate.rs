@@ -1,9 +1,7 @@
 //! Translates the values of etcd's flags to Coracle's settings, with etcd's defaults.
 
-use std::path::Path;
-
 use super::input::EtcdInput;
-use super::{Effect, flags, listeners};
+use super::{Effect, flags, limits, listeners};
 use crate::config::SettingOrigin;
 use crate::config::layers::{GivenSettings, RawSetting};
 
@@ -16,23 +14,33 @@ pub struct Translation {
 /// Returns the settings and the warnings.
 pub fn translate(input: EtcdInput) -> Result<(GivenSettings, Vec<String>), String> {
     let mut out = Translation { input, settings: Vec::new() };
+    listeners::drop_unused_auto_tls(&mut out);
     out.check_untranslated()?;
     let name = out.input.get("name").unwrap_or("default").to_owned();
     let data = out.input.get("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     // As in etcd, only the first start uses the name and the initial cluster.
-    let is_first_start = !Path::new(&data).join("IDENTITY").exists();
+    let is_first_start = !has_data(&data);
     if is_first_start {
+        if let Some(other) = out.input.legacy_data_dir.as_ref().filter(|it| has_data(it)) {
+            return Err(format!(
+                "the data directory that etcd takes from this configuration is empty, but the one that Coracle 0.1.3 took has data: move it, or correct data-dir empty={data:?} found={other:?}"
+            ));
+        }
         out.set("name", &name);
     }
     out.set("data-dir", data);
     listeners::clients(&mut out)?;
-    listeners::metrics(&mut out)?;
     listeners::peers(&mut out, &name, is_first_start)?;
     out.timing()?;
     out.storage()?;
+    limits::translate(&mut out);
     out.logins();
     out.logging();
     Ok((out.settings, out.input.warnings))
+}
+
+fn has_data(directory: &str) -> bool {
+    crate::config::path(directory.into()).is_ok_and(|path| path.join("IDENTITY").exists())
 }
 
 impl Translation {
@@ -60,8 +68,9 @@ impl Translation {
     }
 
     fn number(&self, flag: &str) -> Result<Option<i64>, String> {
-        let parse =
-            |text: &str| text.parse().map_err(|_| format!("--{flag} must be a whole number value={text:?}"));
+        let parse = |text: &str| {
+            limits::number(text).ok_or_else(|| format!("--{flag} must be a whole number value={text:?}"))
+        };
         self.input.get(flag).map(parse).transpose()
     }
 
@@ -129,8 +138,7 @@ impl Translation {
         // The file has durations in nanoseconds.
         let progress = match self.input.get("watch-progress-notify-interval") {
             None | Some("0" | "0s") => "10m".to_owned(),
-            Some(text) => text
-                .parse::<u64>()
+            Some(text) => limits::number(text)
                 .map_or(text.to_owned(), |nanos| format!("{}ms", (nanos / 1_000_000).max(100))),
         };
         self.set("watch-progress-notify-interval", progress);
@@ -144,7 +152,10 @@ impl Translation {
             options.iter().flat_map(|it| it.split(',')).find_map(|option| option.strip_prefix("ttl="));
         match (of_jwt, self.input.get("auth-token-ttl")) {
             (Some(ttl), _) => self.set("auth-token", ttl),
-            (None, Some(seconds)) if seconds != "0" => self.set("auth-token-ttl", format!("{seconds}s")),
+            (None, Some(seconds)) if seconds != "0" => {
+                let seconds = limits::number(seconds).map_or(seconds.to_owned(), |it| it.to_string());
+                self.set("auth-token-ttl", format!("{seconds}s"));
+            }
             _ => {}
         }
         if options.is_some() {
