@@ -89,8 +89,8 @@ func found(
 	c := &Cluster{t: t}
 	for i := range count {
 		n := &Node{
-			Name: fmt.Sprint(name, i+1), Address: reserve(t), EtcdAddress: reserve(t),
-			t: t, peer: reserve(t), folder: t.TempDir(),
+			Name: fmt.Sprint(name, i+1), Address: Reserve(t), EtcdAddress: Reserve(t),
+			t: t, peer: Reserve(t), folder: t.TempDir(),
 		}
 		if certificates != nil {
 			n.tls = certificates.Client

@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// reserve reserves an address for this test, using the scheme of tests/src/ports.rs. The port is below the ephemeral
+// Reserve reserves an address for this test, using the scheme of tests/src/ports.rs. The port is below the ephemeral
 // range, and belongs to the process that has locked its file.
-func reserve(t testing.TB) string {
+func Reserve(t testing.TB) string {
 	folder := filepath.Join(os.TempDir(), "coracle-test-ports")
 	Must(t, os.MkdirAll(folder, 0o777))
 	for range 1000 {
