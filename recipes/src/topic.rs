@@ -54,7 +54,7 @@ pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
     is_current, receipts, visibility_end,
 };
-pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG};
+pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG, PendingLag};
 use log::TopicHandle;
 pub use log::{MESSAGE_OVERHEAD, TopicState};
 pub use losses::{find_gap, latest_loss_number};

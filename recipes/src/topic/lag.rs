@@ -1,4 +1,5 @@
-//! Computes the lag of all subscriptions of a subject together, in batches.
+//! Computes the lag of subscriptions. It usually follows from the topic's counters, in a few lookups. Otherwise the
+//! messages are counted in batches, for all subscriptions of a subject together.
 //!
 //! A scan copies the metadata of a few messages, without their bodies, and the counting happens afterwards. The store
 //! is therefore never blocked for long, however large the lags are. Call [`LagCounter::scan`] under the state's lock
@@ -7,10 +8,11 @@
 use coracle_store::{Revision, Timestamp, View};
 
 use super::delivery::DeadLetterInfo;
+use super::log::{TopicHandle, decoded};
 use super::position::MessagePosition;
-use super::read::{self, ScanLimits};
+use super::read::{self, MessageMetadata, ScanLimits};
 use super::subject;
-use super::subscription::{Subscription, SubscriptionName};
+use super::subscription::{self, Subscription, SubscriptionName};
 
 /// Maximum number of messages that are counted for one subscription.
 pub const MAX_LAG: usize = 10_000;
@@ -43,7 +45,7 @@ pub struct LagCounter {
 /// The lag of one subscription.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// The number of messages that it has yet to deliver, at most [`MAX_LAG`].
+    /// The number of messages that it has yet to deliver. At most [`MAX_LAG`] if they had to be counted.
     pub messages: usize,
     /// Whether counting stopped at a limit, so that there may be more.
     pub more: bool,
@@ -66,16 +68,62 @@ struct LagEntry {
     dead: Option<DeadLetterInfo>,
 }
 
+/// A subscription whose lag a [`LagCounter`] will return.
+#[derive(Debug)]
+pub struct PendingLag {
+    pub name: SubscriptionName,
+    pub subscription: Subscription,
+    /// `None` if the messages must be counted.
+    lag: Option<Lag>,
+}
+
+impl PendingLag {
+    /// Reads a subscription. Returns `None` if it does not exist.
+    #[must_use]
+    pub fn read(view: View<'_>, name: SubscriptionName) -> Option<Self> {
+        let subscription = subscription::read(view, &name)?;
+        Some(Self { lag: lag_from_counters(view, &name, &subscription), name, subscription })
+    }
+}
+
+/// Returns the lag if the subscription takes every message of one topic, and the topic's counters tell how many follow.
+fn lag_from_counters(view: View<'_>, name: &SubscriptionName, it: &Subscription) -> Option<Lag> {
+    // Another subscription can pass dead letters back to this topic, where this one skips them.
+    let may_get_dead_letters_back = || {
+        let to = it.settings.dead_letter.clone().unwrap_or_else(|| subscription::dead_letter(name).into());
+        it.dead > 0 && subscription::count(view, &to) > 0
+    };
+    if subject::is_pattern(&name.subject) || it.settings.filter.is_some() || may_get_dead_letters_back() {
+        return None;
+    }
+    let topic = TopicHandle::new(&name.subject);
+    let Some((next, record)) = topic.messages_from(view, it.cursor.seq.saturating_add(1)).next() else {
+        return Some(Lag::default());
+    };
+    let MessageMetadata { time, expires, dead, .. } = decoded(&record.value);
+    if expires.is_some_and(|at| at <= view.now()) || !it.accepts(name, None, dead.as_ref()) {
+        return None;
+    }
+    let log = topic.log(view)?;
+    let (first, _) = topic.messages_from(view, log.floor + 1).next()?;
+    // Replaced and expired messages leave holes in the seqs, and so does a restore. They may be on either side.
+    if next != first && log.count != log.last_seq - first + 1 {
+        return None;
+    }
+    let messages = usize::try_from(log.count - (next - first)).ok()?;
+    Some(Lag { messages, more: false, oldest: Some(time) })
+}
+
 impl LagCounter {
     /// Starts to count for subscriptions of one subject, as of `revision`.
     #[must_use]
-    pub fn of(
-        subject: &str,
-        revision: Revision,
-        subscriptions: Vec<(SubscriptionName, Subscription)>,
-    ) -> Self {
-        let of: Vec<_> = subscriptions.into_iter().map(|(name, it)| (name, it, Lag::default())).collect();
-        let mut next: Vec<usize> = (0..of.len()).collect();
+    pub fn of(subject: &str, revision: Revision, subscriptions: Vec<PendingLag>) -> Self {
+        let mut next: Vec<usize> =
+            (0..subscriptions.len()).filter(|number| subscriptions[*number].lag.is_none()).collect();
+        let of: Vec<_> = subscriptions
+            .into_iter()
+            .map(|it| (it.name, it.subscription, it.lag.unwrap_or_default()))
+            .collect();
         next.sort_by_key(|number| std::cmp::Reverse(position(subject, of[*number].1.cursor)));
         let (subject, counting, at) = (subject.into(), Vec::new(), MessagePosition::default());
         Self {
@@ -93,6 +141,9 @@ impl LagCounter {
     /// Copies the metadata of the next batch of messages. `past` is true if `view` is at a past revision.
     #[must_use]
     pub fn scan(&self, view: View<'_>, past: bool) -> LagBatch {
+        if self.next.is_empty() && self.counting.is_empty() {
+            return LagBatch { heads: Vec::new(), upto: self.at, scanned: 0, end: true };
+        }
         let next = self.next.last().filter(|_| self.counting.is_empty());
         let from = next.map_or(self.at, |next| self.at.max(position(&self.subject, self.of[*next].1.cursor)));
         let scan_limit = if past { HISTORICAL_SCAN_BATCH } else { SCAN_BATCH };
@@ -126,9 +177,9 @@ impl LagCounter {
                 let (name, it, lag) = &mut of[*number];
                 *effort = effort.saturating_sub(if it.settings.filter.is_some() { FILTER_COST } else { 1 });
                 if it.accepts(name, key.as_deref(), dead.as_ref()) {
-                    lag.messages += 1;
-                    lag.oldest.get_or_insert(time);
                     lag.more = lag.messages == MAX_LAG;
+                    lag.messages += usize::from(!lag.more);
+                    lag.oldest.get_or_insert(time);
                 }
                 !lag.more
             });
@@ -147,10 +198,22 @@ impl LagCounter {
         false
     }
 
+    /// Returns whether further scans can find no older message. They count in order, so the first match is the oldest.
+    #[must_use]
+    pub fn has_found_oldest(&self) -> bool {
+        self.counting.iter().any(|number| self.of[*number].2.messages > 0)
+    }
+
     /// Returns whether any subscription is already known to lag, or could not be counted to the end.
     #[must_use]
     pub fn has_found_lag(&self) -> bool {
         self.of.iter().any(|(.., lag)| lag.messages > 0 || lag.more)
+    }
+
+    /// Returns the work so far, in rows. Matching a filter counts as one row.
+    #[must_use]
+    pub fn work(&self) -> usize {
+        MAX_SCANNED - self.scan_budget + (MAX_COMPARISONS - self.comparison_budget) / FILTER_COST
     }
 
     /// Returns the results in request order.

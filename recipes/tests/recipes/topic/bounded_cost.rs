@@ -70,7 +70,7 @@ fn wait(driver: &mut Driver, millis: u64) {
 
 fn lags(driver: &Driver, subject: &str, names: &[SubscriptionName]) -> Vec<topic::Lag> {
     let view = driver.store.view();
-    let of = names.iter().map(|name| (name.clone(), topic::subscription(view, name).unwrap())).collect();
+    let of = names.iter().map(|name| topic::PendingLag::read(view, name.clone()).unwrap()).collect();
     let mut lags = LagCounter::of(subject, view.revision(), of);
     loop {
         let before = taken();
@@ -101,10 +101,7 @@ fn subscription_lag_is_counted_in_short_scans() {
     for (lag, ahead) in lags(&driver, "log", &subscriptions).iter().zip(ahead) {
         // An odd number of messages has one more of the even ones, or of the odd ones.
         let counted = lag.messages as u64;
-        assert!(
-            counted.abs_diff(ahead.min(10_000)) <= 1 && lag.more == (counted == 10_000),
-            "{lag:?} {ahead}"
-        );
+        assert!(counted.abs_diff(ahead) <= 1 && !lag.more, "{lag:?} {ahead}");
         assert_eq!(lag.oldest.is_some(), counted > 0);
     }
     let pattern = name(">", "all");

@@ -2,7 +2,7 @@
 
 use coracle_api::AttentionItem;
 use coracle_raft::node::PinnedReader;
-use coracle_recipes::topic::{self, LagCounter, Overflow, Subscription, SubscriptionName};
+use coracle_recipes::topic::{self, LagCounter, Overflow, PendingLag, Subscription, SubscriptionName};
 use coracle_store::{HistoryError, Revision, Timestamp, View};
 
 use super::{Assessment, Kind, Rules, Subject};
@@ -24,17 +24,17 @@ pub(crate) async fn assess(
 ) -> Result<Assessment, HistoryError> {
     let subject = Subject::new(topic::NAME, name);
     let full = reader.read(|view| full(view, subject)).await?;
-    let (mut subscriptions, mut dead) = (Vec::<(SubscriptionName, Subscription)>::new(), None);
+    let (mut subscriptions, mut dead) = (Vec::<PendingLag>::new(), None);
     loop {
-        let after = subscriptions.last().map(|(name, _)| &*name.name);
+        let after = subscriptions.last().map(|it| &*it.name.name);
         let read_batch = |view: View<'_>| {
             let read = |own: String| {
                 let name = SubscriptionName { subject: name.into(), name: own.into() };
-                topic::subscription(view, &name).map(|it| (name, it))
+                PendingLag::read(view, name)
             };
             let batch: Vec<_> =
                 topic::subscriptions(view, name, after, BATCH_SIZE).into_iter().filter_map(read).collect();
-            let dead = batch.iter().find_map(|(name, it)| dead_letters(view, subject, name, it));
+            let dead = batch.iter().find_map(|it| dead_letters(view, subject, &it.name, &it.subscription));
             (batch, dead)
         };
         let (batch, dead_in_batch) = reader.read(read_batch).await?;
@@ -49,8 +49,7 @@ pub(crate) async fn assess(
     }
     let mut has_more = !subscriptions.is_empty();
     let mut lags = LagCounter::of(name, at, subscriptions);
-    // The messages are counted in order, so the first lag that is found is the oldest.
-    while has_more && !lags.has_found_lag() {
+    while has_more && !lags.has_found_oldest() {
         let batch = reader.read(|view| lags.scan(view, view.is_past())).await?;
         has_more = lags.count(batch);
         *slices += 1;

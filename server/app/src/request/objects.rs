@@ -34,11 +34,16 @@ pub struct ObjectReader<T: 'static> {
     pub names: fn(View<'_>, &str, Option<&str>, usize) -> Vec<String>,
     /// Reads one object with a limited number of its parts. `None` if it does not exist.
     pub read: fn(View<'_>, &str, usize) -> Option<T>,
-    /// Whether `read` scans all keys of the object.
+    /// Whether `read` scans all keys of the object. A large object is then read from an [`Excerpt`], so `read` must use
+    /// nothing but those keys: no other object, no session and no time.
     pub scans_all_keys: bool,
 }
 
 impl<T> ObjectReader<T> {
+    fn scanned_recipe(&self) -> Option<&'static str> {
+        self.scans_all_keys.then_some(self.recipe)
+    }
+
     /// Reads one object in the form that listings use.
     #[must_use]
     pub fn read_for_list(&self, view: View<'_>, name: &str) -> Option<T> {
@@ -74,11 +79,7 @@ impl<T> ObjectReader<T> {
         let all = move |view: View<'_>, after: Option<&str>, limit| (self.names)(view, &prefix, after, limit);
         let show =
             move |view: View<'_>, name: &str| self.read_for_list(view, name).map(|it| render(name, it));
-        ObjectLister {
-            names: one_or(name, all),
-            read: show,
-            scanned_recipe: self.scans_all_keys.then_some(self.recipe),
-        }
+        ObjectLister { names: one_or(name, all), read: show, scanned_recipe: self.scanned_recipe() }
     }
 }
 
@@ -117,7 +118,10 @@ impl App {
         family: &'static ObjectReader<T>,
         name: &str,
     ) -> Result<ObjectAtRevision<Option<T>>, ApiError> {
-        read_one(&self.node, family.recipe, name, |view, name| (family.read)(view, name, usize::MAX)).await
+        read_one(&self.node, family.scanned_recipe(), name, |view, name| {
+            (family.read)(view, name, usize::MAX)
+        })
+        .await
     }
 }
 
@@ -176,20 +180,23 @@ pub struct ObjectAtRevision<T> {
     pub is_large: bool,
 }
 
-/// Reads one object with `show`. A large object is copied out in batches and processed on another thread.
+/// Reads one object with `show`. With a [`scanned_recipe`](ObjectLister::scanned_recipe), a large object is copied out
+/// in batches and processed on another thread.
 ///
 /// # Errors
 /// The revision was compacted before the read finished.
 pub async fn read_one<T: Send + 'static>(
     node: &Node,
-    recipe: &str,
+    scanned_recipe: Option<&str>,
     name: &str,
     mut show: impl FnMut(View<'_>, &str) -> T + Send + 'static,
 ) -> Result<ObjectAtRevision<T>, ApiError> {
     let mut reader = node.pinned_reader(None);
     let read_fn = {
         let show = &mut show;
-        move |view: View<'_>| (ObjectRead::at(view, recipe, name, |view| show(view, name)), view.revision())
+        move |view: View<'_>| {
+            (ObjectRead::at(view, scanned_recipe, name, |view| show(view, name)), view.revision())
+        }
     };
     let (read_fn, revision) = reader.read(read_fn).await?;
     let (snapshot, is_large) = match read_fn {
@@ -256,11 +263,7 @@ impl<N, S> ObjectLister<N, S> {
             let mut crowd = None;
             let mut names = (self.names)(view, after, limit + 1).into_iter();
             for name in names.by_ref().take(limit) {
-                let read_fn = match self.scanned_recipe {
-                    Some(recipe) => ObjectRead::at(view, recipe, &name, |view| (self.read)(view, &name)),
-                    None => ObjectRead::Small((self.read)(view, &name)),
-                };
-                match read_fn {
+                match ObjectRead::at(view, self.scanned_recipe, &name, |view| (self.read)(view, &name)) {
                     ObjectRead::Small(snapshot) => items.push((name, snapshot)),
                     ObjectRead::Large(excerpt) => crowd = Some((name, excerpt)),
                 }
@@ -281,8 +284,13 @@ impl<N, S> ObjectLister<N, S> {
 }
 
 impl<T> ObjectRead<T> {
-    fn at(view: View<'_>, recipe: &str, name: &str, show: impl FnOnce(View<'_>) -> T) -> Self {
-        let prefix = match recipes::selection(recipe, name) {
+    fn at(
+        view: View<'_>,
+        scanned_recipe: Option<&str>,
+        name: &str,
+        show: impl FnOnce(View<'_>) -> T,
+    ) -> Self {
+        let prefix = match scanned_recipe.and_then(|recipe| recipes::selection(recipe, name)) {
             Some(Selection::Prefix(prefix)) => Key::from_bytes(&prefix),
             _ => None,
         };

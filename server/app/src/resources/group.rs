@@ -84,7 +84,7 @@ pub async fn read(
     name: &str,
     slots: Option<u64>,
 ) -> Result<ObjectAtRevision<GroupSnapshot>, ApiError> {
-    let mut group = objects::read_one(&app.node, group::NAME, name, GroupSnapshot::read).await?;
+    let mut group = objects::read_one(&app.node, Some(group::NAME), name, GroupSnapshot::read).await?;
     if let Some(slots) = slots {
         group.value.assign_slots(app, slots).await?;
     }
@@ -156,7 +156,7 @@ pub async fn member(
         (group::member(view, name, &request), ids)
     };
     let ObjectAtRevision { value: (member, ids), revision, .. } =
-        objects::read_one(&app.node, group::NAME, name, read).await?;
+        objects::read_one(&app.node, slots.map(|_| group::NAME), name, read).await?;
     let Some((session, payload)) = member else {
         let error = ApiError::new(Code::MemberNotFound, format!("no such member group={name} id={id}"));
         return Err(error.with("group", name).with("id", id).at_revision(revision));

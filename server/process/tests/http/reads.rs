@@ -9,6 +9,7 @@ mod filters;
 mod history;
 mod lists;
 mod past_revisions;
+pub mod status;
 mod streams;
 mod value_encoding;
 mod versions;

@@ -1,11 +1,11 @@
 //! Computes totals over all subscriptions, for metrics: their lag and their lost messages.
 //!
-//! Lag is counted message by message, so a scrape has a budget of work instead of a number of objects.
+//! Lag may have to be counted message by message, so a scrape has a budget of work instead of a number of objects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coracle_recipes::topic::{self, Lag, LagCounter, Subscription, SubscriptionName};
+use coracle_recipes::topic::{self, Lag, LagCounter, PendingLag, Subscription, SubscriptionName};
 use coracle_store::{Timestamp, View};
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use crate::App;
 const BUDGET: usize = 200_000;
 /// What a topic or a subscription costs.
 const OBJECT_COST: usize = 20;
-/// What one slice of messages costs, or the search for losses in the topics of a pattern.
+/// What the search for losses in the topics of a pattern costs.
 const SEARCH_COST: usize = 1_024;
 
 #[derive(Clone, Default)]
@@ -85,7 +85,6 @@ impl ObjectCounts {
             // Nothing is added before the last await, so a scrape that is dropped counts nothing twice.
             let (lags, behind_retention) = count_subject(app, &subject, &mut spent).await;
             for counted in lags.finish() {
-                spent += counted.2.messages.min(SEARCH_COST);
                 count.sum.add(counted, now, app.config.metrics_queues);
             }
             count.sum.behind_retention += behind_retention;
@@ -100,16 +99,16 @@ impl ObjectCounts {
 async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCounter, u64) {
     let (cost, batch) =
         if topic::is_pattern(subject) { (SEARCH_COST, 1) } else { (OBJECT_COST, OBJECTS_PER_BATCH) };
-    let (mut all, mut behind_retention) = (Vec::<(SubscriptionName, Subscription)>::new(), 0);
+    let (mut all, mut behind_retention) = (Vec::<PendingLag>::new(), 0);
     loop {
         let mut read = |view: View<'_>, name: String| {
             let name = SubscriptionName { subject: subject.into(), name: name.into() };
-            let subscription = topic::subscription(view, &name)?;
-            behind_retention += u64::from(subscription.has_unreported_gap(view, &name));
-            Some((name, subscription))
+            let it = PendingLag::read(view, name)?;
+            behind_retention += u64::from(it.subscription.has_unreported_gap(view, &it.name));
+            Some(it)
         };
         let page: Vec<_> = app.node.read(|store| {
-            let after = all.last().map(|(name, _)| &*name.name);
+            let after = all.last().map(|it| &*it.name.name);
             let names = topic::subscriptions(store.view(), subject, after, batch);
             names.into_iter().filter_map(|name| read(store.view(), name)).collect()
         });
@@ -121,11 +120,10 @@ async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCount
             break;
         }
     }
-    let has_any = !all.is_empty();
     let mut lags = LagCounter::of(subject, app.revision(), all);
-    while has_any && lags.count(app.node.read(|store| lags.scan(store.view(), false))) {
-        *spent += SEARCH_COST;
+    while lags.count(app.node.read(|store| lags.scan(store.view(), false))) {
         tokio::task::yield_now().await;
     }
+    *spent += lags.work();
     (lags, behind_retention)
 }

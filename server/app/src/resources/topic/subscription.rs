@@ -2,7 +2,7 @@
 
 use coracle_api::Span;
 use coracle_recipes::topic::{
-    self, Lag, LagCounter, Operation, Outcome, Receipt, Settings, Settle, Start, Subscription,
+    self, Lag, LagCounter, Operation, Outcome, PendingLag, Receipt, Settings, Settle, Start, Subscription,
     SubscriptionName,
 };
 use coracle_store::{HistoryError, Millis, Revision, SessionId, Store, View};
@@ -16,8 +16,7 @@ use crate::{ApiError, App, Caller};
 /// A subscription whose lag has not been counted yet.
 #[derive(Debug)]
 pub struct ListedSubscription {
-    name: SubscriptionName,
-    subscription: Subscription,
+    subscription: PendingLag,
     consumer: Option<SessionId>,
 }
 
@@ -51,9 +50,8 @@ pub struct SubscriptionSettled {
 
 impl ListedSubscription {
     fn of(view: View<'_>, name: SubscriptionName) -> Option<Self> {
-        let subscription = topic::subscription(view, &name)?;
         let consumer = topic::consumer(view, &name).map(|(session, ..)| session);
-        Some(Self { name, subscription, consumer })
+        Some(Self { subscription: PendingLag::read(view, name)?, consumer })
     }
 }
 
@@ -80,7 +78,7 @@ pub async fn count_lag(
     past: Option<Revision>,
     listed: Vec<ListedSubscription>,
 ) -> Result<Vec<SubscriptionSnapshot>, HistoryError> {
-    let parts = |ListedSubscription { name, subscription, consumer }| ((name, subscription), consumer);
+    let parts = |ListedSubscription { subscription, consumer }| (subscription, consumer);
     let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
     let mut lags = LagCounter::of(subject, revision, subscriptions);
     let mut reader = past.map(|past| app.node.pinned_reader(Some(past)));

@@ -4,6 +4,7 @@
 //! most [`ROWS`] rows at a time. `LOOKS=100000` runs the same test with that many objects and a 64 MB backlog, and
 //! prints how much repeated reads slow down puts (with `--include-ignored --nocapture`).
 
+mod agreement;
 mod dataset;
 mod put_latency;
 mod scans;

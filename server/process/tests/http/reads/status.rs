@@ -1,0 +1,178 @@
+//! Tests that the status of queues, topics, subscriptions and schedules is right, and costs the same, at every size.
+
+use coracle_store::testing::work_counter;
+use serde_json::{Value, json};
+
+use crate::support::server::{TestServer, start_in_real_time};
+
+pub async fn read(running: &TestServer, path: &str) -> Value {
+    running.expect(200, "GET", &format!("/v1/{path}"), "").await.json()
+}
+
+/// Reads one object, and checks that its entry in the list has the same fields.
+pub async fn status(running: &TestServer, path: &str) -> Value {
+    let (list, name) = path.rsplit_once('/').unwrap();
+    let query = if list.contains('/') { String::new() } else { format!("?prefix={name}") };
+    let (one, page) = (read(running, path).await, read(running, &format!("{list}{query}")).await);
+    let listed = page["items"].as_array().unwrap().iter().find(|it| it["name"] == name);
+    assert_includes(&one, listed.expect(path), path);
+    one
+}
+
+fn assert_includes(one: &Value, listed: &Value, path: &str) {
+    match listed {
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                match (name.as_str(), one["waiters"].as_array().or(one["candidates"].as_array())) {
+                    // The total is given only with a truncated list.
+                    ("waiting", Some(all)) => assert_eq!(*value, all.len(), "{path}"),
+                    ("valid_for" | "oldest_age", _) => assert!(one[name].is_string(), "{path} {name}"),
+                    _ => assert_includes(&one[name], value, &format!("{path} {name}")),
+                }
+            }
+        }
+        // A list has only the first waiters of each object.
+        Value::Array(parts) => {
+            assert_eq!(one.as_array().unwrap().len().min(100), parts.len().min(100), "{path}");
+            parts.iter().enumerate().for_each(|(index, part)| assert_includes(&one[index], part, path));
+        }
+        _ => assert_eq!(one, listed, "{path}"),
+    }
+}
+
+pub async fn metric(running: &TestServer, series: &str) -> u64 {
+    let text = running.expect(200, "GET", "/metrics", "").await.text();
+    let value = text.lines().find_map(|line| line.strip_prefix(&format!("coracle_{series} ")));
+    value.expect(series).parse().unwrap()
+}
+
+/// The rows that a read visits. The node shares this thread, so the minimum leaves out its background work.
+pub async fn rows(running: &TestServer, path: &str) -> u64 {
+    let mut least = u64::MAX;
+    for _ in 0..3 {
+        let before = work_counter::taken().rows;
+        running.expect(200, "GET", path, "").await;
+        least = least.min(work_counter::taken().rows - before);
+    }
+    assert!(least > 0, "{path} was not measured");
+    least
+}
+
+async fn send(running: &TestServer, target: &str, message: &Value, count: usize) {
+    for items in vec![message; count].chunks(100) {
+        let path = format!("/v1/{target}/messages?batch=true");
+        running.expect(201, "POST", &path, json!({ "items": items }).to_string()).await;
+    }
+}
+
+async fn dead_letter(running: &TestServer, source: &str) {
+    let received = running.expect(200, "POST", &format!("/v1/{source}/receive"), "").await.json();
+    let receipt = received["items"][0]["receipt"].as_str().unwrap();
+    running.expect(200, "POST", &format!("/v1/{source}/nack?fatal=true&receipt={receipt}"), "").await;
+}
+
+/// The larger size exceeds the number of keys at which an object is large, and one batch of its copy.
+#[tokio::test]
+async fn a_queues_status_is_right_and_costs_the_same_at_every_size() {
+    let running = start_in_real_time(|_| {}).await;
+    let (plain, grouped) = (json!({"value": "x"}), json!({"value": "x", "group": "g"}));
+    for (name, config, message, state) in [
+        ("plain", json!({}), &plain, "ready"),
+        ("delayed", json!({}), &json!({"value": "x", "delay": "1h"}), "delayed"),
+        ("grouped", json!({}), &grouped, "blocked"),
+        ("fair", json!({"order": "fair"}), &grouped, "blocked"),
+        ("limited", json!({"rate": "1000/1s", "max_in_flight": 1}), &plain, "ready"),
+        ("barrier", json!({"kind": "barrier", "barrier": {"size": 1000}}), &plain, "held"),
+    ] {
+        let queue = format!("queues/{name}");
+        send(&running, &queue, &plain, 1).await;
+        dead_letter(&running, &queue).await;
+        running.expect(201, "PUT", &format!("/v1/{queue}"), config.to_string()).await;
+        let schedule = json!({"at": "2200-01-01T00:00:00Z", "queue": name}).to_string();
+        running.expect(201, "PUT", &format!("/v1/schedules/{name}"), schedule).await;
+        let mut costs = Vec::new();
+        for (more, total) in [(20, 20), (580, 600)] {
+            send(&running, &queue, message, more).await;
+            let (one, count) = (status(&running, &queue).await, total - u64::from(state == "blocked"));
+            assert_eq!((&one["dead"], &one[state]), (&json!(1), &json!(count)), "{one}");
+            let series = format!(r#"named_queue_messages{{queue="{name}",state="{state}"}}"#);
+            assert_eq!(metric(&running, &series).await, count);
+            status(&running, &format!("schedules/{name}")).await;
+            costs.push([
+                rows(&running, &format!("/v1/{queue}")).await,
+                rows(&running, "/v1/queues").await,
+                rows(&running, "/v1/queues?attention=true").await,
+                rows(&running, &format!("/v1/schedules/{name}")).await,
+            ]);
+        }
+        assert_eq!(costs[0], costs[1], "{name}");
+    }
+    assert_eq!(metric(&running, r#"queue_messages{state="dead"}"#).await, 6);
+    assert!(rows(&running, "/metrics").await < 600);
+    // Its keys are deleted gradually.
+    running.expect(200, "DELETE", "/v1/queues/plain", "").await;
+    assert_eq!(read(&running, "queues?count_only=true").await["count"], 11);
+    assert_eq!(metric(&running, "queues").await, 11);
+}
+
+/// Checks a subscription's lag in the single read, the list and the metrics.
+async fn assert_lag(running: &TestServer, name: &str, lag: u64, is_more: bool) {
+    let one = status(running, &format!("topics/t/subscriptions/{name}")).await;
+    assert_eq!((&one["lag"], one["lag_is_more"] == true), (&json!(lag), is_more), "{one}");
+    let series = format!(r#"named_subscription_lag_messages{{topic="t",subscription="{name}"}}"#);
+    assert_eq!(metric(running, &series).await, lag);
+}
+
+/// The larger size exceeds the limit for counting messages one by one.
+#[tokio::test]
+async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
+    let running = start_in_real_time(|_| {}).await;
+    let (path, message) = ("/v1/topics/t/subscriptions/all", json!({"value": "x", "key": "k"}));
+    running.expect(201, "PUT", path, "{}").await;
+    send(&running, "topics/t", &message, 1).await;
+    dead_letter(&running, "topics/t/subscriptions/all").await;
+    let mut costs = Vec::new();
+    for (more, lag) in [(20, 20), (9_981, 10_001)] {
+        send(&running, "topics/t", &message, more).await;
+        assert_lag(&running, "all", lag, false).await;
+        assert_eq!(status(&running, "topics/t").await["messages"], lag + 1);
+        costs.push([
+            rows(&running, path).await,
+            rows(&running, "/v1/topics/t/subscriptions").await,
+            rows(&running, "/v1/topics/t").await,
+            rows(&running, "/v1/topics?attention=true").await,
+        ]);
+    }
+    assert_eq!(costs[0], costs[1]);
+    assert!(rows(&running, "/metrics").await < 200);
+
+    let path = "/v1/topics/t/subscriptions/filtered";
+    running.expect(201, "PUT", path, r#"{"from":"first","filter":"k"}"#).await;
+    assert_lag(&running, "filtered", 10_000, true).await;
+    running.expect(200, "POST", &format!("{path}/receive?max=2&ack=true"), "").await;
+    assert_lag(&running, "filtered", 10_000, false).await;
+}
+
+#[tokio::test]
+async fn lag_leaves_out_replaced_messages() {
+    let running = start_in_real_time(|_| {}).await;
+    running.expect(201, "PUT", "/v1/topics/t", r#"{"max_per_key":1}"#).await;
+    running.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    for key in ["a", "b", "c", "c"] {
+        send(&running, "topics/t", &json!({"value": "x", "key": key}), 1).await;
+    }
+    assert_lag(&running, "s", 3, false).await;
+    running.expect(200, "POST", "/v1/topics/t/subscriptions/s/receive", "").await;
+    assert_lag(&running, "s", 2, false).await;
+}
+
+#[tokio::test]
+async fn lag_leaves_out_dead_letters_that_came_back() {
+    let running = start_in_real_time(|_| {}).await;
+    running.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    running.expect(201, "PUT", "/v1/topics/t.dead/subscriptions/back", r#"{"dead_letter":"t"}"#).await;
+    send(&running, "topics/t", &json!({"value": "x"}), 3).await;
+    dead_letter(&running, "topics/t/subscriptions/s").await;
+    dead_letter(&running, "topics/t.dead/subscriptions/back").await;
+    assert_lag(&running, "s", 2, false).await;
+}
