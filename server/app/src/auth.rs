@@ -7,6 +7,7 @@
 //! request is never denied because of stale state: the node catches up first.
 
 pub mod admin;
+pub mod audit;
 mod authenticate;
 mod context;
 pub mod dry_run;

@@ -1,6 +1,7 @@
 //! etcd's KV service.
 
 mod request;
+mod write;
 
 use bytes::Bytes;
 use coracle_api::CodeV2 as Code;
@@ -86,7 +87,7 @@ async fn run_step(call: &EtcdCall, step: EtcdOp) -> GrpcResult<ResponseOp> {
         authorize_transaction(call, &transaction).await?;
     }
     authorize_partial_puts(call, &transaction).await?;
-    let (done, revision) = kv::transact(&call.app, call.caller(), transaction, false).await.or_status()?;
+    let (done, revision) = write::transact(call, transaction).await?;
     done.results
         .first()
         .map(|(_, stepped)| op_response(call.header(revision), stepped))
@@ -141,8 +142,7 @@ pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse>
     if writes {
         check_write_size(&call, &request)?;
         authorize_partial_puts(&call, &transaction).await?;
-        let (done, revision) =
-            kv::transact(&call.app, call.caller(), transaction, false).await.or_status()?;
+        let (done, revision) = write::transact(&call, transaction).await?;
         return Ok(txn_response(call.header(revision), &done));
     }
     let mut operations = request.success.iter().chain(&request.failure);

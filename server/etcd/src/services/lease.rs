@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use coracle_api::CodeV2::PermissionDenied;
 use coracle_app::auth::AuthRequirement;
-use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
+use coracle_app::auth::audit::PendingAudit;
 use coracle_app::etcd::{has_lost_leader, lease};
 use coracle_app::wait::wakeup::{EvictionReason, WakeReason};
 use coracle_store::auth::{NameSet, SessionAccess, Verb};
@@ -12,7 +12,6 @@ use coracle_store::{Millis, SessionId};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
 use tonic::Code;
 
-use crate::auth;
 use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::services::kv;
@@ -42,15 +41,13 @@ pub async fn revoke(call: EtcdCall, request: Lease) -> GrpcResult<HeaderResponse
     let id = session(request.id);
     call.auth.count_session_close(&call.app, id).await.or_status()?;
     let is_foreign = call.app.is_owned_by_other(&call.auth.principal, id);
-    let note = || AuditDetail::new(format!("the lease of another id={id}").into());
-    let guard =
-        is_foreign.then(|| ResponseGuard { request: call.client.clone(), audit_detail: Some(note()) });
-    let revoked = lease::revoke(&call.app, call.caller(), id).await.or_status();
-    let revision = match guard {
-        Some(mut guard) => auth::finish(&mut guard, revoked),
-        None => revoked,
-    }?;
-    Ok(HeaderResponse { header: call.header(revision) })
+    let audit =
+        is_foreign.then(|| PendingAudit::start(&call.client, format!("the lease of another id={id}")));
+    let revoked = lease::revoke(&call.app, call.caller(), id).await;
+    if let Some(audit) = audit {
+        audit.finish(revoked.as_ref().copied().map_err(|error| error.code));
+    }
+    Ok(HeaderResponse { header: call.header(revoked.or_status()?) })
 }
 
 /// `Lease.LeaseKeepAlive`. Sends one response per request, in order. An expired lease gets a TTL of 0, not an error.

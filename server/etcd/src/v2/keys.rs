@@ -3,11 +3,13 @@
 use std::cell::LazyCell;
 
 use bytes::Bytes;
+use coracle_api::CodeV2 as Code;
 use coracle_app::auth::UsageKind;
+use coracle_app::auth::audit::{Audit, PendingAudit};
 use coracle_app::cluster;
-use coracle_app::etcd_v2::{self, V2ReadResult, V2Waiter};
+use coracle_app::etcd_v2::{self, V2ReadResult, V2RequestError, V2Waiter};
 use coracle_app::request::objects::aside;
-use coracle_recipes::etcd_v2::{Action, TreeOperation};
+use coracle_recipes::etcd_v2::{Action, DeleteScope, TreeOperation};
 use coracle_store::auth::{self, RequiredPermission};
 use futures::{Stream, StreamExt, future, stream};
 use http::request::Parts;
@@ -43,9 +45,20 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
                 })
                 .await?;
             let redactor = PathRedactor::new(client, &operation.path);
-            let event = etcd_v2::change(app, caller, operation)
-                .await
-                .map_err(|error| redactor.redact_error(error, creates))?;
+            let is_audited = matches!(operation.verb, TreeOperation::Delete(DeleteScope::Tree))
+                && Audit::InFile.applies(app);
+            let audit = is_audited.then(|| {
+                PendingAudit::start(client, format!("delete directory={:?}", operation.path.as_str()))
+            });
+            let changed = etcd_v2::change(app, caller, operation).await;
+            if let Some(audit) = audit {
+                audit.finish(match &changed {
+                    Ok(_) => Ok(app.revision()),
+                    Err(V2RequestError::Api(error)) => Err(error.code),
+                    Err(V2RequestError::Rejected(_)) => Err(Code::InvalidArgument),
+                });
+            }
+            let event = changed.map_err(|error| redactor.redact_error(error, creates))?;
             let is_new = matches!(event.action, Action::Set | Action::Create) && event.previous.is_none();
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
             (response::json(status, &V2Response::event(&event, is_terse)), event.index)

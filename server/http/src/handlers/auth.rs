@@ -34,7 +34,7 @@ async fn prepare_read(call: &mut HttpCall) -> HandlerResult<()> {
 }
 
 /// Attaches `detail` to the response, to be written to the audit log as JSON.
-fn with_audit_note(mut response: Response, detail: &impl serde::Serialize) -> Response {
+pub(super) fn with_audit_note(mut response: Response, detail: &impl serde::Serialize) -> Response {
     response.extensions_mut().insert(AuditNote(serde_json::to_string(detail).unwrap_or_default(), None));
     response
 }

@@ -7,6 +7,7 @@ use coracle_raft::node::PartialSettings;
 use coracle_store::{FeatureLevel, Millis, Revision, Settings};
 use http::StatusCode;
 
+use crate::handlers::auth::with_audit_note;
 use crate::handlers::members;
 use crate::request::call::HttpCall;
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
@@ -70,7 +71,8 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
         history_memory: body.history_memory_bytes,
     };
     let done = app::configure(&call.state, caller, requested).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &settings(&done.outcome, app::level(&call.state))))
+    let settings = settings(&done.outcome, app::level(&call.state));
+    Ok(with_audit_note(respond::write_result(&done, StatusCode::OK, &settings), &body))
 }
 
 /// `GET /v1/maintenance/hash`: the hash is equal on all nodes at the same revision.

@@ -10,6 +10,7 @@ use http::{StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::handlers::auth::with_audit_note;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::query;
 use crate::response::problem::{HandlerResult, bad_body};
@@ -78,7 +79,7 @@ pub async fn add(mut call: HttpCall) -> HandlerResult {
     if let Ok(location) = format!("/v1/members/{id}").try_into() {
         response.headers_mut().insert(header::LOCATION, location);
     }
-    Ok(response)
+    Ok(with_audit_note(response, &answer.members.iter().find(|it| it.id == answer.id)))
 }
 
 fn member(body: Add) -> HandlerResult<Member> {

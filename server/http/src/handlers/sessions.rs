@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use coracle_api::{self as api, Span};
 use coracle_app::auth::AuthRequirement;
+use coracle_app::auth::audit::Audit;
 use coracle_app::error::rejection::session_not_found;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::request::scan::SESSIONS;
@@ -23,8 +24,7 @@ use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::watch;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::lifetime::ttl_range;
-use crate::response::AuditNote;
-use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
+use crate::response::problem::{HandlerResult, bad_body, bad_query, too_large};
 use crate::response::{frame, legacy, respond, wire};
 
 /// Index of the ID segment in `/v1/sessions/{id}`.
@@ -195,20 +195,18 @@ pub async fn close(mut call: HttpCall) -> HandlerResult {
     let caller = call.write_caller_no_body().await?;
     call.auth.count_session_close(&call.state, id).await?;
     let is_foreign = call.state.is_owned_by_other(&call.auth.principal, id);
-    let answer = app::close(&call.state, caller, id).await.map(|AppReply { revision, replayed, outcome }| {
-        let read_filter = call.auth.read_filter();
-        let released =
-            outcome.into_iter().filter(|it| read_filter.allows_object(it)).map(body::released).collect();
-        let body = api::SessionClosed { released, revision: revision.0 };
-        respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed)
-    });
-    let mut response = answer.unwrap_or_else(|error| HttpError::from(error).into_response());
-    if is_foreign {
-        response
-            .extensions_mut()
-            .insert(AuditNote("the session belongs to another principal".to_owned(), None));
+    let audit = if is_foreign { Audit::Always } else { Audit::Never };
+    let audit = call.start_audit(audit, || "the session belongs to another principal".to_owned());
+    let done = app::close(&call.state, caller, id).await;
+    if let Some(audit) = audit {
+        audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
-    Ok(response)
+    let AppReply { revision, replayed, outcome } = done?;
+    let read_filter = call.auth.read_filter();
+    let released =
+        outcome.into_iter().filter(|it| read_filter.allows_object(it)).map(body::released).collect();
+    let body = api::SessionClosed { released, revision: revision.0 };
+    Ok(respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed))
 }
 
 /// `GET /v1/sessions/{id}`

@@ -6,12 +6,13 @@ mod parts;
 use std::collections::HashSet;
 
 use coracle_api::{self as api, CodeV2 as Code, Problem};
+use coracle_app::auth::audit::{Audit, deleted_ranges};
 use coracle_app::error::rejection;
 use coracle_app::request::objects::aside;
 use coracle_app::resources::txn as app;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::command::Transaction;
-use coracle_store::{FeatureLevel, limits};
+use coracle_store::{FeatureLevel, Operation, limits};
 use http::HeaderValue;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -59,7 +60,17 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         }
         return Err(app::response_too_large().into());
     }
-    let done = app::run(&call.state, caller, transaction).await?;
+    let Transaction { then, otherwise, .. } = &transaction;
+    let audit = call.start_audit(Audit::InFile, || range_deletes(then.iter().chain(otherwise)));
+    let audit = audit.map(|audit| (audit, range_deletes(then), range_deletes(otherwise)));
+    let done = app::run(&call.state, caller, transaction).await;
+    if let Some((mut audit, then, otherwise)) = audit {
+        if let Ok(done) = &done {
+            audit.detail = if done.outcome.succeeded { then } else { otherwise };
+        }
+        audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
+    }
+    let done = done?;
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
     let mut response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
@@ -67,6 +78,14 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         response.headers_mut().insert(WARNING, warning);
     }
     Ok(response)
+}
+
+/// Describes the range deletes for the audit log. All other operations of a transaction are ordinary writes.
+fn range_deletes<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> String {
+    deleted_ranges(operations.into_iter().filter_map(|operation| match operation {
+        Operation::DeleteRange(range) => Some((&range.start, range.end.as_ref())),
+        _ => None,
+    }))
 }
 
 /// The lists of a transaction that is too large to parse. Their items take no memory.

@@ -2,6 +2,7 @@
 //! the response.
 
 use coracle_app::Caller;
+use coracle_app::auth::audit::{Audit, PendingAudit};
 use coracle_app::auth::pipeline::{
     self, AuditDetail, GuardedRequest, Permissions, PolicyRead, ResponseGuard,
 };
@@ -20,7 +21,7 @@ use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::respond::{self, REVISION};
 use crate::routes::permissions::RoutePermission;
-use crate::routes::router::MethodRoute;
+use crate::routes::router::{self, MethodRoute};
 
 /// Starts the handler of an authorized request.
 ///
@@ -51,7 +52,7 @@ pub fn start(mut call: HttpCall, route: &'static MethodRoute) -> (HandlerFuture,
     };
     match pipeline::authenticate_cached(&call.state, &call.client.identity, &endpoint, &credentials) {
         // Routes that need a linearizable policy read or give up their slot are all audited.
-        Some(auth) if !route.is_audited(&call.state) && is_authorized(&auth) => {
+        Some(auth) if !route.audit.applies(&call.state) && is_authorized(&auth) => {
             // The target is needed only to audit rejections of authenticated clients.
             endpoint.target = call.uri.path_and_query().filter(|_| !auth.is_anonymous()).cloned();
             call.auth = auth.clone();
@@ -68,7 +69,7 @@ async fn run_guarded(
 ) -> HandlerResult {
     let endpoint = HttpEndpoint { route, target: call.uri.path_and_query().cloned() };
     let mut request = GuardedRequest::new(call.state.app.clone(), call.client.identity.clone(), endpoint);
-    let audit_detail = route.is_audited(&call.state).then(AuditDetail::default);
+    let audit_detail = route.audit.applies(&call.state).then(AuditDetail::default);
     let mut guard = ResponseGuard { request: request.clone(), audit_detail };
     let authorized = authorize(&mut call, &mut request, auth).await;
     call.auth = request.auth.clone();
@@ -147,6 +148,15 @@ fn names(call: &HttpCall, route: &MethodRoute, resource_type: ResourceType) -> H
 }
 
 impl HttpCall {
+    /// Starts an audit entry on a route that is not audited as a whole, unless `detail` is empty.
+    pub fn start_audit(&self, audit: Audit, detail: impl FnOnce() -> String) -> Option<Box<PendingAudit>> {
+        let detail = audit.applies(&self.state).then(detail).filter(|it| !it.is_empty())?;
+        let route = router::resolve(&self.method, self.uri.path()).1.ok()?;
+        let endpoint = HttpEndpoint { route, target: self.uri.path_and_query().cloned() };
+        let request = GuardedRequest::new(self.state.app.clone(), self.client.identity.clone(), endpoint);
+        Some(PendingAudit::start(&GuardedRequest { auth: self.auth.clone(), ..request }, detail))
+    }
+
     /// Requires a permission that only the handler can determine. On failure, the request body is discarded.
     pub async fn require(&mut self, need: impl FnOnce() -> RequiredPermission) -> HandlerResult<()> {
         if self.auth.is_anonymous() {

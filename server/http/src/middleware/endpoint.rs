@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use coracle_app::auth::pipeline::{Authentication, GuardedEndpoint};
 use http::uri::PathAndQuery;
+use percent_encoding::percent_decode_str;
 
 use crate::routes::permissions::RoutePermission;
 use crate::routes::router::MethodRoute;
@@ -19,6 +20,8 @@ const AUDITED_PARAMS: &[&str] = &[
     "reason",
     "revision",
     "keep",
+    "keep_deleted",
+    "id",
     "in_flight",
     "items",
     "to",
@@ -48,7 +51,10 @@ impl GuardedEndpoint for HttpEndpoint {
         // Log only known parameters, because a client may have put a secret in the query by mistake.
         let path = self.target.as_ref().map_or(self.route.path, PathAndQuery::path);
         let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
-        let is_shown = |pair: &&str| AUDITED_PARAMS.contains(&pair.split('=').next().unwrap_or_default());
+        let is_shown = |pair: &&str| {
+            let name = percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy();
+            AUDITED_PARAMS.contains(&&*name)
+        };
         let query = query.split('&').filter(is_shown).collect::<Vec<_>>().join("&");
         format!("{} {path}{}{query}", self.route.method, if query.is_empty() { "" } else { "?" }).into()
     }

@@ -5,6 +5,7 @@ use coracle_api::CodeV2::{
     SessionExpired, TooManyWaiters,
 };
 use coracle_api::{Barrier, Deleted, Entered, Entering, Gate, HoldFrame, Leaving, NewBarrier, PageV2};
+use coracle_app::auth::audit::Audit;
 
 use crate::handlers::barriers;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
@@ -34,14 +35,14 @@ fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/barriers", barriers::list).summary("List barriers.")
             .filtered().paginated().with_long_poll().with_watch::<Barrier>().responses::<PageV2<Barrier>>(200).problems(&[CursorExpired]),
-        delete("/v1/barriers", barriers::delete_by_prefix).operation_id("barriers.delete_many").summary("Delete all barriers whose names start with a prefix.")
+        delete("/v1/barriers", barriers::delete_by_prefix).audited(Audit::InFile).operation_id("barriers.delete_many").summary("Delete all barriers whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
         get("/v1/barriers/{name}", barriers::show).summary("Get a barrier with its present and missing parties.")
             .with_long_poll().with_watch::<Barrier>().responses::<Barrier>(200).problems(&[BarrierNotFound]),
-        put("/v1/barriers/{name}", barriers::create).summary("Create a barrier, or reconfigure one that has no parties.")
+        put("/v1/barriers/{name}", barriers::create).audited(Audit::InFile).summary("Create a barrier, or reconfigure one that has no parties.")
             .json_required::<NewBarrier>().example_body(r#"{"kind":"cyclic","parties":3}"#).mutating()
             .responses::<Barrier>(200).responses::<Barrier>(201).problems(&[AlreadyExists]),
-        delete("/v1/barriers/{name}", barriers::delete).summary("Delete a barrier, which breaks it for waiting parties.")
+        delete("/v1/barriers/{name}", barriers::delete).audited(Audit::InFile).summary("Delete a barrier, which breaks it for waiting parties.")
             .mutating().responses::<Deleted>(200).problems(&[BarrierNotFound]),
         post("/v1/barriers/{name}/enter", barriers::enter).acquiring().summary("Enter a barrier and wait until all parties have arrived.")
             .description("Without `session`, `ttl` or `hold=true`, `id` is required and the arrival is not attached to any \

@@ -8,6 +8,7 @@ use coracle_api::{
     Elected, Election, HoldFrame, PageV2, PermitsAcquired, PermitsBroken, Released, Renewed, Resigned,
     Semaphore, SemaphoreConfig, Waiting,
 };
+use coracle_app::auth::audit::Audit;
 use coracle_recipes::semaphore::MAX_PERMITS;
 
 use crate::handlers::{elections, semaphores};
@@ -56,10 +57,10 @@ fn semaphore_rows() -> Vec<Endpoint> {
             .paginated().with_long_poll().with_watch::<Semaphore>().responses::<PageV2<Semaphore>>(200),
         get("/v1/semaphores/{name}", semaphores::show).summary("Get a semaphore with its limit, holders and wait queue.")
             .with_long_poll().with_watch::<Semaphore>().responses::<Semaphore>(200).problems(&[SemaphoreNotFound]),
-        put("/v1/semaphores/{name}", semaphores::configure).summary("Set a semaphore's limit permanently.")
+        put("/v1/semaphores/{name}", semaphores::configure).audited(Audit::InFile).summary("Set a semaphore's limit permanently.")
             .description("Lowering the limit revokes no permits. No more are granted until the current holders fit within the new limit.")
             .json_required::<SemaphoreConfig>().example_body(r#"{"limit":5}"#).mutating().responses::<Semaphore>(200).responses::<Semaphore>(201),
-        delete("/v1/semaphores/{name}", semaphores::break_all).summary("End every hold of a semaphore, and remove its limit once it has no waiters.")
+        delete("/v1/semaphores/{name}", semaphores::break_all).audited(Audit::InFile).summary("End every hold of a semaphore, and remove its limit once it has no waiters.")
             .params(&[REASON]).mutating().responses::<PermitsBroken>(200).problems(&[SemaphoreNotFound]),
         post("/v1/semaphores/{name}/acquire", semaphores::acquire).acquiring().summary("Acquire permits, or wait for them.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")

@@ -8,6 +8,7 @@ use coracle_api::{
     AttentionList, ClusterSettingsV2, ClusterV2, HistoryCompacted, LimitsV2, Member, MemberAdded, Page,
     SettingsChangeV2, Span, StateHash, Summary, SummaryFrame, Version,
 };
+use coracle_app::auth::audit::Audit;
 
 use crate::docs;
 use crate::handlers::{attention, cluster, members, operations, snapshot, summary};
@@ -92,25 +93,25 @@ fn cluster_rows() -> Vec<Endpoint> {
             .params(ATTENTION).example_query("family=queues").with_consistency().responses::<AttentionList>(200),
         get("/v1/members", members::list).summary("List members.")
             .responses::<Page<Member>>(200),
-        post("/v1/members", members::add).summary("Add a node as a learner.")
+        post("/v1/members", members::add).audited(Audit::Always).summary("Add a node as a learner.")
             .json_required::<members::Add>().example_body(r#"{"name":"n4","peer":"127.0.0.1:7081","client_url":"http://127.0.0.1:7080"}"#).mutating().responses::<MemberAdded>(201).problems(&[AlreadyExists]),
         get("/v1/members/{id}", members::show).summary("Get a member.")
             .params(&[ID]).responses::<Member>(200).problems(&[MemberNotFound]),
-        delete("/v1/members/{id}", members::remove).summary("Remove a member permanently.")
+        delete("/v1/members/{id}", members::remove).audited(Audit::Always).summary("Remove a member permanently.")
             .params(&[ID]).mutating().responses::<members::Removed>(200).problems(&[MemberNotFound, WouldLoseQuorum]),
-        post("/v1/members/{id}/promote", members::promote).summary("Promote a learner to a voter.")
+        post("/v1/members/{id}/promote", members::promote).audited(Audit::Always).summary("Promote a learner to a voter.")
             .params(&[ID]).mutating().responses::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
-        post("/v1/members/{id}/transfer", members::transfer).summary("Transfer Raft leadership to a voter.")
+        post("/v1/members/{id}/transfer", members::transfer).audited(Audit::Always).summary("Transfer Raft leadership to a voter.")
             .params(&[ID]).mutating().responses::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
-        post("/v1/settings", cluster::configure).summary("Change the cluster's settings.")
+        post("/v1/settings", cluster::configure).audited(Audit::Always).summary("Change the cluster's settings.")
             .description("Give at least one setting; the others keep their values. If all voters set a value with a flag, change the flag instead.")
             .json_required::<SettingsChangeV2>().example_body(r#"{"history_count":50000}"#).mutating().responses::<ClusterSettingsV2>(200).problems(&[SetByFlags]),
-        post("/v1/maintenance/compact", cluster::compact).summary("Compact the history.")
+        post("/v1/maintenance/compact", cluster::compact).audited(Audit::Always).summary("Compact the history.")
             .description("Exactly one of `revision` and `keep` is required.")
             .params(&[REVISION, KEEP]).example_query("keep=1000").mutating().responses::<HistoryCompacted>(200).problems(&[Compacted]),
         get("/v1/maintenance/hash", cluster::hash).summary("Get the state hash, which is equal on all nodes at the same revision.")
             .responses::<StateHash>(200),
-        get("/v1/snapshot", snapshot::save).summary("Download a backup of the whole state at one revision.")
+        get("/v1/snapshot", snapshot::save).audited(Audit::Always).summary("Download a backup of the whole state at one revision.")
             .description("The backup is created while it is sent. `Coracle-Revision` is its revision, and `Coracle-Raw-Bytes` \
                 is its approximate uncompressed size. An interrupted download is not a valid backup; check the file \
                 with `coracle snapshot verify`.")

@@ -5,6 +5,7 @@
 //! related parameters.
 
 use coracle_api::{CodeV2 as Code, Frame};
+use coracle_app::auth::audit::Audit;
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -68,6 +69,7 @@ pub struct Endpoint {
     pub mutating: bool,
     /// See [`Self::acquiring`].
     pub acquires: bool,
+    pub audit: Audit,
 }
 
 /// The endpoints that share one OpenAPI tag.
@@ -101,6 +103,7 @@ where
         problems: Vec::new(),
         mutating: false,
         acquires: false,
+        audit: Audit::Never,
     }
 }
 
@@ -245,6 +248,13 @@ impl Endpoint {
     /// waiting.
     pub fn acquiring(mut self) -> Self {
         self.acquires = true;
+        self
+    }
+
+    /// Marks a destructive or administrative endpoint. If only some of its requests are, the handler calls
+    /// [`HttpCall::start_audit`] instead.
+    pub fn audited(mut self, audit: Audit) -> Self {
+        self.audit = audit;
         self
     }
 

@@ -5,6 +5,7 @@ use coracle_api::{
     AcquireMany, Acquired, AcquiredMany, Broken, HoldFrame, Lock, LockConfig, PageV2, Released, Renewed,
     Waiting,
 };
+use coracle_app::auth::audit::Audit;
 
 use crate::handlers::locks;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
@@ -52,9 +53,9 @@ fn rows() -> Vec<Endpoint> {
             .problems(&[LockHeld, WouldDeadlock, TooManyWaiters]),
         get("/v1/locks/{name}", locks::show).summary("Get a lock with its holders and wait queue.")
             .with_long_poll().with_watch::<Lock>().responses::<Lock>(200).problems(&[LockNotFound]),
-        put("/v1/locks/{name}", locks::configure).summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
+        put("/v1/locks/{name}", locks::configure).audited(Audit::InFile).summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
             .json::<LockConfig>().example_body(r#"{"lock_delay":"5s","min_hold":"1s","max_hold":"1h"}"#).mutating().responses::<Lock>(200).responses::<Lock>(201),
-        delete("/v1/locks/{name}", locks::break_all).summary("Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect.")
+        delete("/v1/locks/{name}", locks::break_all).audited(Audit::InFile).summary("Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect.")
             .params(&[REASON, MAX_TOKEN]).mutating().responses::<Broken>(200).problems(&[LockNotFound]),
         post("/v1/locks/{name}/acquire", locks::acquire).acquiring().summary("Acquire a lock, or wait for it.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")

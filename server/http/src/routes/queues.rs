@@ -10,6 +10,7 @@ use coracle_api::queue::{
     SentOneOrMany,
 };
 use coracle_api::{Deleted, HoldFrame, PageV2, Receipts, SettledManyV2, Span};
+use coracle_app::auth::audit::Audit;
 use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
 use coracle_store::limits::VALUE_BYTES;
 
@@ -101,12 +102,12 @@ fn rows() -> Vec<Endpoint> {
             .paginated().with_long_poll().with_watch::<QueueV2>().responses::<PageV2<QueueV2>>(200).problems(&[CursorExpired]),
         get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),
-        put("/v1/queues/{name}", queues::configure).with_values().summary("Configure a queue.")
+        put("/v1/queues/{name}", queues::configure).audited(Audit::InFile).with_values().summary("Configure a queue.")
             .json::<QueueConfigV2>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
             .responses::<QueueV2>(200).responses::<QueueV2>(201).problems(&[QueueNotEmpty, QueueKindMismatch, NotImplemented]),
-        post("/v1/queues/{name}/flow", queues::change_flow).with_values().summary("Change a queue's flow control, and keep its other settings.")
+        post("/v1/queues/{name}/flow", queues::change_flow).audited(Audit::InFile).with_values().summary("Change a queue's flow control, and keep its other settings.")
             .json::<QueueFlow>().example_body(r#"{"max_in_flight":20}"#).mutating().responses::<QueueV2>(200).problems(&[QueueKindMismatch, NotImplemented]),
-        delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
+        delete("/v1/queues/{name}", queues::delete).audited(Audit::InFile).summary("Delete a queue with all its messages.")
             .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
         get("/v1/queues/{name}/messages", queues::messages).with_values().summary("List messages without receiving them.")
             .params(&[STATE, ParamSpec::number("generation", 1).description("Include only the items of this generation of a barrier queue, in order.")])
@@ -120,7 +121,7 @@ fn rows() -> Vec<Endpoint> {
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound, UnsupportedMediaType]),
         get("/v1/queues/{name}/messages/{id}", queues::message).with_values().summary("Get one message without receiving it.")
             .params(&[ID, WITH_RECEIPT]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
-        delete("/v1/queues/{name}/messages/{id}", queues::remove).summary("Delete one message, in any state.")
+        delete("/v1/queues/{name}/messages/{id}", queues::remove).audited(Audit::InFile).summary("Delete one message, in any state.")
             .params(&[ID]).mutating().responses::<Deleted>(200).problems(&[MessageNotFound]),
         post("/v1/queues/{name}/receive", queues::receive).with_values().acquiring().summary("Receive messages, or wait for them.")
             .description("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
@@ -138,9 +139,9 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/queues/{name}/receipts", queues::receipts).summary("Get the receipts of the deliveries that are attached to a session.")
             .description("Use this to recover deliveries whose response was lost: `nack` the receipts that the session's owner does not know.")
             .params(&[RECEIVER]).with_consistency().responses::<Receipts>(200).problems(&[SessionExpired]),
-        post("/v1/queues/{name}/purge", queues::purge).summary("Delete the waiting messages that were sent before this request.")
+        post("/v1/queues/{name}/purge", queues::purge).audited(Audit::InFile).summary("Delete the waiting messages that were sent before this request.")
             .params(&[ParamSpec::flag("in_flight").description("Also delete messages that are in flight.")]).mutating().responses::<CountV2>(200),
-        post("/v1/queues/{name}/redrive", queues::redrive).summary("Move dead letters back to their original queues.")
+        post("/v1/queues/{name}/redrive", queues::redrive).audited(Audit::InFile).summary("Move dead letters back to their original queues.")
             .description("The path names the original queue, or a dead-letter queue whose name ends in `.dead`.")
             .params(&[
                 MESSAGE_ID.description("Move only these dead letters, at most 50. The response lists those that were not moved in `skipped`. Cannot be combined with `rate` or `limit`.").repeats(),
@@ -148,12 +149,12 @@ fn rows() -> Vec<Endpoint> {
                 ParamSpec::new("rate", ParamKind::Number(1, 100_000)).description("Maximum number of messages per second."),
                 ParamSpec::number("limit", 1).description("Maximum number of messages to move."),
             ]).mutating().responses::<CountV2>(200).problems(&[QueueNotFound]),
-        post("/v1/queues/{name}/open", queues::open).summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
+        post("/v1/queues/{name}/open", queues::open).audited(Audit::InFile).summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .params(&[ParamSpec::name("signal").description("The signal to send to the filling generation.").example("go"), ParamSpec::flag("now").description("Release the filling generation now, regardless of its conditions."), TOKEN.requires("now=true")])
             .mutating().responses::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
-        post("/v1/queues/{name}/close", queues::close).summary("Pause delivery while still accepting messages.")
+        post("/v1/queues/{name}/close", queues::close).audited(Audit::InFile).summary("Pause delivery while still accepting messages.")
             .mutating().responses::<Controlled>(200),
-        post("/v1/queues/{name}/break", queues::break_generation).summary("End the filling generation without releasing it.")
+        post("/v1/queues/{name}/break", queues::break_generation).audited(Audit::InFile).summary("End the filling generation without releasing it.")
             .params(&[REASON, TOKEN, ParamSpec::word("items", &["carry_over", "dead_letter", "drop"]).description("What to do with the generation's items.")])
             .mutating().responses::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
         post("/v1/queues/{name}/transfer", queues::transfer).summary("Make another session the single active consumer.")

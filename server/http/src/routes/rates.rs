@@ -2,6 +2,7 @@
 
 use coracle_api::CodeV2::{CursorExpired, NotImplemented, RateNotFound, TooManyWaiters};
 use coracle_api::{Deleted, PageV2, RateLimit, RateTaken};
+use coracle_app::auth::audit::Audit;
 use coracle_recipes::rate::MAX_TOKENS;
 
 use crate::handlers::rates;
@@ -35,7 +36,7 @@ fn rows() -> Vec<Endpoint> {
             .filtered().paginated().with_long_poll().with_watch::<RateLimit>().responses::<PageV2<RateLimit>>(200).problems(&[CursorExpired]),
         get("/v1/rates/{name}", rates::show).summary("Get a rate limit without taking a token.")
             .with_long_poll().with_watch::<RateLimit>().responses::<RateLimit>(200).problems(&[RateNotFound]),
-        delete("/v1/rates/{name}", rates::reset).summary("Refill a rate limit's bucket.")
+        delete("/v1/rates/{name}", rates::reset).audited(Audit::InFile).summary("Refill a rate limit's bucket.")
             .mutating().responses::<Deleted>(200).problems(&[NotImplemented]),
         post("/v1/rates/{name}/take", rates::take).summary("Take tokens, or wait for them.")
             .description("The status is 200 whether or not the take is `allowed`. With `wait`, callers are served in order of arrival, and one \

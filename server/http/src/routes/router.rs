@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 
 use coracle_api::{CodeV2 as Code, Problem};
-use coracle_app::App;
-use coracle_store::auth::{SessionAccess, Verb};
+use coracle_app::auth::audit::Audit;
+use coracle_store::auth::SessionAccess;
 use http::Method;
 
 use crate::handlers::keys;
@@ -24,6 +24,7 @@ pub struct MethodRoute {
     pub permission: RoutePermission,
     /// Whether the request is skipped if its client has already disconnected.
     pub acquires: bool,
+    pub audit: Audit,
     /// The names of the accepted query parameters.
     pub parameters: Vec<&'static str>,
     pub handler: Handler,
@@ -36,6 +37,7 @@ impl MethodRoute {
             method,
             path,
             acquires: false,
+            audit: Audit::Never,
             parameters,
             handler,
         }
@@ -59,22 +61,6 @@ impl MethodRoute {
             || self.path.starts_with("/console/")
             || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version")
             || matches!(self.path, "/v1/cluster" | "/v1/summary")
-    }
-
-    /// Whether requests are written to the audit log. Applications configure and purge objects routinely, so those
-    /// requests are audited only if the audit log has its own file.
-    pub fn is_audited(&self, app: &App) -> bool {
-        match self.permission {
-            RoutePermission::Admin | RoutePermission::Privilege(_) => {
-                !self.method.is_safe() || self.path == "/v1/snapshot"
-            }
-            RoutePermission::Password | RoutePermission::Cluster(Verb::Configure) => true,
-            RoutePermission::Object(Verb::Break | Verb::Purge | Verb::Configure, _)
-            | RoutePermission::Subscription(None | Some(Verb::Purge | Verb::Configure)) => {
-                app.config.audit_log.is_some()
-            }
-            _ => app.config.audit_log.is_some() && self.path == "/v1/queues/{name}/open",
-        }
     }
 }
 
@@ -111,7 +97,9 @@ fn key_route(method: &Method, path: &str) -> &'static MethodRoute {
         [Method::GET, Method::PUT, Method::DELETE, Method::HEAD, Method::POST].map(|method| {
             let row = rows.iter().find(|row| row.method == method);
             let parameters = row.map(|row| row.parameters.clone()).unwrap_or_default();
-            MethodRoute::new(method, KEYS, parameters, Box::new(|call| Box::pin(keys::serve(call))))
+            let route =
+                MethodRoute::new(method, KEYS, parameters, Box::new(|call| Box::pin(keys::serve(call))));
+            MethodRoute { audit: row.map_or(Audit::Never, |row| row.audit), ..route }
         })
     };
     let routes =
@@ -146,7 +134,7 @@ fn table() -> &'static matchit::Router<PathRoutes> {
             let in_query = row.params.iter().filter(|param| matches!(param.location, ParamLocation::Query));
             let parameters = in_query.map(|param| param.name).collect();
             let route = MethodRoute::new(row.method, row.path, parameters, row.handler);
-            paths[index].methods.push(MethodRoute { acquires: row.acquires, ..route });
+            paths[index].methods.push(MethodRoute { acquires: row.acquires, audit: row.audit, ..route });
         }
         let mut table = matchit::Router::new();
         for path in paths {

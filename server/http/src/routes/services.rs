@@ -7,6 +7,7 @@ use coracle_api::{
     Deleted, HoldFrame, InstanceRenewed, InstanceV2, Page, PageV2, PickedV2, PrometheusGroup, RegistrationV2,
     ServiceConfigV2, ServiceInstancesV2, ServiceV2, Span,
 };
+use coracle_app::auth::audit::Audit;
 use coracle_recipes::service::{MAX_DURATION_MS, MAX_INSTANCES, SCALE};
 use schemars::JsonSchema;
 
@@ -126,9 +127,9 @@ fn rows() -> Vec<Endpoint> {
             .description("`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown service then gives an empty list.")
             .params(FILTERS).params(&[ZONE, MIN]).with_long_poll().formats(&["prometheus"]).with_watch::<InstanceV2>()
             .responses::<One>(200).problems(&[ServiceNotFound]),
-        put("/v1/services/{name}", services::configure).summary("Configure a service.")
+        put("/v1/services/{name}", services::configure).audited(Audit::InFile).summary("Configure a service.")
             .params(&[MERGE]).json::<ServiceConfigV2>().mutating().responses::<ServiceV2>(200).responses::<ServiceV2>(201),
-        delete("/v1/services/{name}", services::reset).summary("Reset a service's settings, keeping its instances.")
+        delete("/v1/services/{name}", services::reset).audited(Audit::InFile).summary("Reset a service's settings, keeping its instances.")
             .mutating().responses::<Deleted>(200).problems(&[ServiceNotFound]),
         get("/v1/services/{name}/pick", pick::pick).summary("Pick an instance to call.")
             .description("`format=raw` returns one `host:port` line per instance. Each node keeps its own `round_robin` position.")

@@ -10,6 +10,7 @@ use coracle_api::{
     SubscriptionConfig, Topic, TopicConfig, TopicDeleted, TopicFrame, TopicMessage, TopicMessages,
     TopicReceivedV2,
 };
+use coracle_app::auth::audit::Audit;
 
 use crate::handlers::topics::publish::{TTL_MAX, TTL_MIN, publish};
 use crate::handlers::topics::subscriptions::{VISIBILITY_MAX, VISIBILITY_MIN};
@@ -102,10 +103,10 @@ fn topic_rows() -> Vec<Endpoint> {
             .paginated().with_long_poll().with_watch::<Topic>().responses::<PageV2<Topic>>(200).problems(&[CursorExpired]),
         get("/v1/topics/{topic}", topics::show).summary("Get a topic's message counts and retention limits.")
             .params(&[SUBJECT]).with_long_poll().with_watch::<Topic>().responses::<Topic>(200).problems(&[TopicNotFound]),
-        put("/v1/topics/{topic}", topics::configure).summary("Set a topic's retention limits.")
+        put("/v1/topics/{topic}", topics::configure).audited(Audit::InFile).summary("Set a topic's retention limits.")
             .description("`max_per_key: 1` turns the topic into a table of current values, without an age limit.")
             .params(&[TOPIC, MERGE]).json::<TopicConfig>().example_body(r#"{"max_age":"1h"}"#).mutating().responses::<Topic>(200).responses::<Topic>(201),
-        delete("/v1/topics/{topic}", topics::delete).summary("Delete a topic with its messages, limits and subscriptions.")
+        delete("/v1/topics/{topic}", topics::delete).audited(Audit::InFile).summary("Delete a topic with its messages, limits and subscriptions.")
             .params(&[TOPIC]).mutating().responses::<TopicDeleted>(200).problems(&[TopicNotFound]),
         post("/v1/topics/{topic}/messages", publish).summary("Publish a message, or a batch.")
             .description("The body is the message. `Coracle-Meta-*` headers are stored with it.")
@@ -128,11 +129,11 @@ fn subscription_rows() -> Vec<Endpoint> {
             .params(&[SUBJECT]).paginated().with_long_poll().responses::<Page<Subscription>>(200).problems(&[CursorExpired]),
         get("/v1/topics/{topic}/subscriptions/{name}", subscriptions::show).summary("Get a subscription with its position and lag.")
             .params(&[SUBJECT, SUBSCRIPTION]).with_consistency().responses::<Subscription>(200).problems(&[SubscriptionNotFound]),
-        put("/v1/topics/{topic}/subscriptions/{name}", subscriptions::subscribe).summary("Create a durable subscription, or change its settings.")
+        put("/v1/topics/{topic}/subscriptions/{name}", subscriptions::subscribe).audited(Audit::InFile).summary("Create a durable subscription, or change its settings.")
             .description("A new subscription starts at `from`. An existing one keeps its position.")
             .params(&[SUBJECT, SUBSCRIPTION, MERGE]).json::<SubscriptionConfig>().example_body(r#"{"from":"first"}"#).mutating()
             .responses::<Subscription>(200).responses::<Subscription>(201).problems(&[SubscriptionNotFound]),
-        delete("/v1/topics/{topic}/subscriptions/{name}", subscriptions::unsubscribe).summary("Delete a subscription.")
+        delete("/v1/topics/{topic}/subscriptions/{name}", subscriptions::unsubscribe).audited(Audit::InFile).summary("Delete a subscription.")
             .params(&[SUBJECT, SUBSCRIPTION]).mutating().responses::<Deleted>(200).problems(&[SubscriptionNotFound]),
         post("/v1/topics/{topic}/subscriptions/{name}/receive", receive::receive).with_values().acquiring().summary("Receive messages to acknowledge by receipt.")
             .description("With a session, unsettled messages are redelivered as soon as the session ends. `format=raw` returns \
@@ -153,7 +154,7 @@ fn subscription_rows() -> Vec<Endpoint> {
         get("/v1/topics/{topic}/subscriptions/{name}/receipts", subscriptions::session_receipts).summary("Get the receipts of the deliveries that are attached to a session.")
             .description("Use this to recover deliveries whose response was lost: `nack` the receipts that the session's owner does not know.")
             .params(&[SUBJECT, SUBSCRIPTION, RECEIVER]).with_consistency().responses::<Receipts>(200).problems(&[SessionExpired, SubscriptionNotFound]),
-        post("/v1/topics/{topic}/subscriptions/{name}/seek", subscriptions::seek).summary("Move a subscription to another position and discard its outstanding deliveries.")
+        post("/v1/topics/{topic}/subscriptions/{name}/seek", subscriptions::seek).audited(Audit::InFile).summary("Move a subscription to another position and discard its outstanding deliveries.")
             .params(&[SUBJECT, SUBSCRIPTION, TO]).mutating().responses::<Subscription>(200).problems(&[SubscriptionNotFound, TooLarge]),
     ]
 }

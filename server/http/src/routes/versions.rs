@@ -2,6 +2,7 @@
 
 use coracle_api::CodeV2::{AlreadyExists, Compacted, CursorExpired, EpochChanged, RevisionMismatch};
 use coracle_api::{Deleted, KeyDiff, KeyVersions, RolledBack, VersionPolicies, VersionPolicy};
+use coracle_app::auth::audit::Audit;
 use coracle_store::limits;
 
 use crate::handlers::versions::{self, KEEP_DELETED_MAX, KEEP_DELETED_MIN};
@@ -58,22 +59,22 @@ fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/versions", versions::list).with_values().operation_id("versions.list").summary("List the versions of a key or a prefix, newest first.")
             .params(SCOPE).params(LISTING).example_query("prefix=config/").with_consistency().responses::<KeyVersions>(200).problems(&[CursorExpired]),
-        delete("/v1/versions", versions::purge).operation_id("versions.purge").summary("Remove all versions of a key or a prefix except the current ones.")
+        delete("/v1/versions", versions::purge).audited(Audit::InFile).operation_id("versions.purge").summary("Remove all versions of a key or a prefix except the current ones.")
             .description("Requires `purge` on the keys. The history keeps the old values until it is compacted.")
             .params(SCOPE).example_query("prefix=config/").mutating().responses::<Deleted>(200),
         get("/v1/versions/diff", versions::diff).with_values().operation_id("versions.diff").summary("List the keys that differ between two revisions.")
             .params(SCOPE).params(COMPARED).example_query("prefix=config/").with_consistency().responses::<KeyDiff>(200)
             .problems(&[Compacted, CursorExpired, EpochChanged]),
-        post("/v1/versions/rollback", versions::rollback).operation_id("versions.rollback").summary("Restore a key or a prefix to its state at a revision, atomically.")
+        post("/v1/versions/rollback", versions::rollback).audited(Audit::InFile).operation_id("versions.rollback").summary("Restore a key or a prefix to its state at a revision, atomically.")
             .description("The rollback is a new write. It deletes the keys that were created since, and leaves keys with a session alone.")
             .params(SCOPE).params(ROLLBACK).example_query("prefix=config/").mutating().responses::<RolledBack>(200)
             .problems(&[Compacted, EpochChanged, RevisionMismatch]),
         get("/v1/versions/policies", versions::policies).operation_id("versions.policies").summary("List the versioned prefixes.")
             .with_consistency().responses::<VersionPolicies>(200),
-        put("/v1/versions/policies", versions::set_policy).operation_id("versions.set_policy").summary("Keep the last versions of each key under a prefix.")
+        put("/v1/versions/policies", versions::set_policy).audited(Audit::InFile).operation_id("versions.set_policy").summary("Keep the last versions of each key under a prefix.")
             .description("Requires `configure` on the prefix. Versioned prefixes must not overlap.")
             .params(&[POLICY]).params(KEEP).mutating().responses::<VersionPolicy>(200).problems(&[AlreadyExists]),
-        delete("/v1/versions/policies", versions::delete_policy).operation_id("versions.delete_policy").summary("Stop keeping versions under a prefix, and remove them.")
+        delete("/v1/versions/policies", versions::delete_policy).audited(Audit::InFile).operation_id("versions.delete_policy").summary("Stop keeping versions under a prefix, and remove them.")
             .description("Requires `configure` on the prefix. The keys themselves stay.")
             .params(&[POLICY]).mutating().responses::<Deleted>(200),
     ]

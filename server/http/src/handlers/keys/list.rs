@@ -1,5 +1,6 @@
 //! Handlers that list, count and delete ranges of keys, and list the versions of one key.
 
+use coracle_app::auth::audit::Audit;
 use coracle_app::resources::kv::{self as app, KeyListQuery, KeySelector};
 use coracle_store::Selection;
 use coracle_store::auth::Verb;
@@ -124,7 +125,12 @@ async fn delete(mut call: HttpCall) -> HandlerResult {
     }
     let bytes = call.read_ignored_body().await?;
     let caller = call.commented_caller(&bytes).await?;
-    let done = app::delete_range(&call.state, caller, keys).await?;
+    let audit = call.start_audit(Audit::InFile, || "delete a range of keys".to_owned());
+    let done = app::delete_range(&call.state, caller, keys).await;
+    if let Some(audit) = audit {
+        audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
+    }
+    let done = done?;
     let body = coracle_api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None };
     Ok(respond::write_result(&done, StatusCode::OK, &body))
 }

@@ -1,5 +1,7 @@
 //! Tests of what the audit log records, and of the limits on its size.
 
+mod coverage;
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 

@@ -55,7 +55,7 @@ fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> 
 }
 
 /// Creates an object of every resource type with this name, and puts the marker word in every field that takes one.
-async fn furnish(admin: &TestPrincipal, name: &str, word: &str) {
+pub async fn furnish(admin: &TestPrincipal, name: &str, word: &str) {
     let session = admin.session(&format!("ttl=1h&name={word}")).await;
     for (line, body) in [
         ("PUT /v1/versions/policies?prefix=NAME", ""),
