@@ -115,7 +115,9 @@ impl IncomingCall {
                     status,
                 )));
             }
-            let _ = Box::pin(tokio::time::timeout(REJECTED_BODY_TIMEOUT, input.single_message())).await;
+            if matches!(encoding, MessageEncoding::Protobuf) {
+                let _ = Box::pin(tokio::time::timeout(REJECTED_BODY_TIMEOUT, input.single_message())).await;
+            }
             return Err(status);
         }
         let mut guard = ResponseGuard {

@@ -20,7 +20,7 @@ use crate::{errors, http_message};
 /// percent-encoding.
 pub const BODY_BYTES: usize = 4 * 1024 * 1024;
 
-/// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
+/// How long to wait for the message of a rejected gRPC call, so that its stream need not be reset.
 pub const REJECTED_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The memory of a queued request apart from its body: its task, its headers and its HTTP/2 stream.

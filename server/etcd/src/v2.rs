@@ -21,7 +21,7 @@ use serde_json::json;
 use self::error::Error;
 use crate::auth::{self, EtcdCaller, EtcdEndpoint, MethodAccess};
 use crate::http_message::{Body, Response, full_response};
-use crate::request_body::{REJECTED_BODY_TIMEOUT, Request, read_body};
+use crate::request_body::Request;
 
 const KEYS: &str = "/v2/keys";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -111,7 +111,7 @@ impl V2Route {
         let (head, body) = request.into_parts();
         let frees = || head.method == http::Method::DELETE;
         // The slot is released when the response headers are ready. A waiting request counts against its own limit.
-        let slot = if let Some(slot) = client.app.admit(|| frees() || self != Self::Keys) {
+        let _slot = if let Some(slot) = client.app.admit(|| frees() || self != Self::Keys) {
             slot
         } else {
             body.reservation.enqueue(&client.app)?;
@@ -119,11 +119,7 @@ impl V2Route {
         };
         let credentials =
             RequestCredentials::parse(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
-        if let Err(error) = auth::admit(client, &credentials, frees).await {
-            drop(slot);
-            let _ = tokio::time::timeout(REJECTED_BODY_TIMEOUT, read_body(&client.app, body)).await;
-            return Err(error.into());
-        }
+        auth::admit(client, &credentials, frees).await?;
         if matches!(self, Self::Members | Self::Machines) {
             coracle_app::cluster::member::await_urls(&client.app).await;
         }

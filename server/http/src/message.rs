@@ -2,9 +2,9 @@
 
 pub mod delegate;
 pub mod http2_body;
+pub mod incoming;
 pub mod request_id;
 
-use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -15,7 +15,7 @@ use futures::Stream;
 use http_body::{Frame, SizeHint};
 
 use crate::message::delegate::DelegatedBody;
-use crate::message::http2_body::Http2Body;
+pub use crate::message::incoming::Incoming;
 
 /// Marks a request that has both a `Content-Length` and a `Transfer-Encoding`.
 #[derive(Clone, Copy)]
@@ -32,41 +32,6 @@ pub fn is_overwritten(authority: &str) -> bool {
 
 pub type Request = http::Request<Incoming>;
 pub type Response = http::Response<Body>;
-
-/// The body of a request.
-pub enum Incoming {
-    Http1(hyper::body::Incoming),
-    Http2(Http2Body),
-}
-
-impl http_body::Body for Incoming {
-    type Data = Bytes;
-    type Error = Box<dyn Error + Send + Sync>;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match &mut *self {
-            Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
-            Self::Http2(inbox) => inbox.poll_data(context).map_ok(Frame::data).map_err(Into::into),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Http1(body) => body.is_end_stream(),
-            Self::Http2(inbox) => inbox.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Http1(body) => body.size_hint(),
-            Self::Http2(_) => SizeHint::default(),
-        }
-    }
-}
 
 /// The body of a response. Most are a single buffer, which avoids the allocation and dynamic dispatch of axum's body.
 #[derive(Default)]

@@ -180,7 +180,6 @@ impl ClientConnection {
             local_ip: reached,
             host: OnceLock::new(),
             socket: Arc::downgrade(&socket),
-            is_body_unread: Arc::default(),
         });
         let command = tokio::select! {
             biased;
@@ -253,7 +252,7 @@ async fn serve_http1<F: Future<Output = Result<Response, ClientGone>>>(
     handler: impl Fn(Request) -> F,
 ) -> hyper::Result<()> {
     let service =
-        hyper::service::service_fn(move |request: http::Request<_>| handler(request.map(Incoming::Http1)));
+        hyper::service::service_fn(move |request: http::Request<_>| handler(request.map(Incoming::http1)));
     let connection = http1::Builder::new()
         .keep_alive(true)
         .half_close(false)

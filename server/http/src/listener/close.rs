@@ -60,6 +60,7 @@ pub fn reject_over_limit(tcp: TcpStream) {
     tokio::spawn(async move {
         let _ = timeout(REQUEST_GRACE, tcp.peek(&mut [0])).await;
         write_overloaded(&tcp);
+        linger(&tcp, REQUEST_GRACE, SILENCE).await;
         drop(place);
     });
 }

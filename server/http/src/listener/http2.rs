@@ -98,7 +98,7 @@ where
                 let request = request.map(|body| {
                     let (inbox, pump) = Http2Body::new(body);
                     pumps.extend(pump);
-                    Incoming::Http2(inbox)
+                    Incoming::http2(inbox)
                 });
                 tokio::spawn(response::send(Box::pin(handler(request)), responder, is_head));
                 canceled = canceled.saturating_sub(1);

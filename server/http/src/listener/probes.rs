@@ -84,7 +84,7 @@ async fn serve(tcp: TcpStream, acceptor: Acceptor, node: Arc<OnceLock<HttpState>
     let service = hyper::service::service_fn(|request: http::Request<_>| {
         let state = node.get().cloned();
         async move {
-            let mut response = handle(request.map(Incoming::Http1), state).await.unwrap_or_else(|refused| {
+            let mut response = handle(request.map(Incoming::http1), state).await.unwrap_or_else(|refused| {
                 plain(StatusCode::BAD_REQUEST, TEXT, format!("{}\n", refused.0.detail))
             });
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

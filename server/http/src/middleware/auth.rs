@@ -75,7 +75,6 @@ async fn run_guarded(
     call.auth = request.auth.clone();
     guard.request = request;
     if let Err(error) = authorized {
-        Box::pin(call.discard_body()).await;
         // A recheck of a client that is still anonymous would replace a retryable error such as `no_leader` with 401.
         let response = error.into_response();
         return Ok(if call.auth.is_anonymous() {
@@ -157,23 +156,15 @@ impl HttpCall {
         Some(PendingAudit::start(&GuardedRequest { auth: self.auth.clone(), ..request }, detail))
     }
 
-    /// Requires a permission that only the handler can determine. On failure, the request body is discarded.
+    /// Requires a permission that only the handler can determine.
     pub async fn require(&mut self, need: impl FnOnce() -> RequiredPermission) -> HandlerResult<()> {
         if self.auth.is_anonymous() {
             return Ok(());
         }
         match self.auth.authorize_cached(&self.state, need().into()) {
             None => Ok(()),
-            Some(permission) => Box::pin(self.require_uncached(permission)).await,
+            Some(permission) => Ok(Box::pin(self.auth.authorize(&self.state, permission)).await?),
         }
-    }
-
-    async fn require_uncached(&mut self, permission: AuthRequirement) -> HandlerResult<()> {
-        let authorized = self.auth.authorize(&self.state, permission).await;
-        if authorized.is_err() {
-            self.discard_body().await;
-        }
-        Ok(authorized?)
     }
 
     /// Parses a read of a session's receipts, checks that the caller may use the session, and waits until this node can

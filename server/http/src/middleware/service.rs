@@ -3,7 +3,6 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -14,14 +13,14 @@ use http::{HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use http_body::Body as _;
 
 use crate::message::delegate::{self, DelegatedRequest};
+use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
-use crate::message::{AmbiguousFraming, Body, Request, Response};
+use crate::message::{Body, Request, Response};
 use crate::middleware::browser::{BEARER_CHALLENGE, BrowserRequest};
 use crate::middleware::event_source::EventSource;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
 use crate::middleware::response_guard::AuthorizedRequest;
 use crate::middleware::{auth, forwarded, origin};
-use crate::request::body;
 use crate::request::call::{ClientInfo, HandlerFuture, HttpCall};
 use crate::response::problem::{HandlerResult, HttpError, PendingProblem, retry_after};
 use crate::response::respond::{LEADER, MEMBER, REQUEST_ID, REVISION};
@@ -60,7 +59,7 @@ impl HttpService {
         let id = RequestId::next();
         let method = request.method().clone();
         let mut record = RequestRecord::open(&state, &request, &client, id);
-        let is_last = must_close(&request);
+        let unread = UnreadBody::of(&mut request);
         let (event_source, browser) = (EventSource::of(&request), BrowserRequest::of(&request));
         // Only POST requests acquire resources that other clients may be waiting for.
         let socket = (method == Method::POST).then(|| client.socket.clone());
@@ -72,9 +71,6 @@ impl HttpService {
         }
         let mut parked = None;
         let admitted = state.admit(|| routed.1.as_ref().is_ok_and(|route| route.is_limit_exempt()));
-        let is_large =
-            request.version() < Version::HTTP_2 && request.body().size_hint().lower() > BUFFERED_BODY_BYTES;
-        client.is_body_unread.store(is_large && admitted.is_some(), Ordering::Relaxed);
         let (route, mut response) = if let Some(admitted) = admitted {
             let (route, handled, authorized) =
                 start_handler(&state, routed, request, client.clone(), admitted);
@@ -87,9 +83,8 @@ impl HttpService {
             }
             (route, complete(&state, &id, record.as_deref_mut(), response, socket, &mut parked).await?)
         } else {
-            // Reject before any parsing, because under overload this is the most common path. Boxed, because hyper
-            // keeps the memory of this future for the lifetime of the connection.
-            Box::pin(body::discard(request)).await;
+            // Reject before any parsing, because under overload this is the most common path.
+            drop(request);
             state.count_rejection(Code::Overloaded);
             if let Some(record) = &mut record {
                 record.problem = Some(Code::Overloaded);
@@ -100,8 +95,7 @@ impl HttpService {
             response = without_body(response);
         }
         let headers = response.headers_mut();
-        // hyper closes a connection whose large request body was dropped, but would not tell the client.
-        if is_last || client.is_body_unread.load(Ordering::Relaxed) || state.is_shutting_down() {
+        if state.is_shutting_down() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         headers.entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
@@ -139,6 +133,7 @@ impl HttpService {
         if let Some(browser) = browser {
             browser.protect(&mut response);
         }
+        unread.finish(response.headers_mut()).await;
         Ok(response)
     }
 }
@@ -147,7 +142,7 @@ impl HttpService {
 async fn delegated(
     state: &HttpState,
     delegation: DelegatedRequest,
-    request: Request,
+    mut request: Request,
     client: &ClientInfo,
 ) -> Result<Response, ClientGone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
@@ -155,17 +150,21 @@ async fn delegated(
     let browser = BrowserRequest::of(&request);
     // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
-    let closes = is_alone && (must_close(&request) || state.is_shutting_down());
+    let closes = is_alone && state.is_shutting_down();
+    // A gRPC client may keep its stream open until it has the response.
+    let unread = (!delegation.is_grpc).then(|| UnreadBody::of(&mut request));
     if let Some(record) = &mut record {
         (record.route, record.is_grpc) = (delegation.route, delegation.is_grpc);
     }
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer = match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client) } {
         Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
-        Err(error) if error.0.code_v2() == Code::HostNotAllowed => {
-            Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
+        Err(error) => {
+            let rejection = (error.0.code_v2() == Code::HostNotAllowed)
+                .then(|| (delegation.reject_host)(&request, &error.0.detail));
+            drop(request);
+            rejection.map(|it| std::future::ready(it).boxed()).ok_or(error)
         }
-        Err(error) => Err(error),
     };
     let handled = Box::pin(async move { Ok(answer?.await.map(Body::Delegated)) });
     let answer = catch_panic(&id, record.as_deref(), handled);
@@ -188,6 +187,9 @@ async fn delegated(
     if let Some(browser) = browser {
         browser.protect(&mut response);
     }
+    if let Some(unread) = unread {
+        unread.finish(response.headers_mut()).await;
+    }
     if closes {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -208,16 +210,6 @@ async fn delegated(
             response.headers().get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
     }
     Ok(response)
-}
-
-/// hyper skips an unread body if it gets the rest in one read, and keeps the connection. That is usual up to this size.
-const BUFFERED_BODY_BYTES: u64 = 64 * 1024;
-
-/// Whether the connection must close after this request, because its body has ambiguous framing or is too long to
-/// drain.
-fn must_close(request: &Request) -> bool {
-    request.extensions().get::<AmbiguousFraming>().is_some()
-        || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
 }
 
 /// Checks a routed request, and starts its handler. Returns the route label for metrics, the handler's future, and

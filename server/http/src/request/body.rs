@@ -2,9 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use coracle_api::{CodeV2 as Code, OCTET_STREAM, Problem, TEXT};
@@ -15,35 +13,23 @@ use http::{HeaderMap, header};
 use http_body::Body as _;
 use tokio::time::Instant;
 
-use crate::message::{Incoming, Request};
+use crate::message::Incoming;
 use crate::request::call::HttpCall;
 use crate::request::misplaced;
 use crate::response::problem::{HandlerResult, HttpError, bad_body, too_large};
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
-/// The most bytes that are discarded from a rejected body in order to keep its connection usable.
-pub const DRAIN_BYTES: u64 = 16 * 1024 * 1024;
-/// The longest time spent discarding a rejected body.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 impl HttpCall {
-    fn take_body(&mut self) -> Option<Incoming> {
-        self.client.is_body_unread.store(false, Ordering::Relaxed);
-        self.body.take()
-    }
-
     /// Reads the whole body. If it exceeds `max` bytes, fails with `too_large` and reports `limit` as the limit's name.
     pub async fn read_body(&mut self, limit: &'static str, max: usize) -> HandlerResult<Bytes> {
         let announced =
             self.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-        let Some(body) = self.take_body().filter(|body| !body.is_end_stream()) else {
+        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else {
             return Ok(Bytes::new());
         };
         if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
-            if actual <= DRAIN_BYTES && !self.headers.contains_key(header::EXPECT) {
-                drain(body).await;
-            }
             return Err(too_large(limit, max as u64, Some(actual)));
         }
         let timeout = crate::request::call::body_timeout(&self.state);
@@ -58,7 +44,7 @@ impl HttpCall {
         }
     }
 
-    /// Reads the body of a request to an endpoint that expects none, so that the connection stays usable.
+    /// Reads the body of a request to an endpoint that expects none.
     ///
     /// Webhooks send a body to every endpoint, so up to 64 KiB are ignored. A body that contains one of the endpoint's
     /// query parameters is rejected.
@@ -70,14 +56,6 @@ impl HttpCall {
             misplaced::check(&body, &missing)?;
         }
         Ok(body)
-    }
-
-    /// Discards the body like [`discard`], after releasing this request's admission slot.
-    pub async fn discard_body(&mut self) {
-        self.admitted = None;
-        if let Some(body) = self.take_body().filter(|_| !self.headers.contains_key(header::EXPECT)) {
-            drain(body).await;
-        }
     }
 
     /// Reads a raw value of at most the configured `max_value` bytes.
@@ -107,7 +85,6 @@ async fn collect(
         let Ok(data) = frame.into_data() else { continue };
         let so_far = rest.as_ref().map_or(first.len(), BytesMut::len);
         if so_far + data.len() > max {
-            drain(body).await;
             return Err(too_large(limit, max as u64, None));
         }
         if so_far + data.len() > SMALL
@@ -116,7 +93,6 @@ async fn collect(
                 .reserve(data.len())
         {
             app.count_rejection(Code::Overloaded);
-            drain(body).await;
             return Err(Problem::new_v2(
                 Code::Overloaded,
                 "too many large requests are in progress; retry later",
@@ -137,8 +113,7 @@ async fn collect(
     Ok(rest.map_or(first, BytesMut::freeze))
 }
 
-/// Rejects multipart, compressed and partial bodies. Call it after reading the body, so that the client receives the
-/// error.
+/// Rejects multipart, compressed and partial bodies.
 pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
     for (name, value) in headers {
         let is = |word: &str| {
@@ -167,38 +142,6 @@ pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
         return Err(Problem::new_v2(Code::UnsupportedMediaType, format!("{detail} {name}={value:?}")).into());
     }
     Ok(())
-}
-
-/// Discards the body of a rejected request.
-///
-/// Closing a connection while the client is still sending resets it, and the client loses the response. A client that
-/// sent `Expect` has not started its body, so nothing is read.
-pub async fn discard(request: Request) {
-    if !request.headers().contains_key(header::EXPECT) {
-        drain(request.into_body()).await;
-    }
-}
-
-/// Discards up to [`DRAIN_BYTES`] for up to [`DRAIN_TIME`]. A client that sends more loses its connection.
-async fn drain(mut body: Incoming) {
-    let mut left = DRAIN_BYTES;
-    // Most bodies have already arrived, so poll once before paying for a timer and a box.
-    if poll_fn(|context| Poll::Ready(skip(&mut body, &mut left, context))).await.is_pending() {
-        let reading = poll_fn(|context| skip(&mut body, &mut left, context));
-        let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, reading)).await;
-    }
-}
-
-fn skip(body: &mut Incoming, left: &mut u64, context: &mut Context<'_>) -> Poll<()> {
-    while !body.is_end_stream() {
-        let Some(Ok(frame)) = ready!(Pin::new(&mut *body).poll_frame(context)) else { break };
-        let size = frame.data_ref().map_or(0, |d| d.len() as u64);
-        match left.checked_sub(size) {
-            Some(rest) => *left = rest,
-            None => break,
-        }
-    }
-    Poll::Ready(())
 }
 
 /// Returns the content type to store with a raw body. If the header is missing or has curl's default form type, the

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -54,8 +53,6 @@ pub struct ClientInfo {
     /// The first `Host` on this connection that passed the host check, cached to skip the check next time.
     pub host: OnceLock<Box<str>>,
     pub socket: Weak<ClientSocket>,
-    /// Whether the current HTTP/1 request has a large body that no handler has begun to read.
-    pub is_body_unread: Arc<AtomicBool>,
 }
 
 impl ClientInfo {
@@ -68,7 +65,6 @@ impl ClientInfo {
             local_ip: None,
             host: OnceLock::new(),
             socket: Weak::new(),
-            is_body_unread: Arc::default(),
         }
     }
 }

@@ -8,3 +8,4 @@ mod framing;
 mod host_names;
 mod http2;
 pub(crate) mod tls;
+mod unread_bodies;

@@ -14,19 +14,6 @@ async fn an_error_reaches_a_client_that_sends_its_whole_body_first() {
 }
 
 #[tokio::test]
-async fn a_response_announces_the_close_that_an_unread_body_causes() {
-    let running = start(|_| {}).await;
-    let body = vec![b' '; 500_000];
-    for (path, status) in [("/v1/locks", 400), ("/v1/nothing", 404)] {
-        let answer = Client::connect(running.address).await.post(path, &body).await;
-        assert_eq!((answer.status, answer.header("connection")), (status, Some("close")), "{path}");
-    }
-    let mut client = Client::connect(running.address).await;
-    assert_eq!(client.put("/v1/kv/a", &body).await.header("connection"), None);
-    assert_eq!(client.get("/v1/nothing").await.header("connection"), None);
-}
-
-#[tokio::test]
 async fn malformed_request_heads_are_explained() {
     let running = start(|_| {}).await;
     let get = |path| request("GET", path, &[], b"");
