@@ -5,7 +5,7 @@
 
 use std::error::Error;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 /// The body of a request.
 pub struct Incoming {
     source: Source,
-    /// Whether the client is sending. It is not if it waits for `100 Continue`, or if the body has failed.
+    /// Whether the client is sending. It is not if it waits for `100 Continue`, or if the last read failed or timed out.
     is_arriving: bool,
     /// Where the rest goes if the body is dropped before its end.
     unread: Option<oneshot::Sender<Self>>,
@@ -77,16 +77,16 @@ impl Body for Incoming {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let frame = ready!(match &mut self.source {
+        let frame = match &mut self.source {
             Source::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
             Source::Http2(body) => body.poll_data(context).map_ok(Frame::data).map_err(Into::into),
             Source::Ended => Poll::Ready(None),
-        });
-        match &frame {
-            Some(frame) => self.is_arriving = frame.is_ok(),
-            None => self.source = Source::Ended,
+        };
+        self.is_arriving = matches!(frame, Poll::Ready(Some(Ok(_))));
+        if matches!(frame, Poll::Ready(None)) {
+            self.source = Source::Ended;
         }
-        Poll::Ready(frame)
+        frame
     }
 
     fn is_end_stream(&self) -> bool {
@@ -110,9 +110,10 @@ impl Drop for Incoming {
         let Some(unread) = self.unread.take().filter(|_| !self.is_end_stream()) else { return };
         let source = std::mem::replace(&mut self.source, Source::Ended);
         // A streaming response reads its request after the headers are sent, when it is too late to announce a close.
-        if let Err(rest) = unread.send(Self { source, is_arriving: self.is_arriving, unread: None })
+        if let Err(mut rest) = unread.send(Self { source, is_arriving: self.is_arriving, unread: None })
             && let Ok(runtime) = Handle::try_current()
         {
+            rest.is_arriving = true;
             runtime.spawn(rest.drain());
         }
     }
