@@ -77,7 +77,7 @@ impl GoldenCommands for Commands {
                 let mut lags = topic::LagCounter::of(
                     &name.subject,
                     view.revision(),
-                    vec![(name.clone(), snapshot.clone())],
+                    vec![topic::PendingLag::read(view, name.clone()).unwrap()],
                 );
                 while lags.count(lags.scan(view, false)) {}
                 let topic::Lag { messages: lag, oldest, .. } = lags.finish().next().expect("one").2;

@@ -21,7 +21,15 @@ async fn reads_lists_and_metrics_agree_for_every_recipe() {
         let count = all.len() as u64;
         assert_eq!(read(&running, &format!("{family}?count_only=true")).await["count"], count, "{family}");
         let largest = all.iter().find(|it| it["name"] == "crowded").unwrap_or(&all[0]);
-        status(&running, &format!("{family}/{}", largest["name"].as_str().expect(family))).await;
+        let path = format!("{family}/{}", largest["name"].as_str().expect(family));
+        if family == "services" {
+            // The list has counts in place of the instances.
+            let one = read(&running, &path).await;
+            assert_eq!(largest["healthy"], one["healthy"]);
+            assert_eq!(largest["instances"], one["items"].as_array().unwrap().len());
+        } else {
+            status(&running, &path).await;
+        }
         let metrics = match family {
             "locks" => vec![("locks", count), ("lock_waiters", MANY)],
             "queues" => vec![("queues", count), (r#"queue_messages{state="ready"}"#, 2 * MANY + 1)],
