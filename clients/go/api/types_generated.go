@@ -3729,7 +3729,7 @@ type Subscription struct {
 	Gaps int64 `json:"gaps"`
 	// The number of unacknowledged messages that are delivered or delayed.
 	InFlight int64 `json:"in_flight"`
-	// The number of messages not yet delivered, counted up to 10,000.
+	// The number of messages not yet delivered, or a lower bound of it.
 	Lag int64 `json:"lag"`
 	// The number of deliveries after which a message becomes a dead letter, or 0 for never.
 	MaxDeliveries int64 `json:"max_deliveries"`

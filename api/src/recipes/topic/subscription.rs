@@ -65,7 +65,7 @@ pub struct Subscription {
     pub dead_letter: String,
     /// All messages up to this sequence number (for a pattern, this revision) have been delivered once or skipped.
     pub after: u64,
-    /// The number of messages not yet delivered, counted up to 10,000.
+    /// The number of messages not yet delivered, or a lower bound of it.
     pub lag: u64,
     /// True if the actual lag is greater than `lag`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -3271,7 +3271,7 @@ export interface Subscription {
   gaps: number;
   /** The number of unacknowledged messages that are delivered or delayed. */
   in_flight: number;
-  /** The number of messages not yet delivered, counted up to 10,000. */
+  /** The number of messages not yet delivered, or a lower bound of it. */
   lag: number;
   /** The number of deliveries after which a message becomes a dead letter, or 0 for never. */
   max_deliveries: number;

@@ -3624,7 +3624,7 @@ public final class Model {
      * @param gaps How many times a gap was reported because retention removed undelivered or unacknowledged
      * messages.
      * @param inFlight The number of unacknowledged messages that are delivered or delayed.
-     * @param lag The number of messages not yet delivered, counted up to 10,000.
+     * @param lag The number of messages not yet delivered, or a lower bound of it.
      * @param maxDeliveries The number of deliveries after which a message becomes a dead letter, or 0 for
      * never.
      * @param mode How messages are distributed among receivers. The default is <code>shared</code>. Known
