@@ -79,7 +79,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: coracle}
       containers:
         - name: coracle
-          image: coracle:0.1.3
+          image: coracle:0.1.4
           args: [serve]
           env:
             - name: POD_NAME

@@ -21,6 +21,7 @@ BREAKS = {
         ("src/coracle_client/counter.py", "reserve(self, count:", "reserve(self, size:", "count"),
         ("src/coracle_client/__init__.py", '    "Latch",\n', "", "Latch"),
         ("src/coracle_client/generated/models.py", "    previous: int\n", "", "previous"),
+        ("src/coracle_client/celery/__init__.py", '["Transport"]', "[]", "Transport"),
     ],
     "typescript": [
         ("src/counter.ts", "  min?: number", "  step: number;\n  min?: number", "step is new"),
@@ -32,6 +33,7 @@ BREAKS = {
         ("src/watch.ts", "Event = api.Event> =\n", "Event = api.Event> = null\n", "type Update is"),
     ],
     "go": [
+        ("adapters/watermill/publisher.go", "func NewPublisher(", "func New(", "NewPublisher: rem"),
         ("counter.go", "Counter) Get(", "Counter) Read(", "(*Counter).Get: removed"),
         (
             "api/types_generated.go",
@@ -47,6 +49,12 @@ BREAKS = {
         ),
     ],
     "java": [
+        (
+            "adapters/spring-boot/src/main/java/coracle/spring/health/CoracleHealthIndicator.java",
+            "public CoracleHealthIndicator(",
+            "CoracleHealthIndicator(",
+            "CoracleHealthIndicator",
+        ),
         (f"{JAVA}/Counter.java", "public long get(", "public long read(", "long get()"),
         (f"{JAVA}/Txn.java", "public enum Is {", "public enum Is { ADDED,", "Txn$Is ["),
         (
@@ -71,6 +79,9 @@ def grow(path: Path) -> None:
     for schema in document["components"]["schemas"].values():
         if "properties" in schema:
             schema["properties"] |= ADDED
+    schemas = document["components"]["schemas"]
+    schemas["AddedType"] = {"type": "object", "properties": ADDED, "required": ["added_number"]}
+    schemas["Counted"]["properties"]["added_object"] = {"$ref": "#/components/schemas/AddedType"}
     parameters = [{"name": name, "in": "query", "schema": it} for name, it in ADDED.items()]
     operations = [node for methods in document["paths"].values() for node in methods.values()]
     # Leaving one parameter out of some calls makes calls differ that share a type in Go.

@@ -29,10 +29,10 @@ pub struct Release {
     pub fixtures: &'static str,
 }
 
+include!(concat!(env!("OUT_DIR"), "/releases.rs"));
+
 impl Release {
-    pub const V0_1_0: Self = Self { version: "0.1.0", level: 1, fixtures: "format-1" };
-    pub const V0_1_1: Self = Self { version: "0.1.1", level: 6, fixtures: "format-2" };
-    pub const V0_1_2: Self = Self { version: "0.1.2", level: 7, fixtures: "level-7" };
+    pub const LAST: Self = Self::ALL[Self::ALL.len() - 1];
 
     /// Its binary in the directory `CORACLE_OLD_BINS`. If that variable is unset, reports the test as skipped and returns
     /// `None`.

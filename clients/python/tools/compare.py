@@ -6,7 +6,7 @@ import sys
 
 import griffe
 
-PUBLIC_MODULES = ("coracle_client", "coracle_client.testing")
+PUBLIC_MODULES = ("coracle_client", "coracle_client.celery", "coracle_client.testing")
 # Programs reach these as `client.api`.
 UNEXPORTED = ("coracle_client.generated.calls.Api", "coracle_client.generated.calls.AsyncApi")
 

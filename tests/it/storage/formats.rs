@@ -1,6 +1,6 @@
 //! Data directories and backups written by the releases open with all their data. No old binary is needed.
 //!
-//! `tests/fixtures/format-1` was written by 0.1.0, which has no backups, `format-2` by 0.1.1, and `level-7` by 0.1.2. In
+//! `tests/releases/table.txt` names the folder in `tests/fixtures` that a release wrote. 0.1.0 has no backups. In
 //! each, `stopped.lz4` is the directory after a clean shutdown, with everything in the checkpoint. `killed.lz4` is the
 //! directory after `kill -9`, with everything in the log, which this build must apply as the release did. The JSON files
 //! hold the release's responses at its last revision. `tests/fixtures/record` writes such a folder.
@@ -15,6 +15,7 @@ use coracle_store::{Operation, Reply, Store};
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::program::{self, Release};
+use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::{Value, json};
 
@@ -36,11 +37,19 @@ pub fn recorded(release: Release, directory: &str) -> Value {
 
 /// Sends a recorded request: a path to GET, or a path, a space and a body to POST.
 pub async fn query(node: &Node, request: &str) -> Value {
-    let call = match request.split_once(' ') {
-        Some((path, body)) => node.http().post(path, body.to_owned()),
-        None => node.http().get(request),
-    };
-    call.expect(200).await.json()
+    // A member that has installed a snapshot responds with 503 until it has fetched the archive.
+    let reply = wait::until(request, TIMEOUT, || async {
+        let call = match request.split_once(' ') {
+            Some((path, body)) => node.http().post(path, body.to_owned()),
+            None => node.http().get(request),
+        };
+        let reply = call.send().await?;
+        anyhow::ensure!(reply.status != 503, "{reply:?}");
+        Ok(reply)
+    })
+    .await;
+    assert_eq!(reply.status, 200, "{request}: {reply:?}");
+    reply.json()
 }
 
 /// A node that is not started, and that is called as the fixture's administrator if authentication is enabled.
@@ -131,7 +140,7 @@ impl RestoreAmendment for StoredState {
     }
 }
 
-async fn opens_whole(release: Release, life: &str) {
+pub async fn opens_whole(release: Release, life: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let expected = recorded(release, life);
     let mut node = node_for(&expected, folder.path());
@@ -168,33 +177,13 @@ async fn opens_whole(release: Release, life: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn format_1_checkpoint_opens_with_all_data() {
-    opens_whole(Release::V0_1_0, "stopped").await;
+async fn a_checkpoint_of_the_last_release_opens_with_all_data() {
+    opens_whole(Release::LAST, "stopped").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn format_1_log_opens_with_all_data() {
-    opens_whole(Release::V0_1_0, "killed").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn format_2_checkpoint_opens_with_all_data() {
-    opens_whole(Release::V0_1_1, "stopped").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn format_2_log_opens_with_all_data() {
-    opens_whole(Release::V0_1_1, "killed").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn level_7_checkpoint_opens_with_all_data() {
-    opens_whole(Release::V0_1_2, "stopped").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn level_7_log_opens_with_all_data() {
-    opens_whole(Release::V0_1_2, "killed").await;
+async fn a_log_of_the_last_release_opens_with_all_data() {
+    opens_whole(Release::LAST, "killed").await;
 }
 
 /// Runs `coracle snapshot COMMAND BACKUP ARGUMENTS`, and returns its result.
@@ -207,16 +196,11 @@ fn snapshot(command: &str, backup: &Path, arguments: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_0_1_1_is_verified_and_restored() {
-    verifies_and_restores_backup(Release::V0_1_1).await;
+async fn a_backup_of_the_last_release_is_verified_and_restored() {
+    verifies_and_restores_backup(Release::LAST).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_0_1_2_is_verified_and_restored() {
-    verifies_and_restores_backup(Release::V0_1_2).await;
-}
-
-async fn verifies_and_restores_backup(release: Release) {
+pub async fn verifies_and_restores_backup(release: Release) {
     /// Requests whose responses a restore does not change. It ends sessions and leases, and all that they hold.
     const UNCHANGED: [&str; 9] = [
         "/v1/auth/roles",
@@ -241,7 +225,9 @@ async fn verifies_and_restores_backup(release: Release) {
     node.restart().await;
     let answers = expected["answers"].as_object().expect("answers by request");
     let answer = |start: &str| answers.iter().find(|(path, _)| path.starts_with(start)).expect(start);
-    for (path, was) in UNCHANGED.map(answer) {
+    let of_level_8 =
+        ["/v1/rates?", "/v1/versions/policies", "/v1/versions?"].into_iter().filter(|_| release.level >= 8);
+    for (path, was) in UNCHANGED.into_iter().chain(of_level_8).map(answer) {
         let items = was["items"].as_array().expect("items").iter();
         let kept: Vec<_> = items.filter(|item| item["session"].is_null()).collect();
         assert!(!kept.is_empty(), "{path}");

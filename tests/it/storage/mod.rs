@@ -3,6 +3,7 @@
 mod corruption;
 mod disk_full;
 mod disk_reclaim;
+mod earlier_formats;
 mod file_permissions;
 pub(crate) mod formats;
 pub(crate) mod history;

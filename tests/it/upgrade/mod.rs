@@ -7,9 +7,7 @@
 macro_rules! for_each_release {
     ($test:ident) => {
         mod $test {
-            for_each_release!($test, v0_1_0, V0_1_0);
-            for_each_release!($test, v0_1_1, V0_1_1);
-            for_each_release!($test, v0_1_2, V0_1_2);
+            coracle_tests::releases!(for_each_release, $test);
         }
     };
     ($test:ident, $name:ident, $release:ident) => {

@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/grpc
 go 1.25.0
 
 require (
-	coracle.invalid/client v0.1.3
+	coracle.invalid/client v0.1.4
 	google.golang.org/grpc v1.83.2
 )
 

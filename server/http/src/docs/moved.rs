@@ -52,7 +52,7 @@ pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
 mod tests {
     use super::*;
 
-    /// Every page of the releases 4db29bd3 and 443b6134.
+    /// Every page of the releases since 0.1.1. `tests/releases/add` extends the list.
     const RELEASED: &str = include_str!("moved/released-pages.txt");
 
     #[test]

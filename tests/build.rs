@@ -1,0 +1,30 @@
+//! Turns the table of releases into the constants of `Release`, and into a macro that visits each.
+
+use std::fmt::Write;
+use std::path::Path;
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    const TABLE: &str = "releases/table.txt";
+    println!("cargo::rerun-if-changed={TABLE}");
+    let (mut constants, mut all, mut calls) = (String::new(), String::new(), String::new());
+    for row in std::fs::read_to_string(TABLE)?.lines().filter(|line| !line.starts_with('#')) {
+        let [version, _commit, level, fixtures] = row.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(format!("a row of {TABLE} needs four columns: {row}").into());
+        };
+        let name = version.replace('.', "_");
+        let fields = format!("version: {version:?}, level: {level}, fixtures: {fixtures:?}");
+        writeln!(constants, "pub const V{name}: Self = Self {{ {fields} }};")?;
+        write!(all, "Self::V{name},")?;
+        write!(calls, "$each!($test, v{name}, V{name});")?;
+    }
+    let code = format!(
+        "impl Release {{ {constants}
+            /// All releases, oldest first.
+            pub const ALL: &[Self] = &[{all}];
+        }}
+        /// Expands to `$each!($test, v0_1_0, V0_1_0);` and so on, for all releases.
+        #[macro_export]
+        macro_rules! releases {{ ($each:ident, $test:ident) => {{ {calls} }}; }}"
+    );
+    Ok(std::fs::write(Path::new(&std::env::var("OUT_DIR")?).join("releases.rs"), code)?)
+}
