@@ -6,7 +6,7 @@
 gate=(
 	'format:10m generated:2m tidy:2m runner:5m'
 	'lint_scripts:10m lint_python:10m lint_typescript:10m lint_console:10m lint_go:10m lint_java:10m lint_etcd:15m dependencies:15m
-	client_compatibility:10m'
+	client_compatibility:15m openapi_compatibility:10m'
 	'clippy:20m'
 	'build:25m'
 	'api_compatibility:10m round_trips:10m'
@@ -67,6 +67,7 @@ step_lint_java() { need_maven && clients/java/check format lint types; }
 step_lint_etcd() { tests/etcd/go/lint && tests/etcd/programs/run lint; }
 step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
 step_client_compatibility() { need_python && need_maven && clients/compatibility; }
+step_openapi_compatibility() { tests/api-compat/openapi; }
 
 step_clippy() {
 	cargo clippy --version || rustup component add clippy
