@@ -1,4 +1,4 @@
-"""Generates the Java client's response records, request bodies, error codes and plain calls."""
+"""Generates the Java client's response types, request bodies, error codes and plain calls."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from .model import NOTICE, Api, Field, Operation, Param, Struct, Type, camel
 
 FOLDER = "clients/java/src/main/java/coracle/client/generated"
 WIDTH = 120
+# Response types of later releases are classes, which can gain fields.
+RELEASES_WITH_RECORDS = ("0.1.2", "0.1.3")
 
 # Java's keywords, and the methods of Object that a record component or setter may not hide.
 RESERVED = {"if", "else", "return", "default", "class", "new", "final", "wait", "notify"}
@@ -31,6 +33,7 @@ SCALARS = {
 }
 
 IMPORTS = (
+    "coracle.client.JsonResponse",
     "coracle.client.Value",
     "coracle.client.internal.Context",
     "coracle.client.internal.concurrent.Blocking",
@@ -38,6 +41,7 @@ IMPORTS = (
     "coracle.client.internal.json.Fields",
     "coracle.client.internal.json.RequestBody",
     "coracle.client.internal.json.Text",
+    "coracle.client.internal.json.Trees",
     "coracle.client.internal.transport.Call",
     "java.time.Duration",
     "java.time.Instant",
@@ -153,30 +157,75 @@ def added_field(field: Field) -> list[str]:
     ]
 
 
-def decoder(name: str, components: list[Field], added: list[Field]) -> list[str]:
-    start = "var decoded =" if added else "return"
-    body = listed(f"{start} new {name}(", map(decoded, components), ");")
-    body += [f"{field.name.upper()}.set(decoded, {decoded(field)});" for field in added]
-    body += ["return decoded;"] if added else []
-    head = f"public static {name} fromJson(Map<?, ?> json) {{"
-    return [head, *indent(["var in = new Fields(json);", *body]), "}"]
+def block(head: str, body: Iterable[str]) -> list[str]:
+    return [f"{head} {{", *indent(body), "}"]
 
 
-def record(struct: Struct) -> list[str]:
+def decoder(api: Api, struct: Struct, body: list[str]) -> list[str]:
+    beside = ", ".join(f'"{name}"' for name in api.beside_config(struct))
+    start = "var in = new Fields(json)" + (f".withInConfig({beside});" if beside else ";")
+    return block(f"public static {struct.name} fromJson(Map<?, ?> json)", [start, *body])
+
+
+def encoder(struct: Struct) -> list[str]:
+    def entry(field: Field) -> str:
+        value = f"{identifier(field.name)}()"
+        if field.type.kind == "list" and not field.required:
+            value = f"Trees.unlessEmpty({value})"
+        return f'"{field.name}", {value}'
+
+    body = listed("return Trees.object(", map(entry, struct.fields), ");")
+    return block("@Override public Map<String, Object> toJson()", body)
+
+
+def printer(struct: Struct) -> list[str]:
+    """Returns a `toString` in the format of a record's, with all fields except secrets."""
+    names = [identifier(it.name) for it in struct.fields if it.type.kind != "secret"]
+    parts = [f'"{name}=" + {name}()' for name in names]
+    parts += ['"secret redacted"'] * (len(names) < len(struct.fields))
+    body = listed(f'return "{struct.name}[" + String.join(', ['", "', *parts], ') + "]";')
+    return block("@Override public String toString()", body)
+
+
+def record(api: Api, struct: Struct) -> list[str]:
     components = [field for field in struct.fields if not field.added]
     added = [field for field in struct.fields if field.added]
     tags = [f"@param {identifier(it.name)} {described(it)}" for it in components if it.doc]
-    members = [*decoder(struct.name, components, added), *separated(map(added_field, added))]
-    if any(field.type.kind == "secret" for field in components):
-        shown = (
-            f'"{name}=" + {name} + ", "'
-            for name in (identifier(it.name) for it in components if it.type.kind != "secret")
-        )
-        text = listed("return ", [f'"{struct.name}["', *shown, '"secret redacted]"'], ";", " + ")
-        members += ["", "@Override", "public String toString() {", *indent(text), "}"]
+    start = "var decoded =" if added else "return"
+    body = listed(f"{start} new {struct.name}(", map(decoded, components), ");")
+    body += [f"{field.name.upper()}.set(decoded, {decoded(field)});" for field in added]
+    body += ["return decoded;"] if added else []
+    members = [*decoder(api, struct, body), *separated([*map(added_field, added), encoder(struct)])]
+    if added or any(field.type.kind == "secret" for field in components):
+        members += ["", *printer(struct)]
     declared = (f"{field_type(field)} {identifier(field.name)}" for field in components)
-    head = listed(f"public record {struct.name}(", declared, ") {")
+    head = listed(f"public record {struct.name}(", declared, ") implements JsonResponse {")
     return [*javadoc(prose(struct.doc), *tags), *head, *indent(members), "}"]
+
+
+def response_class(api: Api, struct: Struct) -> list[str]:
+    """Returns a class without a public constructor, so that a new field breaks no program."""
+    fields = [(field, field_type(field), identifier(field.name)) for field in struct.fields]
+    assigned = (f"this.{name} = {decoded(field)};" for field, _, name in fields)
+    blocks = [
+        block(f"private {struct.name}(Fields in)", assigned),
+        decoder(api, struct, [f"return new {struct.name}(in);"]),
+        *(
+            [*javadoc(described(field)), f"public {type_} {name}() {{ return {name}; }}"]
+            for field, type_, name in fields
+        ),
+        encoder(struct),
+        printer(struct),
+        block("@Override public boolean equals(@Nullable Object o)", ["return contentEquals(o);"]),
+        block("@Override public int hashCode()", ["return toJson().hashCode();"]),
+    ]
+    members = [*(f"private final {type_} {name};" for _, type_, name in fields), *separated(blocks)]
+    head = f"public static final class {struct.name} implements JsonResponse"
+    return [*javadoc(prose(struct.doc)), *block(head, members)]
+
+
+def response(api: Api, struct: Struct) -> list[str]:
+    return (record if struct.release in RELEASES_WITH_RECORDS else response_class)(api, struct)
 
 
 def setter(owner: str, item: Field | Param) -> list[str]:
@@ -186,10 +235,14 @@ def setter(owner: str, item: Field | Param) -> list[str]:
     return [f'{signature} {{ set("{item.name}", {name}); return this; }}']
 
 
-def request_body(struct: Struct) -> list[str]:
+def request_body(api: Api, struct: Struct) -> list[str]:
     name = request_name(struct.name)
     # Required fields have setters too: arguments such as (max, min) would be easy to swap.
     members = [f"public {name}() {{}}"]
+    if struct.name.endswith("ConfigRequest") and name in api.structs:
+        members += javadoc("Returns a request with all the settings of a response.")
+        copy = [f"var copy = new {name}();", "shown.toJson().forEach(copy::set);", "return copy;"]
+        members += block(f"public static {name} copyOf(Model.{name} shown)", copy)
     for field in struct.fields:
         members += javadoc(described(field) + (" Required." if field.required else ""))
         members += setter(name, field)
@@ -323,13 +376,13 @@ def emit(api: Api) -> dict[str, str]:
             "Model",
             "The API's responses. An absent list or map is empty, and an absent boolean is false. "
             "A field that is newer than its record has an accessor, but is not a component, so "
-            "{@code equals} and {@code toString} ignore it.",
-            separated(record(struct) for struct in structs if struct.received),
+            "{@code equals} ignores it. The methods of {@link JsonResponse} include it.",
+            separated(response(api, struct) for struct in structs if struct.received),
         ),
         "Requests": namespace(
             "Requests",
             "The API's request bodies. A field that is not set has the server's default.",
-            separated(request_body(struct) for struct in structs if struct.sent),
+            separated(request_body(api, struct) for struct in structs if struct.sent),
             '@SuppressWarnings("exports")',
         ),
         "ErrorCode": namespace(

@@ -103,10 +103,12 @@ def is_present(struct: Struct, field: Field) -> bool:
     return field.required or has_twin or (is_stored_value and not field.added)
 
 
-def model(struct: Struct) -> list[str]:
+def model(api: Api, struct: Struct) -> list[str]:
     lines = ["", "", f"class {struct.name}(Model):", *docstring(struct.doc, "    ")]
     if secrets := tuple(field.name for field in struct.fields if field.type.kind == "secret"):
         lines.append(f"    _secrets = {secrets!r}")
+    if beside := tuple(api.beside_config(struct)):
+        lines.append(f"    _beside_config = {beside!r}")
     for field in struct.fields:
         # `Model` merges these into `key` and `prefix`.
         if field.name not in ("key_base64", "prefix_base64"):
@@ -196,7 +198,7 @@ def import_any(code: str) -> str:
 
 def emit(api: Api) -> dict[str, str]:
     structs = api.structs.values()
-    models = "\n".join(line for it in structs if it.received for line in model(it))
+    models = "\n".join(line for it in structs if it.received for line in model(api, it))
     bodies = "\n".join(line for it in structs if it.sent for line in body(it))
     body_imports = [it for it in ("Any", "Required") if f" {it}" in bodies] + ["TypedDict"]
     calls = "\n".join(line for operation in api.operations for line in call(operation))

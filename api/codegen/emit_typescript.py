@@ -134,6 +134,11 @@ def codes(api: Api) -> list[str]:
         "export const DURATION_FIELDS: ReadonlySet<string> = new Set([",
         *wrapped(duration_fields(api)),
         "]);",
+        "",
+        "/** The settings that responses have beside `config`. */",
+        "export const BESIDE_CONFIG: readonly string[] = [",
+        *wrapped(sorted({name for it in api.structs.values() for name in api.beside_config(it)})),
+        "];",
     ]
 
 

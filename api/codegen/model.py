@@ -61,6 +61,8 @@ class Field:
     doc: str
     added: bool = False
     """It is newer than the first release of its struct, whose shape it must not change."""
+    write_only: bool = False
+    """It is a setting that responses have beside `config`, not inside."""
 
 
 @dataclass(frozen=True)
@@ -74,6 +76,8 @@ class Struct:
     """It occurs in a request body, so it needs an encoder."""
     received: bool
     """It occurs in a response, so it needs a decoder."""
+    release: str | None = None
+    """The first release that had this type."""
 
 
 @dataclass(frozen=True)
@@ -143,6 +147,11 @@ class Api:
     codes: tuple[str, ...]
     """The error codes."""
     operations: tuple[Operation, ...]
+
+    def beside_config(self, struct: Struct) -> list[str]:
+        """Returns the settings that a decoder must copy from the struct into its `config`."""
+        configs = [self.structs[it.type.name] for it in struct.fields if it.name == "config"]
+        return [it.name for config in configs for it in config.fields if it.write_only]
 
 
 def pascal(name: str) -> str:

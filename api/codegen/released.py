@@ -75,7 +75,10 @@ def keep(api: Api, released: Mapping[str, Released]) -> Api:
 
     def struct(it: Struct) -> Struct:
         old = released.get(it.name)
-        return replace(it, fields=_grown(it.name, it.fields, old.first, it.sent)) if old else it
+        if not old:
+            return it
+        fields = _grown(it.name, it.fields, old.first, it.sent)
+        return replace(it, fields=fields, release=old.release)
 
     def call(it: Operation) -> Operation:
         old = released.get(it.name)

@@ -154,7 +154,8 @@ class Schemas:
                 kind = Type("bytes") if name.endswith("_base64") else self.type(one)
             except UnsupportedError as error:
                 raise UnsupportedError(f"{struct}.{name}: {error}") from None
-            fields.append(Field(name, kind, name in required and not _nullable(one), summary(one)))
+            field = Field(name, kind, name in required and not _nullable(one), summary(one))
+            fields.append(replace(field, write_only=one.get("writeOnly", False)))
         return _required_first(fields)
 
 

@@ -6,9 +6,10 @@ import json
 import shutil
 import tempfile
 import unittest
+from dataclasses import replace
 from pathlib import Path
 
-from . import released
+from . import emit_java, released
 from .model import Api
 from .operations import load
 
@@ -35,6 +36,14 @@ class ReleasedShapes(unittest.TestCase):
         self.schemas["Counted"]["required"].append("attempts")
         last = self.keep().structs["Counted"].fields[-1]
         self.assertEqual((last.name, last.required, last.added), ("attempts", False, True))
+
+    def test_new_java_type_is_a_class_also_after_its_release(self) -> None:
+        later = replace(self.shapes.pop("Counted"), release="0.1.100")
+        for shapes in ({}, {"Counted": later}):
+            self.shapes |= shapes
+            source = emit_java.emit(self.keep())[f"{emit_java.FOLDER}/Model.java"]
+            self.assertIn("public static final class Counted ", source)
+            self.assertIn("public record Schedule(", source)
 
     def test_removed_field_is_rejected(self) -> None:
         del self.schemas["Counted"]["properties"]["previous"]

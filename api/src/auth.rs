@@ -182,6 +182,7 @@ pub struct Role {
     /// Permission rules, such as `write locks/team-a.*`.
     pub allow: Vec<String>,
     /// Resource limits for the principals that have this role.
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub limits: Limits,
     /// The current usage that counts toward `limits.bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

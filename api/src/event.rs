@@ -164,6 +164,7 @@ pub(crate) struct EventWire {
     state: Option<SessionState>,
     /// The session's progress, if it reports any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     progress: Option<Progress>,
     /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -15,6 +15,7 @@ mod decimal;
 mod event;
 mod frame;
 mod history;
+mod known_fields;
 mod kv;
 mod limits;
 pub mod name;

@@ -13,5 +13,6 @@ pub(crate) mod rate;
 pub(crate) mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod service;
+mod service_strategy;
 pub(crate) mod service_v2;
 pub(crate) mod topic;

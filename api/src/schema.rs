@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
-    ByeReason, Code, CodeV2, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfigV2,
-    SessionId, Span,
+    ByeReason, Code, CodeV2, DefaultStrategy, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry,
+    ServiceConfigV2, SessionId, Span,
 };
 
 /// The schema of a size in bytes, which a request may also give as a string such as `64MiB`.
@@ -19,6 +19,16 @@ pub(crate) fn bytes(generator: &mut SchemaGenerator) -> Schema {
     }
     let pattern = r"^\s*[0-9_.]+\s*[A-Za-z]*\s*$";
     json_schema!({ "anyOf": [number, { "type": "string", "pattern": pattern, "examples": ["64MiB"] }] })
+}
+
+/// Marks a setting that responses have beside `config`, because Rust clients up to 0.1.3 reject it inside.
+pub(crate) fn beside_config(schema: &mut Schema) {
+    let text = schema.get("description").and_then(|it| it.as_str()).unwrap_or_default();
+    let text = format!(
+        "{text}\n\nA response has this beside `config`. Coracle's client libraries copy it into `config`."
+    );
+    schema.insert("description".to_owned(), text.into());
+    schema.insert("writeOnly".to_owned(), true.into());
 }
 
 /// Implements `JsonSchema` for each row of type, schema name and schema function.
@@ -137,12 +147,17 @@ impl<I: JsonSchema> JsonSchema for Frame<I> {
             "Only in a watch of a service: true if fewer instances are healthy than `protect` requires.";
         let degraded = ("degraded", described(flag.clone(), degraded));
         let mut of_snapshot = vec![("more", flag)];
-        if I::schema_id() == Instance::schema_id() {
+        // A successor has the name of the type that it replaces, but another ID.
+        if I::schema_name() == Instance::schema_name() {
             let config = described(
                 generator.subschema_for::<ServiceConfigV2>(),
                 "The service's settings, if it has any.",
             );
-            of_snapshot.extend([degraded.clone(), ("config", config)]);
+            let strategy = described(
+                generator.subschema_for::<DefaultStrategy>(),
+                "The strategy of picks that name none, if one was set.",
+            );
+            of_snapshot.extend([degraded.clone(), ("config", config), ("strategy", strategy)]);
         }
         let frames = [
             frame(

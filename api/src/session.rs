@@ -240,6 +240,7 @@ pub struct Session {
     pub meta: BTreeMap<String, String>,
     /// The progress that the session last reported, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub progress: Option<Progress>,
     /// When the session was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -298,6 +299,7 @@ pub struct SessionBrief {
     pub meta: BTreeMap<String, String>,
     /// The progress that the session last reported, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub progress: Option<Progress>,
     /// When the session was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]

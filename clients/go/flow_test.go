@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -105,4 +106,43 @@ func TestFlowSettingsSurviveOtherChanges(t *testing.T) {
 	equal(t, reason, api.QueueWaitingForPaused)
 	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxInFlight: api.Ptr[int64](0)}))
 	equal(t, must(queue.Get(ctx)).MaxInFlight, 0)
+}
+
+func TestACopiedConfigurationKeepsItsLimits(t *testing.T) {
+	t.Parallel()
+	ctx, client := connect(t)
+	finalizer := &api.QueueFinalizerRequest{Value: api.Value{Bytes: []byte("{}\n"), ContentType: "application/json"}}
+	for name, config := range map[string]api.QueueConfigRequest{
+		"limits":  {Rate: "100/1m", MaxInFlight: api.Ptr[int64](2), Order: "fair"},
+		"zeros":   {MaxDeliveries: api.Ptr[int64](0), GroupConcurrency: api.Ptr[int64](0)},
+		"barrier": {Kind: "barrier", Barrier: &api.QueueBarrierRequest{Size: api.Ptr[int64](2), Finalizer: finalizer}},
+	} {
+		original, copied := client.Queue(t.Name()+name), client.Queue(t.Name()+name+"-copy")
+		expect(t, original.Configure(ctx, config))
+		shown := must(original.Get(ctx)).Config
+		equal(t, shown.Rate, config.Rate)
+		equal(t, shown.GroupConcurrency == 0, name == "zeros")
+		expect(t, copied.Configure(ctx, must(shown.Request())))
+		if got := must(copied.Get(ctx)).Config; !reflect.DeepEqual(got, shown) {
+			t.Errorf("%s: got %+v, want %+v", name, got, shown)
+		}
+	}
+}
+
+func TestSetFlowKeepsTheOtherSettings(t *testing.T) {
+	t.Parallel()
+	ctx, client := connect(t)
+	queue := client.Queue(t.Name())
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{MaxDeliveries: api.Ptr[int64](9)}))
+	expect(t, queue.SetFlow(ctx, api.QueueFlow{Rate: "5/1s"}))
+	config := must(queue.Get(ctx)).Config
+	equal(t, config.MaxDeliveries, 9)
+	equal(t, config.Rate, "5/1s")
+}
+
+func TestTheConfigurationOfAServiceHasItsStrategy(t *testing.T) {
+	t.Parallel()
+	ctx, client := connect(t)
+	service := must(client.API().ServicesPut(ctx, t.Name(), &api.ServiceConfigRequest{Strategy: "random"}, nil))
+	equal(t, service.Config.Strategy, "random")
 }

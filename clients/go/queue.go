@@ -94,9 +94,14 @@ func (q *Queue) Ack(ctx context.Context, receipt string) error {
 }
 
 // Configure replaces the settings. Those that are not set return to their defaults, except for flow control: Order,
-// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. [Queue.Get] returns those beside Config.
+// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. To copy a queue, use [api.QueueConfig.Request].
 func (q *Queue) Configure(ctx context.Context, config api.QueueConfigRequest) error {
 	return q.client.do(ctx, q.write("PUT", "").JSON(config))
+}
+
+// SetFlow changes the settings of flow control that are set, and keeps all other settings.
+func (q *Queue) SetFlow(ctx context.Context, flow api.QueueFlow) error {
+	return q.client.do(ctx, q.write("POST", "/flow").JSON(flow))
 }
 
 // Get returns the queue's settings and message counts.

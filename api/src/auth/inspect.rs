@@ -68,6 +68,7 @@ pub struct RoleV2 {
     /// Permission rules, such as `write locks/team-a.*`.
     pub allow: Vec<String>,
     /// Resource limits for the principals that have this role.
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub limits: Limits,
     /// Maximum bytes per second that all principals of this role together may write. Absent if there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Barrier, QueueBackoff, QueueConfig, QueueKind};
+use super::{Barrier, QueueBackoff, QueueConfig, QueueKind, QueueV2};
 use crate::{Limit, Overflow, Rate, Span};
 
 /// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except
 /// those of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
-/// their values, require feature level 8, and are beside `config` in responses.
+/// their values, and require feature level 8.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueConfig"))]
 #[serde(deny_unknown_fields, default)]
@@ -49,22 +49,28 @@ pub struct QueueConfigV2 {
     pub barrier: Option<Barrier>,
     /// The order among message groups. The default is `arrival`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub order: Option<QueueOrder>,
     /// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub group_concurrency: Option<u32>,
     /// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub max_in_flight: Option<u32>,
     /// The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub rate: Option<Limit<Rate>>,
     /// How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub burst: Option<u64>,
     /// How long a `dedup_id` lasts. The default is `window`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     pub dedup: Option<QueueDedup>,
 }
 
@@ -113,6 +119,25 @@ impl QueueConfigV2 {
             burst: self.burst,
             dedup: self.dedup,
         } = flow;
+    }
+}
+
+impl QueueV2 {
+    /// Returns the configuration that makes a new queue like this one. Unlike `config`, it includes flow control. That
+    /// is absent where it has its default, so that an older server accepts it.
+    #[must_use]
+    pub fn full_config(&self) -> QueueConfigV2 {
+        let Self { order, group_concurrency, max_in_flight, rate, burst, dedup, .. } = *self;
+        let mut config = QueueConfigV2::from(self.config.clone());
+        config.set_flow(QueueFlow {
+            order,
+            group_concurrency,
+            max_in_flight,
+            rate: rate.map(Limit::At),
+            burst,
+            dedup,
+        });
+        config
     }
 }
 

@@ -12,6 +12,7 @@ pub struct Queue {
     /// The queue's name.
     pub name: String,
     /// The effective configuration, including defaults.
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: QueueConfig,
     /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
     pub configured: bool,
@@ -71,8 +72,15 @@ pub struct Queue {
 pub struct QueueV2 {
     /// The queue's name.
     pub name: String,
-    /// The effective configuration, including defaults.
-    #[cfg_attr(feature = "schema", schemars(with = "super::QueueConfigV2"))]
+    /// The effective configuration, including defaults, but without flow control. To copy it, use [`Self::full_config`].
+    #[cfg_attr(
+        feature = "schema",
+        schemars(
+            with = "super::QueueConfigV2",
+            description = "The effective configuration, including defaults."
+        )
+    )]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: QueueConfig,
     /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
     pub configured: bool,

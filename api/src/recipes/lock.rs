@@ -233,6 +233,7 @@ pub struct Lock {
     pub waiting: Option<u64>,
     /// The lock's configuration, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: Option<LockConfig>,
     /// If present, the lock is not granted to any client before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -135,6 +135,7 @@ pub struct Schedule {
     /// The schedule's name.
     pub name: String,
     /// The effective configuration, including defaults.
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: ScheduleConfig,
     /// Whether the schedule is paused.
     pub paused: bool,

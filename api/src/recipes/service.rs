@@ -292,6 +292,7 @@ pub struct Service {
     pub permanent: Option<u64>,
     /// The service's configuration, if one was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: Option<ServiceConfig>,
 }
 
@@ -303,6 +304,7 @@ pub struct ServiceInstances {
     pub name: String,
     /// The service's configuration, if one was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: Option<ServiceConfig>,
     /// The number of healthy instances among those that match the other filters.
     pub healthy: u64,

@@ -164,7 +164,7 @@ impl InstanceV2 {
 }
 
 /// Response of `GET /v1/services/{service}`: the instances of a service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceInstances"))]
 #[non_exhaustive]
 pub struct ServiceInstancesV2 {
@@ -261,13 +261,14 @@ pub struct ServiceConfigV2 {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eject_for: Option<Span>,
     /// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-    /// removes. Responses have it beside `config`, not inside. Requires feature level 8.
+    /// removes. Requires feature level 8.
+    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<DefaultStrategy>,
 }
 
 /// A summary of a service, as returned in a list of services.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Service"))]
 #[non_exhaustive]
 pub struct ServiceV2 {

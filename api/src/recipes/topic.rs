@@ -59,6 +59,7 @@ pub struct Topic {
     pub subscriptions: u64,
     /// The effective retention limits. Absent for a pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub config: Option<TopicConfig>,
     /// Whether the limits were set explicitly rather than being the defaults.
     pub configured: bool,

@@ -1,5 +1,6 @@
 //! Golden JSON for every body. It pins the wire format, which released clients depend on.
 
+mod configurations;
 mod flow_control;
 mod frames;
 mod schedules;

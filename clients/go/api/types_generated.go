@@ -2348,6 +2348,21 @@ type Queue struct {
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
 
+// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
+func (x *Queue) UnmarshalJSON(data []byte) error {
+	type plain Queue
+	err := json.Unmarshal(data, (*plain)(x))
+	x.Config.Burst = x.Burst
+	x.Config.Dedup = x.Dedup
+	if x.GroupConcurrency != nil {
+		x.Config.GroupConcurrency = *x.GroupConcurrency
+	}
+	x.Config.MaxInFlight = x.MaxInFlight
+	x.Config.Order = x.Order
+	x.Config.Rate = x.Rate
+	return err
+}
+
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
 // factor^(n-1), capped at max.
 type QueueBackoff struct {
@@ -2428,7 +2443,7 @@ type QueueBarrierRequest struct {
 
 // QueueConfig: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
 // defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
-// Those keep their values, require feature level 8, and are beside config in responses.
+// Those keep their values, and require feature level 8.
 type QueueConfig struct {
 	// The delivery order. The default is fifo.
 	Kind QueueKind `json:"kind"`
@@ -2472,7 +2487,7 @@ type QueueConfig struct {
 
 // QueueConfigRequest: A queue's configuration, and the body of PUT /v1/queues/{name}. Absent fields take their
 // defaults, except those of flow control: order, group_concurrency, max_in_flight, rate with burst, and dedup.
-// Those keep their values, require feature level 8, and are beside config in responses.
+// Those keep their values, and require feature level 8.
 type QueueConfigRequest struct {
 	// The release condition and delivery mode. Only for a queue of kind barrier.
 	Barrier *QueueBarrierRequest `json:"barrier,omitzero"`
@@ -3361,6 +3376,17 @@ type Service struct {
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
+// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
+func (x *Service) UnmarshalJSON(data []byte) error {
+	type plain Service
+	err := json.Unmarshal(data, (*plain)(x))
+	if x.Config == nil {
+		return err
+	}
+	x.Config.Strategy = x.Strategy
+	return err
+}
+
 // ServiceConfig: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields take their
 // defaults, except strategy.
 type ServiceConfig struct {
@@ -3377,7 +3403,7 @@ type ServiceConfig struct {
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart Duration `json:"slow_start,omitzero"`
 	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-	// removes. Responses have it beside config, not inside. Requires feature level 8.
+	// removes. Requires feature level 8.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
@@ -3397,7 +3423,7 @@ type ServiceConfigRequest struct {
 	// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
 	SlowStart *Duration `json:"slow_start,omitzero"`
 	// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-	// removes. Responses have it beside config, not inside. Requires feature level 8.
+	// removes. Requires feature level 8.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
@@ -3423,6 +3449,17 @@ type ServiceInstances struct {
 	DNSName string `json:"dns_name,omitzero"`
 	// The strategy of picks that name none, if one was set.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
+func (x *ServiceInstances) UnmarshalJSON(data []byte) error {
+	type plain ServiceInstances
+	err := json.Unmarshal(data, (*plain)(x))
+	if x.Config == nil {
+		return err
+	}
+	x.Config.Strategy = x.Strategy
+	return err
 }
 
 // ServicePage: One page of a list, at one revision.

@@ -105,3 +105,23 @@ def test_flow_settings_survive_other_changes(coracle):
         assert queue.show().waiting_for == "max_in_flight"
     lifted = queue.configure(max_in_flight=0, rate="unlimited")
     assert (lifted.order, lifted.max_in_flight, lifted.rate) == ("fair", None, None)
+
+
+def test_a_copied_configuration_keeps_its_limits(coracle):
+    queue = coracle.queue("original")
+    queue.configure(max_deliveries=9, max_in_flight=2, group_concurrency=0)
+    assert queue.show().config.max_in_flight == 2
+    config = queue.set_flow(rate="100/1m").config
+    assert (config.max_deliveries, config.rate, config.group_concurrency) == (9, "100/1m", 0)
+    copy = coracle.queue("copy").configure(**config.raw)
+    assert (copy.config, copy.rate) == (config, "100/1m")
+
+
+def test_a_copied_barrier_queue_keeps_its_finalizer(coracle):
+    barrier = {"size": 2, "finalizer": {"value": cc.Value(b"{}\n", "application/json")}}
+    config = coracle.queue("original").configure(kind="barrier", barrier=barrier).config
+    assert coracle.queue("copy").configure(**config.raw).config == config
+
+
+def test_the_configuration_of_a_service_has_its_strategy(coracle):
+    assert coracle.api.services_put("web", {"strategy": "random"}).config.strategy == "random"

@@ -116,7 +116,16 @@ impl Auth {
 
     /// Returns whether authentication is enabled.
     pub async fn status(&self) -> Result<Status, Error> {
-        self.client.request_json(ApiCall::get("/v1/auth/status")).await
+        self.request_status(ApiCall::get("/v1/auth/status")).await
+    }
+
+    async fn request_status(&self, call: ApiCall) -> Result<Status, Error> {
+        /// [`Status`] is also a request, so it rejects the fields of a newer server.
+        #[derive(serde::Deserialize)]
+        struct Response {
+            closed: bool,
+        }
+        self.client.request_json(call).await.map(|Response { closed }| Status { closed })
     }
 
     /// Exchanges a password for a token, for example to pass to another program. A client configured with
@@ -154,9 +163,7 @@ impl Auth {
     /// Enables (`true`) or disables (`false`) authentication. Enabling it requires an existing administrator.
     #[doc(alias("enable authentication", "disable authentication"))]
     pub async fn set_closed(&self, closed: bool) -> Result<Status, Error> {
-        self.client
-            .request_json(ApiCall::write(Method::PUT, "/v1/auth/status").json(&Status { closed })?)
-            .await
+        self.request_status(ApiCall::write(Method::PUT, "/v1/auth/status").json(&Status { closed })?).await
     }
 
     /// Superseded by [`Self::roles_v2`].

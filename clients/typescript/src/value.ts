@@ -4,6 +4,7 @@ import { platform } from '#platform';
 import { invalid, isBytes, text } from './arguments.js';
 import { InvalidError, ProtocolError, messageOf } from './errors.js';
 import type { Effect } from './errors.js';
+import { BESIDE_CONFIG } from './generated/codes.js';
 
 /** A string is stored as UTF-8 text, and bytes as they are. For JSON, use {@link Value.json}. */
 export type ValueInput = string | Uint8Array | Value;
@@ -96,7 +97,19 @@ export function valueFields(input: ValueInput): { value_base64: string; content_
 /** The fields whose keys are chosen by users, and must not be taken for fields of the API. */
 export const USER_MAPS: ReadonlySet<string> = new Set(['headers', 'meta', 'ports', 'labels']);
 
-/** Replaces each stored value in a parsed response with a {@link Value}, and gives each binary key a `key`. */
+/** Copies the settings that a response has beside its `config` into it. */
+function completeConfig(fields: Record<string, unknown>): void {
+  const { config } = fields;
+  if (typeof config !== 'object' || config === null) return;
+  for (const name of BESIDE_CONFIG) {
+    if (name in fields) (config as Record<string, unknown>)[name] ??= fields[name];
+  }
+}
+
+/**
+ * Replaces each stored value in a parsed response with a {@link Value}, gives each binary key a `key`, and completes
+ * each `config`.
+ */
 export function decodeValues(node: unknown, effect: Effect): void {
   if (typeof node !== 'object' || node === null) return;
   if (Array.isArray(node)) {
@@ -107,6 +120,7 @@ export function decodeValues(node: unknown, effect: Effect): void {
   for (const name in fields) {
     if (name !== 'value' && !USER_MAPS.has(name)) decodeValues(fields[name], effect);
   }
+  completeConfig(fields);
   const { key_base64: key, content_type: type } = fields;
   if (typeof key === 'string') fields['key'] = escapeKey(platform.fromBase64(key));
   // The value of a service's event is an object that the server made, not a stored value.

@@ -75,3 +75,23 @@ test('flow settings survive other changes', async (t) => {
   const lifted = await queue.configure({ max_in_flight: 0, rate: 'unlimited' });
   assert.deepEqual([lifted.order, lifted.max_in_flight, lifted.rate], ['fair', undefined, undefined]);
 });
+
+test('a copied configuration keeps its limits', async (t) => {
+  const client = connect(t);
+  const queue = client.queue('original');
+  const first = await queue.configure({ max_deliveries: 9, max_in_flight: 2, group_concurrency: 0 });
+  assert.equal(first.config.max_in_flight, 2);
+  const { config } = await queue.setFlow({ rate: '100/1m' });
+  assert.deepEqual([config.max_deliveries, config.rate, config.group_concurrency], [9, '100/1m', 0]);
+  assert.deepEqual((await client.queue('copy').configure(config)).config, config);
+});
+
+test('a copied barrier queue keeps its finalizer', async (t) => {
+  const [client, barrier] = [connect(t), { size: 2, finalizer: { value: Value.json({ a: 1 }) } }];
+  const { config } = await client.queue('gather').configure({ kind: 'barrier', barrier });
+  assert.deepEqual((await client.queue('gather-copy').configure(config)).config, config);
+});
+
+test('the configuration of a service has its strategy', async (t) => {
+  assert.equal((await connect(t).service('picky').configure({ strategy: 'random' })).config.strategy, 'random');
+});

@@ -21,8 +21,9 @@ class Model:
     """An object from a response. Fields that this version does not know are in `raw`."""
 
     _secrets: ClassVar[tuple[str, ...]] = ()
+    _beside_config: ClassVar[tuple[str, ...]] = ()
     raw: Mapping[str, Any]
-    """The JSON object as the server sent it."""
+    """The JSON object as the server sent it. A `config` also has the settings sent beside it."""
 
     @classmethod
     def decode(cls, document: Any) -> Self:
@@ -32,6 +33,9 @@ class Model:
         self = cls()
         fields = self.__dict__
         fields["raw"] = document
+        if cls._beside_config and isinstance(config := document.get("config"), dict):
+            beside = {name: document[name] for name in cls._beside_config if name in document}
+            document = document | {"config": beside | config}
         for name, wire_name, decoder, optional in _PLANS.get(cls) or _PLANS.setdefault(
             cls, _plan(cls)
         ):
@@ -69,7 +73,7 @@ _PLANS: dict[type[Model], _Plan] = {}
 def _plan(model: type[Model]) -> _Plan:
     plan = []
     for name, hint in get_type_hints(model).items():
-        if name not in ("raw", "_secrets"):
+        if name not in ("raw", "_secrets", "_beside_config"):
             optional = isinstance(hint, UnionType) and NoneType in get_args(hint)
             decoder = _decoder(get_args(hint)[0] if optional else hint)
             plan.append((name, name.removesuffix("_"), decoder, optional or hint is Any))

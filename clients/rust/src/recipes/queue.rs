@@ -133,7 +133,7 @@ impl Queue {
     }
 
     /// Like [`Self::configure_v2`], with the settings of flow control. Those that are `None` keep their values, and the
-    /// others require feature level 8.
+    /// others require feature level 8. To copy another queue, pass its [`QueueV2::full_config`].
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &QueueConfigV2) -> Result<QueueV2, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await

@@ -28,3 +28,8 @@ export const DURATION_FIELDS: ReadonlySet<string> = new Set([
   'keep_deleted', 'lock_delay', 'max_age', 'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention', 'retry.max',
   'retry.min', 'slow_start', 'stall_after', 'timeout', 'ttl', 'visibility', 'wait',
 ]);
+
+/** The settings that responses have beside `config`. */
+export const BESIDE_CONFIG: readonly string[] = [
+  'burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate', 'strategy',
+];

@@ -1994,7 +1994,7 @@ export interface QueueBarrierRequest {
 /**
  * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
  * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
- * their values, require feature level 8, and are beside `config` in responses.
+ * their values, and require feature level 8.
  */
 export interface QueueConfig {
   /** The delivery order. The default is `fifo`. */
@@ -2044,7 +2044,7 @@ export interface QueueConfig {
 /**
  * A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except those
  * of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
- * their values, require feature level 8, and are beside `config` in responses.
+ * their values, and require feature level 8.
  */
 export interface QueueConfigRequest {
   /** The release condition and delivery mode. Only for a queue of kind `barrier`. */
@@ -2885,7 +2885,7 @@ export interface ServiceConfig {
   slow_start?: string;
   /**
    * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-   * removes. Responses have it beside `config`, not inside. Requires feature level 8.
+   * removes. Requires feature level 8.
    */
   strategy?: Open<DefaultStrategy>;
 }
@@ -2913,7 +2913,7 @@ export interface ServiceConfigRequest {
   slow_start?: Duration | undefined;
   /**
    * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
-   * removes. Responses have it beside `config`, not inside. Requires feature level 8.
+   * removes. Requires feature level 8.
    */
   strategy?: DefaultStrategy | undefined;
 }

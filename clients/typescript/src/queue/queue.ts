@@ -220,15 +220,20 @@ export class Queue {
 
   /**
    * Replaces the settings. Those that are omitted return to their defaults, except for flow control: `order`,
-   * `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. The result has those beside `config`.
+   * `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. It accepts another queue's `config`.
    */
-  async configure(settings: api.QueueConfigRequest, options: WriteOptions = {}): Promise<api.Queue> {
+  async configure(settings: api.QueueConfigRequest | api.QueueConfig, options: WriteOptions = {}): Promise<api.Queue> {
     const queue = await this.#core.write<api.Queue>(
       { method: 'PUT', target: this.#path, ...jsonBody(settings) },
       options,
     );
     this.#inbox.forgetSettings();
     return queue;
+  }
+
+  /** Changes the given settings of flow control, and keeps all other settings. */
+  async setFlow(flow: api.QueueFlow, options: WriteOptions = {}): Promise<api.Queue> {
+    return this.#core.write({ method: 'POST', target: `${this.#path}/flow`, ...jsonBody(flow) }, options);
   }
 
   /** Moves dead letters back to their original queues, or to the queue `to`. */

@@ -5,8 +5,8 @@ use coracle_app::DeadlockEdge;
 use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
-use coracle_recipes::service::Settings;
 use coracle_recipes::service::Status;
+use coracle_recipes::service::{Settings, Strategy};
 use coracle_store::{Cause, Millis, Revision, Session, SessionId};
 
 /// # Panics
@@ -101,6 +101,17 @@ pub fn blocker(by: &Blocker) -> api::Blocker {
 /// Converts one edge of a deadlock cycle.
 pub fn waits_for(step: &DeadlockEdge) -> api::WaitsFor {
     api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
+}
+
+pub const DEFAULT_STRATEGIES: [(api::DefaultStrategy, Strategy); 3] = [
+    (api::DefaultStrategy::RoundRobin, Strategy::RoundRobin),
+    (api::DefaultStrategy::Random, Strategy::Random),
+    (api::DefaultStrategy::Weighted, Strategy::Weighted),
+];
+
+/// Converts the setting that goes beside [`service_config`].
+pub fn service_strategy(settings: &Settings) -> Option<api::DefaultStrategy> {
+    DEFAULT_STRATEGIES.iter().find(|(_, it)| Some(*it) == settings.strategy).map(|(it, _)| *it)
 }
 
 /// Converts a service's settings without the strategy, because released clients reject unknown settings.

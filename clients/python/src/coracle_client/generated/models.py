@@ -916,6 +916,7 @@ class Put(Model):
 
 class Queue(Model):
     """Response of `GET /v1/queues/{name}`: the current state of a queue."""
+    _beside_config = ('burst', 'dedup', 'group_concurrency', 'max_in_flight', 'order', 'rate')
     blocked: int
     bytes: int
     config: QueueConfig
@@ -1347,6 +1348,7 @@ class ServerVersion(Model):
 
 class Service(Model):
     """A summary of a service, as returned in a list of services."""
+    _beside_config = ('strategy',)
     ejected: int
     healthy: int
     instances: int
@@ -1368,6 +1370,7 @@ class ServiceConfig(Model):
 
 class ServiceInstances(Model):
     """Response of `GET /v1/services/{service}`: the instances of a service."""
+    _beside_config = ('strategy',)
     degraded: bool
     healthy: int
     items: list[Instance]

@@ -110,10 +110,15 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """Replaces the queue's settings. Omitted settings return to their defaults.
 
         Those of flow control keep their values: `order`, `group_concurrency`, `max_in_flight`,
-        `rate` with `burst`, and `dedup`. The result has them beside `config`.
+        `rate` with `burst`, and `dedup`. To copy a queue, pass `**other.show().config.raw`.
         """
         self._source.forget_settings()
         request = write("PUT", self._path).with_json(settings)
+        return (await self._core.send(request)).decode(models.Queue)
+
+    async def set_flow(self, **flow: Unpack[bodies.QueueFlow]) -> models.Queue:
+        """Changes the given settings of flow control, and keeps all other settings."""
+        request = write("POST", f"{self._path}/flow").with_json(flow)
         return (await self._core.send(request)).decode(models.Queue)
 
     async def messages(
@@ -235,6 +240,7 @@ class Queue(Consumer, Resource[models.Queue]):
     receive_broadcast = blocking(AsyncQueue.receive_broadcast)
     ack = blocking(AsyncQueue.ack)
     configure = blocking(AsyncQueue.configure)
+    set_flow = blocking(AsyncQueue.set_flow)
     messages = blocking(AsyncQueue.messages)
     message = blocking(AsyncQueue.message)
     delete_message = blocking(AsyncQueue.delete_message)

@@ -4,12 +4,11 @@ use coracle_api::{self as api, Ratio};
 use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
-    Instance, InstanceCounts, InstanceDescription, Liveness, Settings, changes_settings, instance_change,
+    Instance, InstanceCounts, InstanceDescription, Liveness, changes_settings, instance_change,
 };
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
 
-use super::parse::DEFAULT_STRATEGIES;
 use crate::response::{frame, json, wire};
 
 const PERMANENT_WARNING: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies; to have it \
@@ -23,12 +22,8 @@ pub fn service(name: &str, service: ServiceOverview) -> api::ServiceV2 {
     (body.instances, body.healthy, body.ejected) = (instances, up - ejected, ejected);
     body.permanent = permanent.filter(|count| *count > 0);
     body.config = settings.as_ref().map(wire::service_config);
-    body.strategy = settings.as_ref().and_then(strategy);
+    body.strategy = settings.as_ref().and_then(wire::service_strategy);
     body
-}
-
-fn strategy(settings: &Settings) -> Option<api::DefaultStrategy> {
-    DEFAULT_STRATEGIES.iter().find(|(_, it)| Some(*it) == settings.strategy).map(|(it, _)| *it)
 }
 
 /// [`api::ServiceInstancesV2`], with items that are built while they are serialized.
@@ -59,7 +54,7 @@ pub fn instances(
         name,
         dns_name,
         config: found.settings.as_ref().map(wire::service_config),
-        strategy: found.settings.as_ref().and_then(strategy),
+        strategy: found.settings.as_ref().and_then(wire::service_strategy),
         healthy: found.healthy as u64,
         degraded: found.degraded,
         items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),

@@ -2,12 +2,13 @@
 
 use coracle_api::{self as api, Ratio, Span};
 use coracle_recipes::service::{
-    Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status, Strategy,
+    Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status,
 };
 use coracle_store::{Millis, limits};
 
 use crate::request::call::{HttpCall, check_name};
 use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
+use crate::response::wire::DEFAULT_STRATEGIES;
 
 /// The default weight of an instance.
 const WEIGHT: u16 = 100;
@@ -87,12 +88,6 @@ pub fn note(note: Option<&str>, invalid: fn(&'static str) -> HttpError) -> Handl
     }
     Ok(Some(note.into()))
 }
-
-pub const DEFAULT_STRATEGIES: [(api::DefaultStrategy, Strategy); 3] = [
-    (api::DefaultStrategy::RoundRobin, Strategy::RoundRobin),
-    (api::DefaultStrategy::Random, Strategy::Random),
-    (api::DefaultStrategy::Weighted, Strategy::Weighted),
-];
 
 pub fn settings(config: &api::ServiceConfigV2, default: &Settings) -> HandlerResult<Settings> {
     let most = Span::from_millis_saturating(MAX_DURATION_MS);

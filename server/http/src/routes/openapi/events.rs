@@ -15,7 +15,7 @@ const FAMILIES: &[(&str, &str, &str)] = &[
         "services",
         "registered updated draining ejected restored lost expired deregistered attached detached configured reset",
         "in a watch of a service, the instance's new state as an `Instance`. An instance's event without a value \
-         means that it is gone or no longer matches the filter. `configured` has the new `ServiceConfig`",
+         means that it is gone or no longer matches the filter. `configured` has the new `ServiceConfig`, without `strategy`",
     ),
     (
         "locks",

@@ -1,6 +1,6 @@
 //! The `queue config` command, which shows or replaces a queue's configuration, or changes only its flow control.
 
-use coracle_client::api::queue::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder, QueueV2};
+use coracle_client::api::queue::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder};
 use coracle_client::api::{Limit, Rate};
 
 use crate::support::connection::Connection;
@@ -96,23 +96,10 @@ pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), F
             queue.set_config(&config).await?
         }
         None if args.flow == FlowArgs::default() => {
-            let config = full_config(&queue.show_v2().await?);
+            let config = queue.show_v2().await?.full_config();
             return connection.output().item(&config, &[("config", serde_json::to_string(&config)?)]);
         }
         None => queue.set_flow(&args.flow.over(QueueFlow::default())).await?,
     };
-    connection.output().item(&configured, &[("config", serde_json::to_string(&full_config(&configured))?)])
-}
-
-/// Returns the configuration that makes a new queue like this one. Flow control is absent where it has its default, so
-/// that an older server accepts it.
-fn full_config(queue: &QueueV2) -> QueueConfigV2 {
-    let mut config = QueueConfigV2::from(queue.config.clone());
-    config.order = queue.order;
-    config.group_concurrency = queue.group_concurrency;
-    config.max_in_flight = queue.max_in_flight;
-    config.rate = queue.rate.map(Limit::At);
-    config.burst = queue.burst;
-    config.dedup = queue.dedup;
-    config
+    connection.output().item(&configured, &[("config", serde_json::to_string(&configured.full_config())?)])
 }

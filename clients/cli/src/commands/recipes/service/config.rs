@@ -57,23 +57,13 @@ pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Resu
     let changed = match (config == ServiceConfigV2::default(), args.reset) {
         (true, true) => return show(connection, &service.reset().await?, None),
         (true, false) => {
-            let current = service.show_v2().await?;
-            let config = with_strategy(current.config, current.strategy);
+            let config = service.show_v2().await?.config;
             return show(connection, &config.clone().unwrap_or_default(), config);
         }
         (false, true) => service.configure_v2(&config).await?,
         (false, false) => service.amend_v2(&config).await?,
     };
-    show(connection, &changed, with_strategy(changed.config.clone(), changed.strategy))
-}
-
-fn with_strategy(
-    config: Option<ServiceConfigV2>,
-    strategy: Option<DefaultStrategy>,
-) -> Option<ServiceConfigV2> {
-    let mut config = config?;
-    config.strategy = strategy;
-    Some(config)
+    show(connection, &changed, changed.config.clone())
 }
 
 fn show(

@@ -282,6 +282,10 @@ impl WatchFeed {
                 if let Some(settings) = service.settings() {
                     json::field(body, "config");
                     json::to_json(body, &wire::service_config(&settings));
+                    if let Some(strategy) = wire::service_strategy(&settings) {
+                        json::field(body, "strategy");
+                        json::to_json(body, &strategy);
+                    }
                 }
             }
             json::field(body, "items");

@@ -77,11 +77,16 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
 
     /**
      * Replaces the settings. Those that are not set return to their defaults, except for flow control: {@code order},
-     * {@code groupConcurrency}, {@code maxInFlight}, {@code rate} with {@code burst}, and {@code dedup}. The result has
-     * those beside {@code config}.
+     * {@code groupConcurrency}, {@code maxInFlight}, {@code rate} with {@code burst}, and {@code dedup}. To copy a
+     * queue, use {@link Requests.QueueConfig#copyOf}.
      */
     public Model.Queue configure(Requests.QueueConfig config) {
         return await(() -> async().configure(config));
+    }
+
+    /** Changes the settings of flow control that are set, and keeps all other settings. */
+    public Model.Queue setFlow(Requests.QueueFlow flow) {
+        return await(() -> async().setFlow(flow));
     }
 
     /** Returns the settings and the message counts, or nothing if the queue does not exist. */
@@ -251,6 +256,10 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
 
         public CompletableFuture<Model.Queue> configure(Requests.QueueConfig config) {
             return context.call(Call.put(path).json(config), Model.Queue::fromJson);
+        }
+
+        public CompletableFuture<Model.Queue> setFlow(Requests.QueueFlow flow) {
+            return context.call(Call.post(path + "/flow").json(flow), Model.Queue::fromJson);
         }
 
         public CompletableFuture<Optional<Model.Queue>> show() {

@@ -3,6 +3,7 @@ package coracle.client;
 import static coracle.client.Conditions.LONG;
 import static coracle.client.Conditions.eventually;
 import static coracle.client.Conditions.result;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -10,7 +11,9 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.errors.InvalidException;
+import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
+import coracle.client.internal.json.Json;
 import coracle.client.testing.CoracleExtension;
 import java.time.Duration;
 import java.time.Instant;
@@ -22,6 +25,50 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /** Covers rate limits, schedules and the flow control of queues. */
 @ExtendWith(CoracleExtension.class)
 class FlowTest {
+    @Test
+    void aCopiedConfigurationKeepsItsLimits(Coracle coracle) {
+        var queue = coracle.queue("original");
+        queue.configure(new Requests.QueueConfig().maxDeliveries(9).groupConcurrency(0));
+        var config = queue.setFlow(new Requests.QueueFlow().rate("100/1m")).config();
+        assertEquals(
+                List.of(9L, 0L, "100/1m"), List.of(config.maxDeliveries(), config.groupConcurrency(), config.rate()));
+        assertTrue(config.contentEquals(coracle.queue("copy")
+                .configure(Requests.QueueConfig.copyOf(config))
+                .config()));
+    }
+
+    @Test
+    void aCopiedBarrierQueueKeepsItsFinalizer(Coracle coracle) {
+        var finalizer = new Requests.QueueFinalizer().value(Value.of("{}\n".getBytes(UTF_8), Value.JSON));
+        var barrier = new Requests.QueueBarrier().size(2).finalizer(finalizer);
+        var config = coracle.queue("gather")
+                .configure(new Requests.QueueConfig().kind("barrier").barrier(barrier))
+                .config();
+        assertEquals(
+                config,
+                coracle.queue("gather-copy")
+                        .configure(Requests.QueueConfig.copyOf(config))
+                        .config());
+    }
+
+    @Test
+    void addedFieldsArePrintedComparedAndSerialized(Coracle coracle) {
+        var fast = coracle.queue("printed").configure(new Requests.QueueConfig().rate("100/1m"));
+        var slow = coracle.queue("printed").configure(new Requests.QueueConfig().rate("1/1h"));
+        assertTrue(fast.toString().contains("rate=100/1m"));
+        assertFalse(fast.contentEquals(slow));
+        var parsed = Model.Queue.fromJson(
+                Json.parseObject(fast.toJsonString().getBytes(UTF_8)).orElseThrow());
+        assertEquals(fast.toString(), parsed.toString());
+        assertTrue(fast.contentEquals(parsed));
+    }
+
+    @Test
+    void theConfigurationOfAServiceHasItsStrategy(Coracle coracle) {
+        var service = coracle.api().servicesPut("picky", new Requests.ServiceConfig().strategy("random"));
+        assertEquals("random", service.config().strategy());
+    }
+
     @Test
     void aDeniedTakeIsAResult(Coracle coracle) {
         var limit = coracle.rate("denied", "1/1h", 3);

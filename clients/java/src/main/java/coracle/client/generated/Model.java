@@ -2,9 +2,11 @@
 
 package coracle.client.generated;
 
+import coracle.client.JsonResponse;
 import coracle.client.Value;
 import coracle.client.internal.json.AddedField;
 import coracle.client.internal.json.Fields;
+import coracle.client.internal.json.Trees;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -13,8 +15,8 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * The API's responses. An absent list or map is empty, and an absent boolean is false. A field that is
- * newer than its record has an accessor, but is not a component, so {@code equals} and {@code toString}
- * ignore it.
+ * newer than its record has an accessor, but is not a component, so {@code equals} ignores it. The methods
+ * of {@link JsonResponse} include it.
  */
 public final class Model {
     private Model() {}
@@ -30,7 +32,7 @@ public final class Model {
      * @param position The position in the wait queue. Position 1 is next.
      */
     public record AcquiredManyOrWaiting(String session, Duration validFor, List<Blocker> blockers,
-            @Nullable Instant closedUntil, List<AcquiredOne> items, @Nullable Long position) {
+            @Nullable Instant closedUntil, List<AcquiredOne> items, @Nullable Long position) implements JsonResponse {
         public static AcquiredManyOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AcquiredManyOrWaiting(in.required("session", Fields.STRING),
@@ -38,6 +40,12 @@ public final class Model {
                     in.list("blockers", Fields.struct(Blocker::fromJson)),
                     in.optional("closed_until", Fields.INSTANT),
                     in.list("items", Fields.struct(AcquiredOne::fromJson)), in.optional("position", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("session", session(), "valid_for", validFor(),
+                    "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(),
+                    "items", Trees.unlessEmpty(items()), "position", position());
         }
     }
 
@@ -48,11 +56,15 @@ public final class Model {
      * @param name The lock's name.
      * @param token The fencing token. It is greater than those of all earlier grants.
      */
-    public record AcquiredOne(String mode, String name, long token) {
+    public record AcquiredOne(String mode, String name, long token) implements JsonResponse {
         public static AcquiredOne fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AcquiredOne(in.required("mode", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("mode", mode(), "name", name(), "token", token());
         }
     }
 
@@ -72,7 +84,7 @@ public final class Model {
      */
     public record AcquiredOrWaiting(String session, Duration validFor, List<Blocker> blockers,
             @Nullable Instant closedUntil, @Nullable Long count, @Nullable String mode,
-            @Nullable Long ordinal, @Nullable Long position, @Nullable Long token) {
+            @Nullable Long ordinal, @Nullable Long position, @Nullable Long token) implements JsonResponse {
         public static AcquiredOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AcquiredOrWaiting(in.required("session", Fields.STRING),
@@ -81,6 +93,12 @@ public final class Model {
                     in.optional("closed_until", Fields.INSTANT), in.optional("count", Fields.LONG),
                     in.optional("mode", Fields.STRING), in.optional("ordinal", Fields.LONG),
                     in.optional("position", Fields.LONG), in.optional("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("session", session(), "valid_for", validFor(),
+                    "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(), "count", count(),
+                    "mode", mode(), "ordinal", ordinal(), "position", position(), "token", token());
         }
     }
 
@@ -95,13 +113,18 @@ public final class Model {
      * @param writes Log entries per second. This includes the writes through all nodes.
      */
     public record ActivitySample(double errors, long keys, double requests, long sessions, Instant time,
-            long usedBytes, double writes) {
+            long usedBytes, double writes) implements JsonResponse {
         public static ActivitySample fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ActivitySample(in.required("errors", Fields.DOUBLE), in.required("keys", Fields.LONG),
                     in.required("requests", Fields.DOUBLE), in.required("sessions", Fields.LONG),
                     in.required("time", Fields.INSTANT), in.required("used_bytes", Fields.LONG),
                     in.required("writes", Fields.DOUBLE));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("errors", errors(), "keys", keys(), "requests", requests(),
+                    "sessions", sessions(), "time", time(), "used_bytes", usedBytes(), "writes", writes());
         }
     }
 
@@ -114,11 +137,15 @@ public final class Model {
      * <code>joined</code> or <code>delivered</code>.
      * @param item The part of the object, if any: the ID of a service instance, group member or message.
      */
-    public record Attached(String family, String name, String state, @Nullable String item) {
+    public record Attached(String family, String name, String state, @Nullable String item) implements JsonResponse {
         public static Attached fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Attached(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("state", Fields.STRING), in.optional("item", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "name", name(), "state", state(), "item", item());
         }
     }
 
@@ -136,7 +163,7 @@ public final class Model {
      * the ID.
      */
     public record AttentionItem(String kind, String message, String severity, @Nullable String family,
-            @Nullable String name) {
+            @Nullable String name) implements JsonResponse {
         public static AttentionItem fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new AttentionItem(in.required("kind", Fields.STRING),
@@ -153,6 +180,16 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Instant since() { return SINCE.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("kind", kind(), "message", message(), "severity", severity(), "family", family(),
+                    "name", name(), "since", since());
+        }
+
+        @Override public String toString() {
+            return "AttentionItem[" + String.join(", ", "kind=" + kind(), "message=" + message(),
+                    "severity=" + severity(), "family=" + family(), "name=" + name(), "since=" + since()) + "]";
+        }
     }
 
     /**
@@ -166,13 +203,18 @@ public final class Model {
      * @param total The number of all problems that were found.
      */
     public record AttentionList(boolean complete, List<AttentionItem> items, long revision, long scanned,
-            long total) {
+            long total) implements JsonResponse {
         public static AttentionList fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AttentionList(in.required("complete", Fields.BOOLEAN),
                     in.list("items", Fields.struct(AttentionItem::fromJson)),
                     in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
                     in.required("total", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("complete", complete(), "items", items(), "revision", revision(),
+                    "scanned", scanned(), "total", total());
         }
     }
 
@@ -182,11 +224,15 @@ public final class Model {
      * @param expired Whether the token has expired, so that it is allowed nothing.
      * @param missing The rules to add.
      */
-    public record AuthCheck(boolean allowed, boolean expired, List<String> missing) {
+    public record AuthCheck(boolean allowed, boolean expired, List<String> missing) implements JsonResponse {
         public static AuthCheck fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthCheck(in.required("allowed", Fields.BOOLEAN), in.required("expired", Fields.BOOLEAN),
                     in.list("missing", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("allowed", allowed(), "expired", expired(), "missing", missing());
         }
     }
 
@@ -198,11 +244,15 @@ public final class Model {
      * @param rejections The most recent first. A client is left out once its roles have the permissions that
      * it lacked.
      */
-    public record AuthDryRun(boolean active, long dropped, List<AuthRejection> rejections) {
+    public record AuthDryRun(boolean active, long dropped, List<AuthRejection> rejections) implements JsonResponse {
         public static AuthDryRun fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthDryRun(in.required("active", Fields.BOOLEAN), in.required("dropped", Fields.LONG),
                     in.list("rejections", Fields.struct(AuthRejection::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("active", active(), "dropped", dropped(), "rejections", rejections());
         }
     }
 
@@ -217,13 +267,18 @@ public final class Model {
      * @param from The client's IP address.
      */
     public record AuthRejection(long count, Instant lastSeen, List<String> missing, String principal,
-            String reason, String request, @Nullable String from) {
+            String reason, String request, @Nullable String from) implements JsonResponse {
         public static AuthRejection fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthRejection(in.required("count", Fields.LONG), in.required("last_seen", Fields.INSTANT),
                     in.list("missing", Fields.STRING), in.required("principal", Fields.STRING),
                     in.required("reason", Fields.STRING), in.required("request", Fields.STRING),
                     in.optional("from", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "last_seen", lastSeen(), "missing", missing(),
+                    "principal", principal(), "reason", reason(), "request", request(), "from", from());
         }
     }
 
@@ -237,7 +292,7 @@ public final class Model {
      * @param warnings Explanations of rules that are valid, but probably mistyped.
      */
     public record AuthRole(List<String> allow, RoleLimits limits, String name, long revision,
-            @Nullable Long bytes, List<String> warnings) {
+            @Nullable Long bytes, List<String> warnings) implements JsonResponse {
         public static AuthRole fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new AuthRole(in.list("allow", Fields.STRING),
@@ -256,6 +311,17 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long writeRate() { return WRITE_RATE.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("allow", allow(), "limits", limits(), "name", name(), "revision", revision(),
+                    "bytes", bytes(), "warnings", Trees.unlessEmpty(warnings()), "write_rate", writeRate());
+        }
+
+        @Override public String toString() {
+            return "AuthRole[" + String.join(", ", "allow=" + allow(), "limits=" + limits(), "name=" + name(),
+                    "revision=" + revision(), "bytes=" + bytes(), "warnings=" + warnings(),
+                    "writeRate=" + writeRate()) + "]";
+        }
     }
 
     /**
@@ -265,11 +331,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record AuthRolePage(List<AuthRole> items, long revision, @Nullable String nextCursor) {
+    public record AuthRolePage(List<AuthRole> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static AuthRolePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthRolePage(in.list("items", Fields.struct(AuthRole::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -287,12 +357,17 @@ public final class Model {
      * @param start The first key of the range that the rule matches.
      */
     public record AuthRule(String family, List<String> verbs, @Nullable String end,
-            @Nullable String name, @Nullable String prefix, @Nullable String start) {
+            @Nullable String name, @Nullable String prefix, @Nullable String start) implements JsonResponse {
         public static AuthRule fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthRule(in.required("family", Fields.STRING), in.list("verbs", Fields.STRING),
                     in.optional("end", Fields.STRING), in.optional("name", Fields.STRING),
                     in.optional("prefix", Fields.STRING), in.optional("start", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "verbs", verbs(), "end", end(), "name", name(),
+                    "prefix", prefix(), "start", start());
         }
     }
 
@@ -300,10 +375,14 @@ public final class Model {
      * The cluster's authentication status.
      * @param closed Whether authentication is enabled.
      */
-    public record AuthStatus(boolean closed) {
+    public record AuthStatus(boolean closed) implements JsonResponse {
         public static AuthStatus fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthStatus(in.required("closed", Fields.BOOLEAN));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("closed", closed());
         }
     }
 
@@ -330,7 +409,7 @@ public final class Model {
     public record Barrier(long generation, long inside, String kind, long leaving, String name,
             long waiting, @Nullable Instant breaks, boolean exact, List<String> missing, boolean open,
             @Nullable Long parties, List<Party> present, @Nullable Duration timeout,
-            @Nullable Duration ttl) {
+            @Nullable Duration ttl) implements JsonResponse {
         public static Barrier fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Barrier(in.required("generation", Fields.LONG), in.required("inside", Fields.LONG),
@@ -340,6 +419,14 @@ public final class Model {
                     in.flag("open"), in.optional("parties", Fields.LONG),
                     in.list("present", Fields.struct(Party::fromJson)), in.optional("timeout", Fields.DURATION),
                     in.optional("ttl", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("generation", generation(), "inside", inside(), "kind", kind(),
+                    "leaving", leaving(), "name", name(), "waiting", waiting(), "breaks", breaks(),
+                    "exact", exact(), "missing", Trees.unlessEmpty(missing()), "open", open(),
+                    "parties", parties(), "present", Trees.unlessEmpty(present()), "timeout", timeout(),
+                    "ttl", ttl());
         }
     }
 
@@ -356,12 +443,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record BarrierPage(List<Barrier> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static BarrierPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new BarrierPage(in.list("items", Fields.struct(Barrier::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -379,13 +471,18 @@ public final class Model {
      * @param validFor Time until the session expires. Absent if unknown.
      */
     public record Blocker(String session, Instant since, @Nullable String mode, @Nullable String owner,
-            @Nullable Long permits, @Nullable Long token, @Nullable Duration validFor) {
+            @Nullable Long permits, @Nullable Long token, @Nullable Duration validFor) implements JsonResponse {
         public static Blocker fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Blocker(in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.optional("mode", Fields.STRING), in.optional("owner", Fields.STRING),
                     in.optional("permits", Fields.LONG), in.optional("token", Fields.LONG),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("session", session(), "since", since(), "mode", mode(), "owner", owner(),
+                    "permits", permits(), "token", token(), "valid_for", validFor());
         }
     }
 
@@ -395,11 +492,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param more True if <code>broken</code> is truncated.
      */
-    public record Broken(List<Holder> broken, long revision, boolean more) {
+    public record Broken(List<Holder> broken, long revision, boolean more) implements JsonResponse {
         public static Broken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Broken(in.list("broken", Fields.struct(Holder::fromJson)),
                     in.required("revision", Fields.LONG), in.flag("more"));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("broken", broken(), "revision", revision(), "more", more());
         }
     }
 
@@ -412,12 +513,17 @@ public final class Model {
      * @param owner Free-form text with which the client identified itself, if any.
      */
     public record Candidate(long position, long priority, String session, Instant since,
-            @Nullable String owner) {
+            @Nullable String owner) implements JsonResponse {
         public static Candidate fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Candidate(in.required("position", Fields.LONG), in.required("priority", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.optional("owner", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("position", position(), "priority", priority(), "session", session(),
+                    "since", since(), "owner", owner());
         }
     }
 
@@ -429,11 +535,15 @@ public final class Model {
      * @param names Up to 100 names in byte order: keys for <code>kv</code>, and IDs for <code>sessions</code>.
      * Absent if <code>many</code> is set.
      */
-    public record ChangedNames(String family, boolean many, List<String> names) {
+    public record ChangedNames(String family, boolean many, List<String> names) implements JsonResponse {
         public static ChangedNames fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ChangedNames(in.required("family", Fields.STRING), in.flag("many"),
                     in.list("names", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "many", many(), "names", Trees.unlessEmpty(names()));
         }
     }
 
@@ -464,7 +574,7 @@ public final class Model {
     public record Cluster(long appliedIndex, String clusterId, long committedIndex, long compactRevision,
             long epoch, long featureLevel, String memberId, String name, long revision, String role,
             long term, String version, boolean holdLevel, @Nullable String leader,
-            @Nullable Long newestLevel, @Nullable ClusterSettings settings, @Nullable String stateHash) {
+            @Nullable Long newestLevel, @Nullable ClusterSettings settings, @Nullable String stateHash) implements JsonResponse {
         public static Cluster fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new Cluster(in.required("applied_index", Fields.LONG),
@@ -489,6 +599,25 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable HistoryStatus history() { return HISTORY.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("applied_index", appliedIndex(), "cluster_id", clusterId(),
+                    "committed_index", committedIndex(), "compact_revision", compactRevision(), "epoch", epoch(),
+                    "feature_level", featureLevel(), "member_id", memberId(), "name", name(),
+                    "revision", revision(), "role", role(), "term", term(), "version", version(),
+                    "hold_level", holdLevel(), "leader", leader(), "newest_level", newestLevel(),
+                    "settings", settings(), "state_hash", stateHash(), "history", history());
+        }
+
+        @Override public String toString() {
+            return "Cluster[" + String.join(", ", "appliedIndex=" + appliedIndex(), "clusterId=" + clusterId(),
+                    "committedIndex=" + committedIndex(), "compactRevision=" + compactRevision(),
+                    "epoch=" + epoch(), "featureLevel=" + featureLevel(), "memberId=" + memberId(),
+                    "name=" + name(), "revision=" + revision(), "role=" + role(), "term=" + term(),
+                    "version=" + version(), "holdLevel=" + holdLevel(), "leader=" + leader(),
+                    "newestLevel=" + newestLevel(), "settings=" + settings(), "stateHash=" + stateHash(),
+                    "history=" + history()) + "]";
+        }
     }
 
     /**
@@ -501,7 +630,7 @@ public final class Model {
      * @param quotaBytes The storage quota, in bytes of live data. Above it, writes that add data are rejected.
      */
     public record ClusterSettings(Duration historyAge, long historyBytes, long historyCount,
-            long quotaBytes) {
+            long quotaBytes) implements JsonResponse {
         public static ClusterSettings fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new ClusterSettings(in.required("history_age", Fields.DURATION),
@@ -519,6 +648,18 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long historyMemoryBytes() { return HISTORY_MEMORY_BYTES.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("history_age", historyAge(), "history_bytes", historyBytes(),
+                    "history_count", historyCount(), "quota_bytes", quotaBytes(),
+                    "history_memory_bytes", historyMemoryBytes());
+        }
+
+        @Override public String toString() {
+            return "ClusterSettings[" + String.join(", ", "historyAge=" + historyAge(),
+                    "historyBytes=" + historyBytes(), "historyCount=" + historyCount(),
+                    "quotaBytes=" + quotaBytes(), "historyMemoryBytes=" + historyMemoryBytes()) + "]";
+        }
     }
 
     /**
@@ -528,11 +669,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param value The value after the request.
      */
-    public record Counted(long previous, long revision, long value) {
+    public record Counted(long previous, long revision, long value) implements JsonResponse {
         public static Counted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Counted(in.required("previous", Fields.LONG), in.required("revision", Fields.LONG),
                     in.required("value", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("previous", previous(), "revision", revision(), "value", value());
         }
     }
 
@@ -543,11 +688,15 @@ public final class Model {
      * @param left The number of count-downs remaining.
      * @param revision The revision at which the request was applied or read.
      */
-    public record CountedDown(long count, boolean counted, long left, long revision) {
+    public record CountedDown(long count, boolean counted, long left, long revision) implements JsonResponse {
         public static CountedDown fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new CountedDown(in.required("count", Fields.LONG), in.required("counted", Fields.BOOLEAN),
                     in.required("left", Fields.LONG), in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "counted", counted(), "left", left(), "revision", revision());
         }
     }
 
@@ -558,11 +707,15 @@ public final class Model {
      * @param name The counter's name.
      * @param value The current value, within ±(2^53 - 1).
      */
-    public record Counter(long modRevision, String name, long value) {
+    public record Counter(long modRevision, String name, long value) implements JsonResponse {
         public static Counter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Counter(in.required("mod_revision", Fields.LONG), in.required("name", Fields.STRING),
                     in.required("value", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("mod_revision", modRevision(), "name", name(), "value", value());
         }
     }
 
@@ -579,12 +732,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record CounterPage(List<Counter> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static CounterPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new CounterPage(in.list("items", Fields.struct(Counter::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -596,11 +754,15 @@ public final class Model {
      * @param previous The deleted entry. Only present when a single key is deleted with
      * <code>return=previous</code>.
      */
-    public record Deleted(long deleted, long revision, @Nullable Entry previous) {
+    public record Deleted(long deleted, long revision, @Nullable Entry previous) implements JsonResponse {
         public static Deleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Deleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.optional("previous", Fields.struct(Entry::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deleted", deleted(), "revision", revision(), "previous", previous());
         }
     }
 
@@ -618,7 +780,7 @@ public final class Model {
      */
     public record ElectedOrWaiting(Duration validFor, List<Blocker> blockers,
             @Nullable Instant closedUntil, @Nullable String leader, @Nullable Long position,
-            @Nullable String session, @Nullable Long token) {
+            @Nullable String session, @Nullable Long token) implements JsonResponse {
         public static ElectedOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ElectedOrWaiting(in.required("valid_for", Fields.DURATION),
@@ -626,6 +788,12 @@ public final class Model {
                     in.optional("closed_until", Fields.INSTANT), in.optional("leader", Fields.STRING),
                     in.optional("position", Fields.LONG), in.optional("session", Fields.STRING),
                     in.optional("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("valid_for", validFor(), "blockers", Trees.unlessEmpty(blockers()),
+                    "closed_until", closedUntil(), "leader", leader(), "position", position(),
+                    "session", session(), "token", token());
         }
     }
 
@@ -637,12 +805,17 @@ public final class Model {
      * @param waiting The total number of candidates. Only present if <code>candidates</code> is truncated.
      */
     public record Election(List<Candidate> candidates, String name, @Nullable Leader leader,
-            @Nullable Long waiting) {
+            @Nullable Long waiting) implements JsonResponse {
         public static Election fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Election(in.list("candidates", Fields.struct(Candidate::fromJson)),
                     in.required("name", Fields.STRING), in.optional("leader", Fields.struct(Leader::fromJson)),
                     in.optional("waiting", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("candidates", candidates(), "name", name(), "leader", leader(),
+                    "waiting", waiting());
         }
     }
 
@@ -659,12 +832,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record ElectionPage(List<Election> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static ElectionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ElectionPage(in.list("items", Fields.struct(Election::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -686,7 +864,7 @@ public final class Model {
      */
     public record EnteredOrEntering(String id, @Nullable Long generation, @Nullable Long index,
             List<String> missing, @Nullable Long parties, @Nullable Long position,
-            @Nullable String session, @Nullable Duration validFor, @Nullable Long waiting) {
+            @Nullable String session, @Nullable Duration validFor, @Nullable Long waiting) implements JsonResponse {
         public static EnteredOrEntering fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new EnteredOrEntering(in.required("id", Fields.STRING),
@@ -694,6 +872,12 @@ public final class Model {
                     in.list("missing", Fields.STRING), in.optional("parties", Fields.LONG),
                     in.optional("position", Fields.LONG), in.optional("session", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION), in.optional("waiting", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "generation", generation(), "index", index(),
+                    "missing", Trees.unlessEmpty(missing()), "parties", parties(), "position", position(),
+                    "session", session(), "valid_for", validFor(), "waiting", waiting());
         }
     }
 
@@ -710,13 +894,19 @@ public final class Model {
      */
     public record Entry(long createRevision, long modRevision, long version, @Nullable String key,
             byte @Nullable [] keyBytes, @Nullable String session, @Nullable Long size,
-            @Nullable Value value) {
+            @Nullable Value value) implements JsonResponse {
         public static Entry fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Entry(in.required("create_revision", Fields.LONG),
                     in.required("mod_revision", Fields.LONG), in.required("version", Fields.LONG),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("session", Fields.STRING), in.optional("size", Fields.LONG), in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("create_revision", createRevision(), "mod_revision", modRevision(),
+                    "version", version(), "key", key(), "key_base64", keyBytes(), "session", session(),
+                    "size", size(), "value", value());
         }
     }
 
@@ -762,7 +952,7 @@ public final class Model {
             @Nullable Long previousRevision, @Nullable String principal, @Nullable Long priority,
             @Nullable Progress progress, @Nullable String reason, @Nullable String session,
             @Nullable Long size, @Nullable String state, @Nullable String status, @Nullable Long token,
-            @Nullable String traceparent, @Nullable Value value, @Nullable Long version) {
+            @Nullable String traceparent, @Nullable Value value, @Nullable Long version) implements JsonResponse {
         public static Event fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Event(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
@@ -777,6 +967,15 @@ public final class Model {
                     in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
                     in.optional("traceparent", Fields.STRING), in.value(), in.optional("version", Fields.LONG));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "op", op(), "cause", cause(), "create", create(),
+                    "item", item(), "key", key(), "key_base64", keyBytes(), "mode", mode(), "name", name(),
+                    "owner", owner(), "previous_revision", previousRevision(), "principal", principal(),
+                    "priority", priority(), "progress", progress(), "reason", reason(), "session", session(),
+                    "size", size(), "state", state(), "status", status(), "token", token(),
+                    "traceparent", traceparent(), "value", value(), "version", version());
+        }
     }
 
     /**
@@ -786,11 +985,15 @@ public final class Model {
      * @param attention The number of objects that its list returns with <code>attention=true</code>. Absent if
      * the list has no such filter.
      */
-    public record FamilyCount(String family, long total, @Nullable Long attention) {
+    public record FamilyCount(String family, long total, @Nullable Long attention) implements JsonResponse {
         public static FamilyCount fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new FamilyCount(in.required("family", Fields.STRING), in.required("total", Fields.LONG),
                     in.optional("attention", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "total", total(), "attention", attention());
         }
     }
 
@@ -801,11 +1004,15 @@ public final class Model {
      * @param name The name of the protected resource.
      * @param token The highest fencing token seen so far.
      */
-    public record Fence(long modRevision, String name, long token) {
+    public record Fence(long modRevision, String name, long token) implements JsonResponse {
         public static Fence fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Fence(in.required("mod_revision", Fields.LONG), in.required("name", Fields.STRING),
                     in.required("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("mod_revision", modRevision(), "name", name(), "token", token());
         }
     }
 
@@ -822,12 +1029,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record FencePage(List<Fence> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static FencePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new FencePage(in.list("items", Fields.struct(Fence::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -837,11 +1049,15 @@ public final class Model {
      * @param token The fencing token that was accepted.
      * @param previous The highest token before this check. Absent if there was none.
      */
-    public record FencePassed(long revision, long token, @Nullable Long previous) {
+    public record FencePassed(long revision, long token, @Nullable Long previous) implements JsonResponse {
         public static FencePassed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new FencePassed(in.required("revision", Fields.LONG), in.required("token", Fields.LONG),
                     in.optional("previous", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "token", token(), "previous", previous());
         }
     }
 
@@ -851,10 +1067,14 @@ public final class Model {
      * @param from The last position before the gap.
      * @param to The last position in the gap.
      */
-    public record Gap(long from, long to) {
+    public record Gap(long from, long to) implements JsonResponse {
         public static Gap fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Gap(in.required("from", Fields.LONG), in.required("to", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("from", from(), "to", to());
         }
     }
 
@@ -864,10 +1084,14 @@ public final class Model {
      * @param revision The revision of the response or of the change. Pass it as <code>after</code> to be
      * notified of every later opening.
      */
-    public record Gate(boolean open, long revision) {
+    public record Gate(boolean open, long revision) implements JsonResponse {
         public static Gate fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Gate(in.required("open", Fields.BOOLEAN), in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("open", open(), "revision", revision());
         }
     }
 
@@ -879,11 +1103,16 @@ public final class Model {
      * never have the same view.
      * @param members The members, sorted by ID. Absent in a list of groups.
      */
-    public record Group(String name, long size, long view, List<GroupMember> members) {
+    public record Group(String name, long size, long view, List<GroupMember> members) implements JsonResponse {
         public static Group fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Group(in.required("name", Fields.STRING), in.required("size", Fields.LONG),
                     in.required("view", Fields.LONG), in.list("members", Fields.struct(GroupMember::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("name", name(), "size", size(), "view", view(),
+                    "members", Trees.unlessEmpty(members()));
         }
     }
 
@@ -897,12 +1126,17 @@ public final class Model {
      * @param value The stored value and its content type.
      */
     public record GroupMember(String id, String session, Instant since, @Nullable Long progress,
-            List<Long> slots, @Nullable Value value) {
+            List<Long> slots, @Nullable Value value) implements JsonResponse {
         public static GroupMember fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new GroupMember(in.required("id", Fields.STRING), in.required("session", Fields.STRING),
                     in.required("since", Fields.INSTANT), in.optional("progress", Fields.LONG),
                     in.list("slots", Fields.LONG), in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "session", session(), "since", since(), "progress", progress(),
+                    "slots", Trees.unlessEmpty(slots()), "value", value());
         }
     }
 
@@ -919,12 +1153,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record GroupPage(List<Group> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static GroupPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new GroupPage(in.list("items", Fields.struct(Group::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -941,13 +1180,18 @@ public final class Model {
      * @param since The time of the oldest retained change, if there is one.
      */
     public record History(long compactRevision, List<HistoryEvent> items, long revision, long scanned,
-            @Nullable String nextCursor, @Nullable Instant since) {
+            @Nullable String nextCursor, @Nullable Instant since) implements JsonResponse {
         public static History fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new History(in.required("compact_revision", Fields.LONG),
                     in.list("items", Fields.struct(HistoryEvent::fromJson)),
                     in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("since", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
+                    "scanned", scanned(), "next_cursor", nextCursor(), "since", since());
         }
     }
 
@@ -956,11 +1200,15 @@ public final class Model {
      * @param compactRevision History up to and including this revision has been compacted.
      * @param revision The revision at which the request was applied or read.
      */
-    public record HistoryCompacted(long compactRevision, long revision) {
+    public record HistoryCompacted(long compactRevision, long revision) implements JsonResponse {
         public static HistoryCompacted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new HistoryCompacted(in.required("compact_revision", Fields.LONG),
                     in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("compact_revision", compactRevision(), "revision", revision());
         }
     }
 
@@ -1008,7 +1256,7 @@ public final class Model {
             @Nullable Long priority, @Nullable Progress progress, @Nullable String reason,
             @Nullable String session, @Nullable Long size, @Nullable String state,
             @Nullable String status, @Nullable Long token, @Nullable String traceparent,
-            @Nullable Object value, @Nullable Long version) {
+            @Nullable Object value, @Nullable Long version) implements JsonResponse {
         public static HistoryEvent fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new HistoryEvent(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
@@ -1025,6 +1273,15 @@ public final class Model {
                     in.optional("traceparent", Fields.STRING), in.optional("value", Fields.ANY),
                     in.optional("version", Fields.LONG));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "op", op(), "revision", revision(), "time", time(),
+                    "cause", cause(), "create", create(), "item", item(), "key", key(), "key_base64", keyBytes(),
+                    "mode", mode(), "name", name(), "owner", owner(), "previous_revision", previousRevision(),
+                    "principal", principal(), "priority", priority(), "progress", progress(), "reason", reason(),
+                    "session", session(), "size", size(), "state", state(), "status", status(), "token", token(),
+                    "traceparent", traceparent(), "value", value(), "version", version());
+        }
     }
 
     /**
@@ -1038,12 +1295,17 @@ public final class Model {
      * @param oldestAt The time of the oldest change that the node has. Absent if it has none.
      */
     public record HistoryStatus(long bytes, long changes, long diskBytes, long memoryBytes,
-            long missingChanges, @Nullable Instant oldestAt) {
+            long missingChanges, @Nullable Instant oldestAt) implements JsonResponse {
         public static HistoryStatus fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new HistoryStatus(in.required("bytes", Fields.LONG), in.required("changes", Fields.LONG),
                     in.required("disk_bytes", Fields.LONG), in.required("memory_bytes", Fields.LONG),
                     in.required("missing_changes", Fields.LONG), in.optional("oldest_at", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("bytes", bytes(), "changes", changes(), "disk_bytes", diskBytes(),
+                    "memory_bytes", memoryBytes(), "missing_changes", missingChanges(), "oldest_at", oldestAt());
         }
     }
 
@@ -1063,7 +1325,7 @@ public final class Model {
      */
     public record Holder(long count, String mode, String session, Instant since, long token,
             @Nullable String note, @Nullable Long ordinal, boolean overdue, @Nullable String owner,
-            @Nullable Duration validFor) {
+            @Nullable Duration validFor) implements JsonResponse {
         public static Holder fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Holder(in.required("count", Fields.LONG), in.required("mode", Fields.STRING),
@@ -1071,6 +1333,12 @@ public final class Model {
                     in.required("token", Fields.LONG), in.optional("note", Fields.STRING),
                     in.optional("ordinal", Fields.LONG), in.flag("overdue"), in.optional("owner", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "mode", mode(), "session", session(), "since", since(),
+                    "token", token(), "note", note(), "ordinal", ordinal(), "overdue", overdue(),
+                    "owner", owner(), "valid_for", validFor());
         }
     }
 
@@ -1113,7 +1381,7 @@ public final class Model {
             Map<String, String> meta, @Nullable Long port, Map<String, Long> ports,
             @Nullable String scheme, @Nullable String session, List<String> tags, @Nullable Duration ttl,
             @Nullable Instant upSince, @Nullable Duration validFor, @Nullable String version,
-            @Nullable String warning, @Nullable String zone) {
+            @Nullable String warning, @Nullable String zone) implements JsonResponse {
         public static Instance fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new Instance(in.required("address", Fields.STRING),
@@ -1149,6 +1417,26 @@ public final class Model {
          * It is not a component of this record.
          */
         public boolean unverified() { return UNVERIFIED.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("address", address(), "generation", generation(), "id", id(),
+                    "liveness", liveness(), "registered", registered(), "status", status(), "weight", weight(),
+                    "ejected_until", ejectedUntil(), "leaves", leaves(), "load", load(), "lost", lost(),
+                    "meta", meta(), "port", port(), "ports", ports(), "scheme", scheme(), "session", session(),
+                    "tags", Trees.unlessEmpty(tags()), "ttl", ttl(), "up_since", upSince(),
+                    "valid_for", validFor(), "version", version(), "warning", warning(), "zone", zone(),
+                    "note", note(), "unverified", unverified());
+        }
+
+        @Override public String toString() {
+            return "Instance[" + String.join(", ", "address=" + address(), "generation=" + generation(),
+                    "id=" + id(), "liveness=" + liveness(), "registered=" + registered(), "status=" + status(),
+                    "weight=" + weight(), "ejectedUntil=" + ejectedUntil(), "leaves=" + leaves(),
+                    "load=" + load(), "lost=" + lost(), "meta=" + meta(), "port=" + port(), "ports=" + ports(),
+                    "scheme=" + scheme(), "session=" + session(), "tags=" + tags(), "ttl=" + ttl(),
+                    "upSince=" + upSince(), "validFor=" + validFor(), "version=" + version(),
+                    "warning=" + warning(), "zone=" + zone(), "note=" + note(), "unverified=" + unverified()) + "]";
+        }
     }
 
     /**
@@ -1158,11 +1446,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record InstancePage(List<Instance> items, long revision, @Nullable String nextCursor) {
+    public record InstancePage(List<Instance> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static InstancePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new InstancePage(in.list("items", Fields.struct(Instance::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -1177,12 +1469,17 @@ public final class Model {
      * permanent instance.
      */
     public record InstanceRenewed(long generation, String status, @Nullable Instant leaves,
-            @Nullable Duration validFor) {
+            @Nullable Duration validFor) implements JsonResponse {
         public static InstanceRenewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new InstanceRenewed(in.required("generation", Fields.LONG),
                     in.required("status", Fields.STRING), in.optional("leaves", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("generation", generation(), "status", status(), "leaves", leaves(),
+                    "valid_for", validFor());
         }
     }
 
@@ -1198,12 +1495,17 @@ public final class Model {
      * never have the same view.
      */
     public record Joined(String id, long revision, String session, long size, Duration validFor,
-            long view) {
+            long view) implements JsonResponse {
         public static Joined fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Joined(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("size", Fields.LONG),
                     in.required("valid_for", Fields.DURATION), in.required("view", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "revision", revision(), "session", session(), "size", size(),
+                    "valid_for", validFor(), "view", view());
         }
     }
 
@@ -1217,13 +1519,18 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page.
      */
     public record KeyDiff(long from, List<KeyDifference> items, long revision, long to,
-            @Nullable String nextCursor) {
+            @Nullable String nextCursor) implements JsonResponse {
         public static KeyDiff fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KeyDiff(in.required("from", Fields.LONG),
                     in.list("items", Fields.struct(KeyDifference::fromJson)),
                     in.required("revision", Fields.LONG), in.required("to", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("from", from(), "items", items(), "revision", revision(), "to", to(),
+                    "next_cursor", nextCursor());
         }
     }
 
@@ -1235,12 +1542,16 @@ public final class Model {
      * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
      */
     public record KeyDifference(@Nullable Entry after, @Nullable Entry before, @Nullable String key,
-            byte @Nullable [] keyBytes) {
+            byte @Nullable [] keyBytes) implements JsonResponse {
         public static KeyDifference fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KeyDifference(in.optional("after", Fields.struct(Entry::fromJson)),
                     in.optional("before", Fields.struct(Entry::fromJson)), in.optional("key", Fields.STRING),
                     in.optional("key_base64", Fields.BYTES));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("after", after(), "before", before(), "key", key(), "key_base64", keyBytes());
         }
     }
 
@@ -1259,13 +1570,18 @@ public final class Model {
      */
     public record KeyVersion(long revision, @Nullable String cause, @Nullable String comment,
             @Nullable Entry entry, @Nullable String key, byte @Nullable [] keyBytes,
-            @Nullable String principal, @Nullable Instant time) {
+            @Nullable String principal, @Nullable Instant time) implements JsonResponse {
         public static KeyVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KeyVersion(in.required("revision", Fields.LONG), in.optional("cause", Fields.STRING),
                     in.optional("comment", Fields.STRING), in.optional("entry", Fields.struct(Entry::fromJson)),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("principal", Fields.STRING), in.optional("time", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "cause", cause(), "comment", comment(), "entry", entry(),
+                    "key", key(), "key_base64", keyBytes(), "principal", principal(), "time", time());
         }
     }
 
@@ -1277,12 +1593,17 @@ public final class Model {
      * @param nextCursor An opaque cursor for the older versions, or null on the last page.
      */
     public record KeyVersions(List<KeyVersion> items, VersionPolicy policy, long revision,
-            @Nullable String nextCursor) {
+            @Nullable String nextCursor) implements JsonResponse {
         public static KeyVersions fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KeyVersions(in.list("items", Fields.struct(KeyVersion::fromJson)),
                     in.required("policy", Fields.struct(VersionPolicy::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "policy", policy(), "revision", revision(),
+                    "next_cursor", nextCursor());
         }
     }
 
@@ -1294,12 +1615,17 @@ public final class Model {
      * @param nextCursor A cursor for the preceding versions, or null if no older version is retained.
      */
     public record KvHistory(long compactRevision, List<KvVersion> items, long revision,
-            @Nullable String nextCursor) {
+            @Nullable String nextCursor) implements JsonResponse {
         public static KvHistory fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KvHistory(in.required("compact_revision", Fields.LONG),
                     in.list("items", Fields.struct(KvVersion::fromJson)), in.required("revision", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("compact_revision", compactRevision(), "items", items(), "revision", revision(),
+                    "next_cursor", nextCursor());
         }
     }
 
@@ -1318,13 +1644,18 @@ public final class Model {
      * <code>contains</code> or <code>count_only</code>.
      */
     public record KvList(List<Entry> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, List<Prefix> prefixes, @Nullable Long scanned) {
+            @Nullable String nextCursor, List<Prefix> prefixes, @Nullable Long scanned) implements JsonResponse {
         public static KvList fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KvList(in.list("items", Fields.struct(Entry::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING),
                     in.list("prefixes", Fields.struct(Prefix::fromJson)), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "prefixes", Trees.unlessEmpty(prefixes()), "scanned", scanned());
         }
     }
 
@@ -1334,11 +1665,15 @@ public final class Model {
      * @param time The time of the change.
      * @param entry The key after the change, or null if the change deleted it.
      */
-    public record KvVersion(long revision, Instant time, @Nullable Entry entry) {
+    public record KvVersion(long revision, Instant time, @Nullable Entry entry) implements JsonResponse {
         public static KvVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KvVersion(in.required("revision", Fields.LONG), in.required("time", Fields.INSTANT),
                     in.optional("entry", Fields.struct(Entry::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "time", time(), "entry", entry());
         }
     }
 
@@ -1353,12 +1688,17 @@ public final class Model {
      * @param ttl The latch is deleted this long after its last use. Absent if it has no TTL.
      */
     public record Latch(long count, long left, String name, boolean open, List<String> missing,
-            @Nullable Duration ttl) {
+            @Nullable Duration ttl) implements JsonResponse {
         public static Latch fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Latch(in.required("count", Fields.LONG), in.required("left", Fields.LONG),
                     in.required("name", Fields.STRING), in.required("open", Fields.BOOLEAN),
                     in.list("missing", Fields.STRING), in.optional("ttl", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "left", left(), "name", name(), "open", open(),
+                    "missing", Trees.unlessEmpty(missing()), "ttl", ttl());
         }
     }
 
@@ -1375,12 +1715,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record LatchPage(List<Latch> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static LatchPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LatchPage(in.list("items", Fields.struct(Latch::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -1396,13 +1741,19 @@ public final class Model {
      * @param value The stored value and its content type.
      */
     public record Leader(long ordinal, long priority, String session, Instant since, long token,
-            @Nullable String owner, @Nullable Duration validFor, @Nullable Value value) {
+            @Nullable String owner, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
         public static Leader fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Leader(in.required("ordinal", Fields.LONG), in.required("priority", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.required("token", Fields.LONG), in.optional("owner", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION), in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("ordinal", ordinal(), "priority", priority(), "session", session(),
+                    "since", since(), "token", token(), "owner", owner(), "valid_for", validFor(),
+                    "value", value());
         }
     }
 
@@ -1412,10 +1763,14 @@ public final class Model {
      * @param generation The generation that the participant left. Absent if it was only waiting; its wait is
      * then cancelled.
      */
-    public record Leaving(long inside, @Nullable Long generation) {
+    public record Leaving(long inside, @Nullable Long generation) implements JsonResponse {
         public static Leaving fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Leaving(in.required("inside", Fields.LONG), in.optional("generation", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("inside", inside(), "generation", generation());
         }
     }
 
@@ -1427,11 +1782,15 @@ public final class Model {
      * @param view The revision at which a member last joined or left. Two different divisions of the work
      * never have the same view.
      */
-    public record Left(long deleted, long revision, long size, long view) {
+    public record Left(long deleted, long revision, long size, long view) implements JsonResponse {
         public static Left fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Left(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.required("size", Fields.LONG), in.required("view", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deleted", deleted(), "revision", revision(), "size", size(), "view", view());
         }
     }
 
@@ -1509,7 +1868,7 @@ public final class Model {
             long subscriptionsPerTopicMax, long transactionDeletesMax, long transactionOperationsMax,
             long valueBytesMax, Duration waitMax, long waitersPerObjectMax, long waitingRequestsMax,
             @Nullable Long bodyItemsMax, @Nullable Long pageBytesMax,
-            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax) {
+            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax) implements JsonResponse {
         public static Limits fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new Limits(in.required("body_bytes_max", Fields.LONG),
@@ -1636,6 +1995,80 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long versionsPerKeyMax() { return VERSIONS_PER_KEY_MAX.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("body_bytes_max", bodyBytesMax(), "claims_per_hold_max", claimsPerHoldMax(),
+                    "count_per_latch_max", countPerLatchMax(), "declared_members_max", declaredMembersMax(),
+                    "deliveries_in_flight_max", deliveriesInFlightMax(),
+                    "election_value_bytes_max", electionValueBytesMax(),
+                    "generation_ids_max", generationIdsMax(), "generation_items_max", generationItemsMax(),
+                    "holds_per_session_max", holdsPerSessionMax(),
+                    "idempotency_bytes_max", idempotencyBytesMax(),
+                    "idempotency_key_bytes_max", idempotencyKeyBytesMax(),
+                    "idempotency_retention", idempotencyRetention(),
+                    "instances_per_service_max", instancesPerServiceMax(), "key_bytes_max", keyBytesMax(),
+                    "list_items_default", listItemsDefault(), "list_items_max", listItemsMax(),
+                    "lock_delay_max", lockDelayMax(), "locks_together_max", locksTogetherMax(),
+                    "members_per_group_max", membersPerGroupMax(), "message_headers_max", messageHeadersMax(),
+                    "messages_per_key_max", messagesPerKeyMax(), "metadata_bytes_max", metadataBytesMax(),
+                    "parties_per_barrier_max", partiesPerBarrierMax(), "pick_instances_max", pickInstancesMax(),
+                    "publish_bytes_max", publishBytesMax(), "publish_messages_max", publishMessagesMax(),
+                    "quota_bytes", quotaBytes(), "receive_bytes_max", receiveBytesMax(),
+                    "receive_messages_max", receiveMessagesMax(), "semaphore_permits_max", semaphorePermitsMax(),
+                    "send_messages_max", sendMessagesMax(), "session_ttl_default", sessionTtlDefault(),
+                    "session_ttl_max", sessionTtlMax(), "session_ttl_min", sessionTtlMin(),
+                    "slots_per_group_max", slotsPerGroupMax(), "streams_max", streamsMax(),
+                    "subscriptions_per_topic_max", subscriptionsPerTopicMax(),
+                    "transaction_deletes_max", transactionDeletesMax(),
+                    "transaction_operations_max", transactionOperationsMax(), "value_bytes_max", valueBytesMax(),
+                    "wait_max", waitMax(), "waiters_per_object_max", waitersPerObjectMax(),
+                    "waiting_requests_max", waitingRequestsMax(), "body_items_max", bodyItemsMax(),
+                    "page_bytes_max", pageBytesMax(),
+                    "transaction_response_bytes_max", transactionResponseBytesMax(),
+                    "transaction_scan_keys_max", transactionScanKeysMax(),
+                    "comment_bytes_max", commentBytesMax(), "instance_note_bytes_max", instanceNoteBytesMax(),
+                    "keep_deleted_max", keepDeletedMax(), "rate_tokens_max", rateTokensMax(),
+                    "rollback_bytes_max", rollbackBytesMax(), "rollback_keys_max", rollbackKeysMax(),
+                    "schedule_value_bytes_max", scheduleValueBytesMax(),
+                    "versioned_prefixes_max", versionedPrefixesMax(),
+                    "versions_per_key_max", versionsPerKeyMax());
+        }
+
+        @Override public String toString() {
+            return "Limits[" + String.join(", ", "bodyBytesMax=" + bodyBytesMax(),
+                    "claimsPerHoldMax=" + claimsPerHoldMax(), "countPerLatchMax=" + countPerLatchMax(),
+                    "declaredMembersMax=" + declaredMembersMax(),
+                    "deliveriesInFlightMax=" + deliveriesInFlightMax(),
+                    "electionValueBytesMax=" + electionValueBytesMax(), "generationIdsMax=" + generationIdsMax(),
+                    "generationItemsMax=" + generationItemsMax(), "holdsPerSessionMax=" + holdsPerSessionMax(),
+                    "idempotencyBytesMax=" + idempotencyBytesMax(),
+                    "idempotencyKeyBytesMax=" + idempotencyKeyBytesMax(),
+                    "idempotencyRetention=" + idempotencyRetention(),
+                    "instancesPerServiceMax=" + instancesPerServiceMax(), "keyBytesMax=" + keyBytesMax(),
+                    "listItemsDefault=" + listItemsDefault(), "listItemsMax=" + listItemsMax(),
+                    "lockDelayMax=" + lockDelayMax(), "locksTogetherMax=" + locksTogetherMax(),
+                    "membersPerGroupMax=" + membersPerGroupMax(), "messageHeadersMax=" + messageHeadersMax(),
+                    "messagesPerKeyMax=" + messagesPerKeyMax(), "metadataBytesMax=" + metadataBytesMax(),
+                    "partiesPerBarrierMax=" + partiesPerBarrierMax(), "pickInstancesMax=" + pickInstancesMax(),
+                    "publishBytesMax=" + publishBytesMax(), "publishMessagesMax=" + publishMessagesMax(),
+                    "quotaBytes=" + quotaBytes(), "receiveBytesMax=" + receiveBytesMax(),
+                    "receiveMessagesMax=" + receiveMessagesMax(), "semaphorePermitsMax=" + semaphorePermitsMax(),
+                    "sendMessagesMax=" + sendMessagesMax(), "sessionTtlDefault=" + sessionTtlDefault(),
+                    "sessionTtlMax=" + sessionTtlMax(), "sessionTtlMin=" + sessionTtlMin(),
+                    "slotsPerGroupMax=" + slotsPerGroupMax(), "streamsMax=" + streamsMax(),
+                    "subscriptionsPerTopicMax=" + subscriptionsPerTopicMax(),
+                    "transactionDeletesMax=" + transactionDeletesMax(),
+                    "transactionOperationsMax=" + transactionOperationsMax(), "valueBytesMax=" + valueBytesMax(),
+                    "waitMax=" + waitMax(), "waitersPerObjectMax=" + waitersPerObjectMax(),
+                    "waitingRequestsMax=" + waitingRequestsMax(), "bodyItemsMax=" + bodyItemsMax(),
+                    "pageBytesMax=" + pageBytesMax(),
+                    "transactionResponseBytesMax=" + transactionResponseBytesMax(),
+                    "transactionScanKeysMax=" + transactionScanKeysMax(), "commentBytesMax=" + commentBytesMax(),
+                    "instanceNoteBytesMax=" + instanceNoteBytesMax(), "keepDeletedMax=" + keepDeletedMax(),
+                    "rateTokensMax=" + rateTokensMax(), "rollbackBytesMax=" + rollbackBytesMax(),
+                    "rollbackKeysMax=" + rollbackKeysMax(), "scheduleValueBytesMax=" + scheduleValueBytesMax(),
+                    "versionedPrefixesMax=" + versionedPrefixesMax(), "versionsPerKeyMax=" + versionsPerKeyMax()) + "]";
+        }
     }
 
     /**
@@ -1650,7 +2083,7 @@ public final class Model {
      */
     public record Lock(List<Holder> holders, String name, List<Waiter> waiters,
             @Nullable Instant closedUntil, @Nullable LockConfig config, boolean moreHolders,
-            @Nullable Long waiting) {
+            @Nullable Long waiting) implements JsonResponse {
         public static Lock fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Lock(in.list("holders", Fields.struct(Holder::fromJson)),
@@ -1658,6 +2091,12 @@ public final class Model {
                     in.optional("closed_until", Fields.INSTANT),
                     in.optional("config", Fields.struct(LockConfig::fromJson)), in.flag("more_holders"),
                     in.optional("waiting", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("holders", holders(), "name", name(), "waiters", waiters(),
+                    "closed_until", closedUntil(), "config", config(), "more_holders", moreHolders(),
+                    "waiting", waiting());
         }
     }
 
@@ -1669,11 +2108,15 @@ public final class Model {
      * duration.
      */
     public record LockConfig(@Nullable Duration lockDelay, @Nullable Duration maxHold,
-            @Nullable Duration minHold) {
+            @Nullable Duration minHold) implements JsonResponse {
         public static LockConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LockConfig(in.optional("lock_delay", Fields.DURATION),
                     in.optional("max_hold", Fields.DURATION), in.optional("min_hold", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("lock_delay", lockDelay(), "max_hold", maxHold(), "min_hold", minHold());
         }
     }
 
@@ -1690,12 +2133,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record LockPage(List<Lock> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static LockPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LockPage(in.list("items", Fields.struct(Lock::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -1704,15 +2152,18 @@ public final class Model {
      * @param token The bearer token to send with later requests.
      * @param validFor Time until the token expires.
      */
-    public record LoggedIn(String token, Duration validFor) {
+    public record LoggedIn(String token, Duration validFor) implements JsonResponse {
         public static LoggedIn fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LoggedIn(in.required("token", Fields.STRING), in.required("valid_for", Fields.DURATION));
         }
 
-        @Override
-        public String toString() {
-            return "LoggedIn[" + "validFor=" + validFor + ", " + "secret redacted]";
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("token", token(), "valid_for", validFor());
+        }
+
+        @Override public String toString() {
+            return "LoggedIn[" + String.join(", ", "validFor=" + validFor(), "secret redacted") + "]";
         }
     }
 
@@ -1723,11 +2174,15 @@ public final class Model {
      * @param lastUsed The time of the last request with this login that the responding node has seen since it
      * started.
      */
-    public record LoginInfo(Instant expires, Instant made, @Nullable Instant lastUsed) {
+    public record LoginInfo(Instant expires, Instant made, @Nullable Instant lastUsed) implements JsonResponse {
         public static LoginInfo fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LoginInfo(in.required("expires", Fields.INSTANT), in.required("made", Fields.INSTANT),
                     in.optional("last_used", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("expires", expires(), "made", made(), "last_used", lastUsed());
         }
     }
 
@@ -1738,11 +2193,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record LoginInfoPage(List<LoginInfo> items, long revision, @Nullable String nextCursor) {
+    public record LoginInfoPage(List<LoginInfo> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static LoginInfoPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LoginInfoPage(in.list("items", Fields.struct(LoginInfo::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -1757,12 +2216,17 @@ public final class Model {
      * @param token The fencing token of the grant, if there was one.
      */
     public record Lost(String family, String name, String reason, long revision, @Nullable String item,
-            @Nullable Long token) {
+            @Nullable Long token) implements JsonResponse {
         public static Lost fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Lost(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("reason", Fields.STRING), in.required("revision", Fields.LONG),
                     in.optional("item", Fields.STRING), in.optional("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "name", name(), "reason", reason(), "revision", revision(),
+                    "item", item(), "token", token());
         }
     }
 
@@ -1781,13 +2245,19 @@ public final class Model {
      * @param tokenName The name of the request's token. Absent for a login, a password or a certificate.
      */
     public record Me(List<String> allow, boolean closed, String principal, List<String> roles,
-            boolean admin, @Nullable Instant expires, List<AuthRule> rules, @Nullable String tokenName) {
+            boolean admin, @Nullable Instant expires, List<AuthRule> rules, @Nullable String tokenName) implements JsonResponse {
         public static Me fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Me(in.list("allow", Fields.STRING), in.required("closed", Fields.BOOLEAN),
                     in.required("principal", Fields.STRING), in.list("roles", Fields.STRING), in.flag("admin"),
                     in.optional("expires", Fields.INSTANT), in.list("rules", Fields.struct(AuthRule::fromJson)),
                     in.optional("token_name", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("allow", allow(), "closed", closed(), "principal", principal(), "roles", roles(),
+                    "admin", admin(), "expires", expires(), "rules", Trees.unlessEmpty(rules()),
+                    "token_name", tokenName());
         }
     }
 
@@ -1807,7 +2277,7 @@ public final class Model {
      * @param matchedIndex The last log index known to be on the member's disk. Absent if unknown.
      */
     public record Member(String clientUrl, String id, boolean leader, String name, String peer,
-            String role, String state, @Nullable String change, @Nullable Long matchedIndex) {
+            String role, String state, @Nullable String change, @Nullable Long matchedIndex) implements JsonResponse {
         public static Member fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Member(in.required("client_url", Fields.STRING), in.required("id", Fields.STRING),
@@ -1815,6 +2285,12 @@ public final class Model {
                     in.required("peer", Fields.STRING), in.required("role", Fields.STRING),
                     in.required("state", Fields.STRING), in.optional("change", Fields.STRING),
                     in.optional("matched_index", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
+                    "peer", peer(), "role", role(), "state", state(), "change", change(),
+                    "matched_index", matchedIndex());
         }
     }
 
@@ -1824,11 +2300,15 @@ public final class Model {
      * @param id The new member's ID. IDs are never reused.
      * @param members All members, including the new one.
      */
-    public record MemberAdded(String clusterId, String id, List<Member> members) {
+    public record MemberAdded(String clusterId, String id, List<Member> members) implements JsonResponse {
         public static MemberAdded fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new MemberAdded(in.required("cluster_id", Fields.STRING), in.required("id", Fields.STRING),
                     in.list("members", Fields.struct(Member::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("cluster_id", clusterId(), "id", id(), "members", members());
         }
     }
 
@@ -1839,11 +2319,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record MemberPage(List<Member> items, long revision, @Nullable String nextCursor) {
+    public record MemberPage(List<Member> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static MemberPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new MemberPage(in.list("items", Fields.struct(Member::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -1851,10 +2335,14 @@ public final class Model {
      * The result of removing a member.
      * @param removed The ID of the removed member, which is never reused.
      */
-    public record MemberRemoved(String removed) {
+    public record MemberRemoved(String removed) implements JsonResponse {
         public static MemberRemoved fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new MemberRemoved(in.required("removed", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("removed", removed());
         }
     }
 
@@ -1880,7 +2368,7 @@ public final class Model {
     public record MemberSummary(String clientUrl, String id, boolean leader, String name, String role,
             String state, @Nullable Instant certificateExpires, @Nullable Long diskFreeBytes,
             @Nullable Long diskTotalBytes, @Nullable Duration fsync, @Nullable Long lag,
-            @Nullable String problem, @Nullable String version) {
+            @Nullable String problem, @Nullable String version) implements JsonResponse {
         public static MemberSummary fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new MemberSummary(in.required("client_url", Fields.STRING), in.required("id", Fields.STRING),
@@ -1890,6 +2378,13 @@ public final class Model {
                     in.optional("disk_free_bytes", Fields.LONG), in.optional("disk_total_bytes", Fields.LONG),
                     in.optional("fsync", Fields.DURATION), in.optional("lag", Fields.LONG),
                     in.optional("problem", Fields.STRING), in.optional("version", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("client_url", clientUrl(), "id", id(), "leader", leader(), "name", name(),
+                    "role", role(), "state", state(), "certificate_expires", certificateExpires(),
+                    "disk_free_bytes", diskFreeBytes(), "disk_total_bytes", diskTotalBytes(), "fsync", fsync(),
+                    "lag", lag(), "problem", problem(), "version", version());
         }
     }
 
@@ -1906,13 +2401,18 @@ public final class Model {
      */
     public record OperationResult(String op, @Nullable Long deleted, @Nullable Entry entry,
             @Nullable String id, @Nullable Long previous, @Nullable Long seq, @Nullable Long value,
-            @Nullable Long version) {
+            @Nullable Long version) implements JsonResponse {
         public static OperationResult fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new OperationResult(in.required("op", Fields.STRING), in.optional("deleted", Fields.LONG),
                     in.optional("entry", Fields.struct(Entry::fromJson)), in.optional("id", Fields.STRING),
                     in.optional("previous", Fields.LONG), in.optional("seq", Fields.LONG),
                     in.optional("value", Fields.LONG), in.optional("version", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("op", op(), "deleted", deleted(), "entry", entry(), "id", id(),
+                    "previous", previous(), "seq", seq(), "value", value(), "version", version());
         }
     }
 
@@ -1923,11 +2423,15 @@ public final class Model {
      * @param since When the participant arrived.
      * @param session The session that the participant is attached to, if any.
      */
-    public record Party(String id, boolean inside, Instant since, @Nullable String session) {
+    public record Party(String id, boolean inside, Instant since, @Nullable String session) implements JsonResponse {
         public static Party fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Party(in.required("id", Fields.STRING), in.required("inside", Fields.BOOLEAN),
                     in.required("since", Fields.INSTANT), in.optional("session", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "inside", inside(), "since", since(), "session", session());
         }
     }
 
@@ -1942,13 +2446,18 @@ public final class Model {
      * @param validFor Time until the session expires. Absent if unknown.
      */
     public record PermitHolder(long permits, String session, Instant since, long token,
-            @Nullable String note, @Nullable String owner, @Nullable Duration validFor) {
+            @Nullable String note, @Nullable String owner, @Nullable Duration validFor) implements JsonResponse {
         public static PermitHolder fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new PermitHolder(in.required("permits", Fields.LONG), in.required("session", Fields.STRING),
                     in.required("since", Fields.INSTANT), in.required("token", Fields.LONG),
                     in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("permits", permits(), "session", session(), "since", since(), "token", token(),
+                    "note", note(), "owner", owner(), "valid_for", validFor());
         }
     }
 
@@ -1962,12 +2471,17 @@ public final class Model {
      * @param owner Free-form text with which the client identified itself, if any.
      */
     public record PermitWaiter(long permits, long position, String session, Instant since,
-            @Nullable String note, @Nullable String owner) {
+            @Nullable String note, @Nullable String owner) implements JsonResponse {
         public static PermitWaiter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new PermitWaiter(in.required("permits", Fields.LONG), in.required("position", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("permits", permits(), "position", position(), "session", session(),
+                    "since", since(), "note", note(), "owner", owner());
         }
     }
 
@@ -1985,7 +2499,7 @@ public final class Model {
      */
     public record PermitsAcquiredOrWaiting(String session, Duration validFor, List<Blocker> blockers,
             @Nullable Instant closedUntil, @Nullable Long permits, @Nullable Long position,
-            @Nullable Long token) {
+            @Nullable Long token) implements JsonResponse {
         public static PermitsAcquiredOrWaiting fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new PermitsAcquiredOrWaiting(in.required("session", Fields.STRING),
@@ -1993,6 +2507,12 @@ public final class Model {
                     in.list("blockers", Fields.struct(Blocker::fromJson)),
                     in.optional("closed_until", Fields.INSTANT), in.optional("permits", Fields.LONG),
                     in.optional("position", Fields.LONG), in.optional("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("session", session(), "valid_for", validFor(),
+                    "blockers", Trees.unlessEmpty(blockers()), "closed_until", closedUntil(),
+                    "permits", permits(), "position", position(), "token", token());
         }
     }
 
@@ -2002,11 +2522,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param more True if <code>broken</code> is truncated.
      */
-    public record PermitsBroken(List<PermitHolder> broken, long revision, boolean more) {
+    public record PermitsBroken(List<PermitHolder> broken, long revision, boolean more) implements JsonResponse {
         public static PermitsBroken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new PermitsBroken(in.list("broken", Fields.struct(PermitHolder::fromJson)),
                     in.required("revision", Fields.LONG), in.flag("more"));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("broken", broken(), "revision", revision(), "more", more());
         }
     }
 
@@ -2016,7 +2540,7 @@ public final class Model {
      * @param items The selected instances. There is at least one.
      * @param revision The revision at which the request was applied or read.
      */
-    public record Picked(boolean degraded, List<Instance> items, long revision) {
+    public record Picked(boolean degraded, List<Instance> items, long revision) implements JsonResponse {
         public static Picked fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new Picked(in.required("degraded", Fields.BOOLEAN),
@@ -2032,6 +2556,16 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String warning() { return WARNING.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("degraded", degraded(), "items", items(), "revision", revision(),
+                    "warning", warning());
+        }
+
+        @Override public String toString() {
+            return "Picked[" + String.join(", ", "degraded=" + degraded(), "items=" + items(),
+                    "revision=" + revision(), "warning=" + warning()) + "]";
+        }
     }
 
     /**
@@ -2040,10 +2574,14 @@ public final class Model {
      * @param prefix The prefix, including the trailing delimiter, if it is valid UTF-8.
      * @param prefixBytes The prefix in base64, instead of <code>prefix</code>, if it is not valid UTF-8.
      */
-    public record Prefix(@Nullable String prefix, byte @Nullable [] prefixBytes) {
+    public record Prefix(@Nullable String prefix, byte @Nullable [] prefixBytes) implements JsonResponse {
         public static Prefix fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Prefix(in.optional("prefix", Fields.STRING), in.optional("prefix_base64", Fields.BYTES));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("prefix", prefix(), "prefix_base64", prefixBytes());
         }
     }
 
@@ -2052,10 +2590,14 @@ public final class Model {
      * @param percent The completion percentage, 0 to 100.
      * @param note A free-form description of the progress.
      */
-    public record Progress(long percent, @Nullable String note) {
+    public record Progress(long percent, @Nullable String note) implements JsonResponse {
         public static Progress fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Progress(in.required("percent", Fields.LONG), in.optional("note", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("percent", percent(), "note", note());
         }
     }
 
@@ -2066,11 +2608,15 @@ public final class Model {
      * not read the topic.
      * @param firstSeq The sequence number of the first message. Only present for a batch.
      */
-    public record Published(long revision, long seq, @Nullable Long firstSeq) {
+    public record Published(long revision, long seq, @Nullable Long firstSeq) implements JsonResponse {
         public static Published fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Published(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
                     in.optional("first_seq", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "seq", seq(), "first_seq", firstSeq());
         }
     }
 
@@ -2088,13 +2634,19 @@ public final class Model {
      * @param validFor Time until the private session expires. Absent if there is no private session.
      */
     public record Put(long revision, long version, @Nullable String key, byte @Nullable [] keyBytes,
-            @Nullable Entry previous, @Nullable String session, @Nullable Duration validFor) {
+            @Nullable Entry previous, @Nullable String session, @Nullable Duration validFor) implements JsonResponse {
         public static Put fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Put(in.required("revision", Fields.LONG), in.required("version", Fields.LONG),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("previous", Fields.struct(Entry::fromJson)),
                     in.optional("session", Fields.STRING), in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "version", version(), "key", key(),
+                    "key_base64", keyBytes(), "previous", previous(), "session", session(),
+                    "valid_for", validFor());
         }
     }
 
@@ -2132,9 +2684,9 @@ public final class Model {
             @Nullable String consumer, List<QueueConsumer> consumers, @Nullable String deadLetter,
             @Nullable QueueDraining draining, @Nullable Long dropped, @Nullable QueueFilling filling,
             @Nullable Long generationsWaiting, @Nullable Instant oldest, @Nullable Duration oldestAge,
-            @Nullable QueueTotals totals) {
+            @Nullable QueueTotals totals) implements JsonResponse {
         public static Queue fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
+            var in = new Fields(json).withInConfig("burst", "dedup", "group_concurrency", "max_in_flight", "order", "rate");
             var decoded = new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
                     in.required("config", Fields.struct(QueueConfig::fromJson)),
                     in.required("configured", Fields.BOOLEAN), in.required("dead", Fields.LONG),
@@ -2239,6 +2791,32 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("blocked", blocked(), "bytes", bytes(), "config", config(),
+                    "configured", configured(), "dead", dead(), "delayed", delayed(), "held", held(),
+                    "in_flight", inFlight(), "length", length(), "name", name(), "ready", ready(),
+                    "waiting", waiting(), "consumer", consumer(), "consumers", Trees.unlessEmpty(consumers()),
+                    "dead_letter", deadLetter(), "draining", draining(), "dropped", dropped(),
+                    "filling", filling(), "generations_waiting", generationsWaiting(), "oldest", oldest(),
+                    "oldest_age", oldestAge(), "totals", totals(), "burst", burst(), "dedup", dedup(),
+                    "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
+                    "next_delivery", nextDelivery(), "order", order(), "overdue_since", overdueSince(),
+                    "rate", rate(), "waiting_for", waitingFor());
+        }
+
+        @Override public String toString() {
+            return "Queue[" + String.join(", ", "blocked=" + blocked(), "bytes=" + bytes(), "config=" + config(),
+                    "configured=" + configured(), "dead=" + dead(), "delayed=" + delayed(), "held=" + held(),
+                    "inFlight=" + inFlight(), "length=" + length(), "name=" + name(), "ready=" + ready(),
+                    "waiting=" + waiting(), "consumer=" + consumer(), "consumers=" + consumers(),
+                    "deadLetter=" + deadLetter(), "draining=" + draining(), "dropped=" + dropped(),
+                    "filling=" + filling(), "generationsWaiting=" + generationsWaiting(), "oldest=" + oldest(),
+                    "oldestAge=" + oldestAge(), "totals=" + totals(), "burst=" + burst(), "dedup=" + dedup(),
+                    "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(),
+                    "nextDelivery=" + nextDelivery(), "order=" + order(), "overdueSince=" + overdueSince(),
+                    "rate=" + rate(), "waitingFor=" + waitingFor()) + "]";
+        }
     }
 
     /**
@@ -2248,11 +2826,15 @@ public final class Model {
      * @param max The maximum delay.
      * @param min The delay after the first failed delivery.
      */
-    public record QueueBackoff(long factor, Duration max, Duration min) {
+    public record QueueBackoff(long factor, Duration max, Duration min) implements JsonResponse {
         public static QueueBackoff fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueBackoff(in.required("factor", Fields.LONG), in.required("max", Fields.DURATION),
                     in.required("min", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("factor", factor(), "max", max(), "min", min());
         }
     }
 
@@ -2282,7 +2864,7 @@ public final class Model {
     public record QueueBarrier(String delivery, String onBreak, boolean strict, String when,
             List<String> absent, List<String> contains, @Nullable Duration deadline,
             @Nullable QueueFinalizer finalizer, @Nullable String guard, @Nullable String onDeadline,
-            List<String> signals, @Nullable Long size) {
+            List<String> signals, @Nullable Long size) implements JsonResponse {
         public static QueueBarrier fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueBarrier(in.required("delivery", Fields.STRING),
@@ -2293,13 +2875,21 @@ public final class Model {
                     in.optional("guard", Fields.STRING), in.optional("on_deadline", Fields.STRING),
                     in.list("signals", Fields.STRING), in.optional("size", Fields.LONG));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("delivery", delivery(), "on_break", onBreak(), "strict", strict(),
+                    "when", when(), "absent", Trees.unlessEmpty(absent()),
+                    "contains", Trees.unlessEmpty(contains()), "deadline", deadline(), "finalizer", finalizer(),
+                    "guard", guard(), "on_deadline", onDeadline(), "signals", Trees.unlessEmpty(signals()),
+                    "size", size());
+        }
     }
 
     /**
      * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
      * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
      * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
-     * keep their values, require feature level 8, and are beside <code>config</code> in responses.
+     * keep their values, and require feature level 8.
      * @param kind The delivery order. The default is <code>fifo</code>. Known values: <code>fifo</code>,
      * <code>priority</code>, <code>barrier</code>.
      * @param overflow What happens to a new message when <code>max_length</code> is reached. The default is
@@ -2323,7 +2913,7 @@ public final class Model {
     public record QueueConfig(String kind, String overflow, boolean paused, boolean singleActive,
             @Nullable QueueBarrier barrier, @Nullable String deadLetter, @Nullable Duration dedupWindow,
             @Nullable Long maxDeliveries, @Nullable Long maxLength, @Nullable Duration retention,
-            @Nullable QueueBackoff retry, @Nullable Duration visibility) {
+            @Nullable QueueBackoff retry, @Nullable Duration visibility) implements JsonResponse {
         public static QueueConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new QueueConfig(in.required("kind", Fields.STRING),
@@ -2395,6 +2985,25 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String rate() { return RATE.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("kind", kind(), "overflow", overflow(), "paused", paused(),
+                    "single_active", singleActive(), "barrier", barrier(), "dead_letter", deadLetter(),
+                    "dedup_window", dedupWindow(), "max_deliveries", maxDeliveries(), "max_length", maxLength(),
+                    "retention", retention(), "retry", retry(), "visibility", visibility(), "burst", burst(),
+                    "dedup", dedup(), "group_concurrency", groupConcurrency(), "max_in_flight", maxInFlight(),
+                    "order", order(), "rate", rate());
+        }
+
+        @Override public String toString() {
+            return "QueueConfig[" + String.join(", ", "kind=" + kind(), "overflow=" + overflow(),
+                    "paused=" + paused(), "singleActive=" + singleActive(), "barrier=" + barrier(),
+                    "deadLetter=" + deadLetter(), "dedupWindow=" + dedupWindow(),
+                    "maxDeliveries=" + maxDeliveries(), "maxLength=" + maxLength(), "retention=" + retention(),
+                    "retry=" + retry(), "visibility=" + visibility(), "burst=" + burst(), "dedup=" + dedup(),
+                    "groupConcurrency=" + groupConcurrency(), "maxInFlight=" + maxInFlight(), "order=" + order(),
+                    "rate=" + rate()) + "]";
+        }
     }
 
     /**
@@ -2405,11 +3014,15 @@ public final class Model {
      * @param owner The <code>owner</code> of the receive, or else the session's name. Absent if it has
      * neither.
      */
-    public record QueueConsumer(long max, String session, Instant since, @Nullable String owner) {
+    public record QueueConsumer(long max, String session, Instant since, @Nullable String owner) implements JsonResponse {
         public static QueueConsumer fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueConsumer(in.required("max", Fields.LONG), in.required("session", Fields.STRING),
                     in.required("since", Fields.INSTANT), in.optional("owner", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("max", max(), "session", session(), "since", since(), "owner", owner());
         }
     }
 
@@ -2420,11 +3033,15 @@ public final class Model {
      * @param validFor Time until the session expires unless it is renewed, counted from when the request was
      * sent.
      */
-    public record QueueConsuming(String consumer, long revision, Duration validFor) {
+    public record QueueConsuming(String consumer, long revision, Duration validFor) implements JsonResponse {
         public static QueueConsuming fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueConsuming(in.required("consumer", Fields.STRING),
                     in.required("revision", Fields.LONG), in.required("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("consumer", consumer(), "revision", revision(), "valid_for", validFor());
         }
     }
 
@@ -2437,12 +3054,17 @@ public final class Model {
      * @param released Whether this request released the generation.
      */
     public record QueueControlled(boolean paused, long revision, @Nullable Long count,
-            @Nullable Long generation, boolean released) {
+            @Nullable Long generation, boolean released) implements JsonResponse {
         public static QueueControlled fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueControlled(in.required("paused", Fields.BOOLEAN),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("generation", Fields.LONG), in.flag("released"));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("paused", paused(), "revision", revision(), "count", count(),
+                    "generation", generation(), "released", released());
         }
     }
 
@@ -2453,11 +3075,16 @@ public final class Model {
      * @param skipped The messages that a redrive named with <code>id</code> but did not move. Absent if there
      * are none.
      */
-    public record QueueCount(long count, long revision, List<QueueSkipped> skipped) {
+    public record QueueCount(long count, long revision, List<QueueSkipped> skipped) implements JsonResponse {
         public static QueueCount fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueCount(in.required("count", Fields.LONG), in.required("revision", Fields.LONG),
                     in.list("skipped", Fields.struct(QueueSkipped::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "revision", revision(),
+                    "skipped", Trees.unlessEmpty(skipped()));
         }
     }
 
@@ -2474,13 +3101,18 @@ public final class Model {
      * @param priority The original priority, which a redrive restores.
      */
     public record QueueDeadLetter(long deliveries, String id, String queue, String reason, Instant sent,
-            @Nullable String group, @Nullable String name, @Nullable Long priority) {
+            @Nullable String group, @Nullable String name, @Nullable Long priority) implements JsonResponse {
         public static QueueDeadLetter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueDeadLetter(in.required("deliveries", Fields.LONG), in.required("id", Fields.STRING),
                     in.required("queue", Fields.STRING), in.required("reason", Fields.STRING),
                     in.required("sent", Fields.INSTANT), in.optional("group", Fields.STRING),
                     in.optional("name", Fields.STRING), in.optional("priority", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deliveries", deliveries(), "id", id(), "queue", queue(), "reason", reason(),
+                    "sent", sent(), "group", group(), "name", name(), "priority", priority());
         }
     }
 
@@ -2499,7 +3131,7 @@ public final class Model {
      * @param finalizing True if all items are finished, but the finalizer is not.
      */
     public record QueueDraining(long acked, String cause, long dead, long dropped, long generation,
-            long left, Instant released, long revision, long size, boolean finalizing) {
+            long left, Instant released, long revision, long size, boolean finalizing) implements JsonResponse {
         public static QueueDraining fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueDraining(in.required("acked", Fields.LONG), in.required("cause", Fields.STRING),
@@ -2507,6 +3139,12 @@ public final class Model {
                     in.required("generation", Fields.LONG), in.required("left", Fields.LONG),
                     in.required("released", Fields.INSTANT), in.required("revision", Fields.LONG),
                     in.required("size", Fields.LONG), in.flag("finalizing"));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("acked", acked(), "cause", cause(), "dead", dead(), "dropped", dropped(),
+                    "generation", generation(), "left", left(), "released", released(), "revision", revision(),
+                    "size", size(), "finalizing", finalizing());
         }
     }
 
@@ -2525,7 +3163,7 @@ public final class Model {
      */
     public record QueueFilling(long generation, long items, @Nullable Duration age,
             @Nullable String broken, @Nullable Instant deadline, List<String> missing,
-            @Nullable String progress, List<String> signalled, @Nullable Instant since) {
+            @Nullable String progress, List<String> signalled, @Nullable Instant since) implements JsonResponse {
         public static QueueFilling fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueFilling(in.required("generation", Fields.LONG), in.required("items", Fields.LONG),
@@ -2534,16 +3172,26 @@ public final class Model {
                     in.optional("progress", Fields.STRING), in.list("signalled", Fields.STRING),
                     in.optional("since", Fields.INSTANT));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("generation", generation(), "items", items(), "age", age(), "broken", broken(),
+                    "deadline", deadline(), "missing", Trees.unlessEmpty(missing()), "progress", progress(),
+                    "signalled", Trees.unlessEmpty(signalled()), "since", since());
+        }
     }
 
     /**
      * A message that is delivered after the last item of a generation.
      * @param value The stored value and its content type.
      */
-    public record QueueFinalizer(@Nullable Value value) {
+    public record QueueFinalizer(@Nullable Value value) implements JsonResponse {
         public static QueueFinalizer fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueFinalizer(in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("value", value());
         }
     }
 
@@ -2593,7 +3241,7 @@ public final class Model {
             @Nullable String reason, @Nullable String receipt, @Nullable String role,
             @Nullable String session, @Nullable Instant since, @Nullable Long size,
             @Nullable String state, boolean truncated, @Nullable Instant until,
-            @Nullable Duration validFor, @Nullable Value value, @Nullable Long valueSize) {
+            @Nullable Duration validFor, @Nullable Value value, @Nullable Long valueSize) implements JsonResponse {
         public static QueueMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new QueueMessage(in.required("deliveries", Fields.LONG),
@@ -2623,6 +3271,27 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String waitingFor() { return WAITING_FOR.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deliveries", deliveries(), "id", id(), "sent", sent(), "dead", dead(),
+                    "expires", expires(), "generation", generation(), "group", group(), "headers", headers(),
+                    "items", Trees.unlessEmpty(items()), "name", name(), "ordinal", ordinal(), "owner", owner(),
+                    "priority", priority(), "reason", reason(), "receipt", receipt(), "role", role(),
+                    "session", session(), "since", since(), "size", size(), "state", state(),
+                    "truncated", truncated(), "until", until(), "valid_for", validFor(), "value", value(),
+                    "value_size", valueSize(), "waiting_for", waitingFor());
+        }
+
+        @Override public String toString() {
+            return "QueueMessage[" + String.join(", ", "deliveries=" + deliveries(), "id=" + id(),
+                    "sent=" + sent(), "dead=" + dead(), "expires=" + expires(), "generation=" + generation(),
+                    "group=" + group(), "headers=" + headers(), "items=" + items(), "name=" + name(),
+                    "ordinal=" + ordinal(), "owner=" + owner(), "priority=" + priority(), "reason=" + reason(),
+                    "receipt=" + receipt(), "role=" + role(), "session=" + session(), "since=" + since(),
+                    "size=" + size(), "state=" + state(), "truncated=" + truncated(), "until=" + until(),
+                    "validFor=" + validFor(), "value=" + value(), "valueSize=" + valueSize(),
+                    "waitingFor=" + waitingFor()) + "]";
+        }
     }
 
     /**
@@ -2638,12 +3307,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record QueueMessagePage(List<QueueMessage> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static QueueMessagePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueMessagePage(in.list("items", Fields.struct(QueueMessage::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -2660,12 +3334,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record QueuePage(List<Queue> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static QueuePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueuePage(in.list("items", Fields.struct(Queue::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -2684,13 +3363,18 @@ public final class Model {
      */
     public record QueueReceived(List<QueueMessage> items, long revision, List<Settled> acks,
             @Nullable Long generation, boolean more, @Nullable String session,
-            @Nullable Duration validFor) {
+            @Nullable Duration validFor) implements JsonResponse {
         public static QueueReceived fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueReceived(in.list("items", Fields.struct(QueueMessage::fromJson)),
                     in.required("revision", Fields.LONG), in.list("acks", Fields.struct(Settled::fromJson)),
                     in.optional("generation", Fields.LONG), in.flag("more"),
                     in.optional("session", Fields.STRING), in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
+                    "generation", generation(), "more", more(), "session", session(), "valid_for", validFor());
         }
     }
 
@@ -2714,7 +3398,7 @@ public final class Model {
      */
     public record QueueSent(String id, long revision, boolean duplicate, @Nullable Long generation,
             @Nullable Long ordinal, @Nullable String receipt, @Nullable String session,
-            @Nullable Long size, @Nullable Duration validFor) {
+            @Nullable Long size, @Nullable Duration validFor) implements JsonResponse {
         public static QueueSent fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueSent(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
@@ -2722,6 +3406,12 @@ public final class Model {
                     in.optional("ordinal", Fields.LONG), in.optional("receipt", Fields.STRING),
                     in.optional("session", Fields.STRING), in.optional("size", Fields.LONG),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "revision", revision(), "duplicate", duplicate(),
+                    "generation", generation(), "ordinal", ordinal(), "receipt", receipt(), "session", session(),
+                    "size", size(), "valid_for", validFor());
         }
     }
 
@@ -2732,11 +3422,15 @@ public final class Model {
      * message.
      * @param generation The generation that the item belongs to. Only present for a barrier queue.
      */
-    public record QueueSentItem(String id, boolean duplicate, @Nullable Long generation) {
+    public record QueueSentItem(String id, boolean duplicate, @Nullable Long generation) implements JsonResponse {
         public static QueueSentItem fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueSentItem(in.required("id", Fields.STRING), in.flag("duplicate"),
                     in.optional("generation", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "duplicate", duplicate(), "generation", generation());
         }
     }
 
@@ -2745,11 +3439,15 @@ public final class Model {
      * @param items One result per message, in request order.
      * @param revision The revision at which the request was applied or read.
      */
-    public record QueueSentMany(List<QueueSentItem> items, long revision) {
+    public record QueueSentMany(List<QueueSentItem> items, long revision) implements JsonResponse {
         public static QueueSentMany fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueSentMany(in.list("items", Fields.struct(QueueSentItem::fromJson)),
                     in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision());
         }
     }
 
@@ -2759,10 +3457,14 @@ public final class Model {
      * @param reason Why the message was not moved. Known values: <code>not_found</code>,
      * <code>not_ready</code>, <code>no_origin</code>, <code>other</code>.
      */
-    public record QueueSkipped(String id, String reason) {
+    public record QueueSkipped(String id, String reason) implements JsonResponse {
         public static QueueSkipped fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueSkipped(in.required("id", Fields.STRING), in.required("reason", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "reason", reason());
         }
     }
 
@@ -2778,12 +3480,17 @@ public final class Model {
      * duplicates.
      * @param since When counting began.
      */
-    public record QueueTotals(long acked, long dead, long failed, long sent, Instant since) {
+    public record QueueTotals(long acked, long dead, long failed, long sent, Instant since) implements JsonResponse {
         public static QueueTotals fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueTotals(in.required("acked", Fields.LONG), in.required("dead", Fields.LONG),
                     in.required("failed", Fields.LONG), in.required("sent", Fields.LONG),
                     in.required("since", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("acked", acked(), "dead", dead(), "failed", failed(), "sent", sent(),
+                    "since", since());
         }
     }
 
@@ -2795,12 +3502,17 @@ public final class Model {
      * @param rate The rate of the last allowed take, such as <code>100/1m</code>.
      * @param remaining The number of tokens that can be taken now.
      */
-    public record RateLimit(long burst, Instant fullAt, String name, String rate, long remaining) {
+    public record RateLimit(long burst, Instant fullAt, String name, String rate, long remaining) implements JsonResponse {
         public static RateLimit fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RateLimit(in.required("burst", Fields.LONG), in.required("full_at", Fields.INSTANT),
                     in.required("name", Fields.STRING), in.required("rate", Fields.STRING),
                     in.required("remaining", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("burst", burst(), "full_at", fullAt(), "name", name(), "rate", rate(),
+                    "remaining", remaining());
         }
     }
 
@@ -2817,12 +3529,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record RateLimitPage(List<RateLimit> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static RateLimitPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RateLimitPage(in.list("items", Fields.struct(RateLimit::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -2834,11 +3551,16 @@ public final class Model {
      * <code>0s</code> if <code>allowed</code> is true.
      * @param revision The revision at which the request was applied or read.
      */
-    public record RateTaken(boolean allowed, long remaining, Duration retryAfter, long revision) {
+    public record RateTaken(boolean allowed, long remaining, Duration retryAfter, long revision) implements JsonResponse {
         public static RateTaken fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RateTaken(in.required("allowed", Fields.BOOLEAN), in.required("remaining", Fields.LONG),
                     in.required("retry_after", Fields.DURATION), in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("allowed", allowed(), "remaining", remaining(), "retry_after", retryAfter(),
+                    "revision", revision());
         }
     }
 
@@ -2847,10 +3569,14 @@ public final class Model {
      * response of <code>receipts</code>.
      * @param receipts The receipts of the deliveries.
      */
-    public record Receipts(List<String> receipts) {
+    public record Receipts(List<String> receipts) implements JsonResponse {
         public static Receipts fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Receipts(in.list("receipts", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("receipts", receipts());
         }
     }
 
@@ -2861,11 +3587,15 @@ public final class Model {
      * @param message Full sentences that describe the cycle.
      * @param time When the request was last rejected.
      */
-    public record RejectedDeadlock(List<String> locks, String message, Instant time) {
+    public record RejectedDeadlock(List<String> locks, String message, Instant time) implements JsonResponse {
         public static RejectedDeadlock fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RejectedDeadlock(in.list("locks", Fields.STRING), in.required("message", Fields.STRING),
                     in.required("time", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("locks", locks(), "message", message(), "time", time());
         }
     }
 
@@ -2875,11 +3605,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param count The number of releases still needed. Only present if the lock remains held.
      */
-    public record Released(List<String> releasedTo, long revision, @Nullable Long count) {
+    public record Released(List<String> releasedTo, long revision, @Nullable Long count) implements JsonResponse {
         public static Released fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Released(in.list("released_to", Fields.STRING), in.required("revision", Fields.LONG),
                     in.optional("count", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("released_to", releasedTo(), "revision", revision(), "count", count());
         }
     }
 
@@ -2889,10 +3623,14 @@ public final class Model {
      * @param validFor Time until the session expires unless it is renewed, counted from when the request was
      * sent.
      */
-    public record Renewed(long token, Duration validFor) {
+    public record Renewed(long token, Duration validFor) implements JsonResponse {
         public static Renewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Renewed(in.required("token", Fields.LONG), in.required("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("token", token(), "valid_for", validFor());
         }
     }
 
@@ -2901,10 +3639,14 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param leader The new leader's session, or null if there is no leader.
      */
-    public record Resigned(long revision, @Nullable String leader) {
+    public record Resigned(long revision, @Nullable String leader) implements JsonResponse {
         public static Resigned fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Resigned(in.required("revision", Fields.LONG), in.optional("leader", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "leader", leader());
         }
     }
 
@@ -2915,11 +3657,16 @@ public final class Model {
      * @param removedFrom The principals that had the role, such as <code>token:ci</code>. They remain valid,
      * without the role's rules and limits.
      */
-    public record RoleDeleted(long deleted, long revision, List<String> removedFrom) {
+    public record RoleDeleted(long deleted, long revision, List<String> removedFrom) implements JsonResponse {
         public static RoleDeleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RoleDeleted(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.list("removed_from", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deleted", deleted(), "revision", revision(),
+                    "removed_from", Trees.unlessEmpty(removedFrom()));
         }
     }
 
@@ -2934,12 +3681,17 @@ public final class Model {
      * @param waits Maximum concurrently waiting requests, per node.
      */
     public record RoleLimits(@Nullable Long bytes, @Nullable Long rate, @Nullable Long sessions,
-            @Nullable Long streams, @Nullable Long waits) {
+            @Nullable Long streams, @Nullable Long waits) implements JsonResponse {
         public static RoleLimits fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RoleLimits(in.optional("bytes", Fields.LONG), in.optional("rate", Fields.LONG),
                     in.optional("sessions", Fields.LONG), in.optional("streams", Fields.LONG),
                     in.optional("waits", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("bytes", bytes(), "rate", rate(), "sessions", sessions(), "streams", streams(),
+                    "waits", waits());
         }
     }
 
@@ -2951,11 +3703,16 @@ public final class Model {
      * a session.
      * @param written The number of keys that got their old value back.
      */
-    public record RolledBack(long deleted, long revision, long skipped, long written) {
+    public record RolledBack(long deleted, long revision, long skipped, long written) implements JsonResponse {
         public static RolledBack fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new RolledBack(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
                     in.required("skipped", Fields.LONG), in.required("written", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deleted", deleted(), "revision", revision(), "skipped", skipped(),
+                    "written", written());
         }
     }
 
@@ -2972,7 +3729,7 @@ public final class Model {
      * keeps trying.
      */
     public record Schedule(ScheduleConfig config, String name, List<Instant> next, boolean paused,
-            List<ScheduleRun> runs, ScheduleTotals totals, @Nullable String blocked) {
+            List<ScheduleRun> runs, ScheduleTotals totals, @Nullable String blocked) implements JsonResponse {
         public static Schedule fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Schedule(in.required("config", Fields.struct(ScheduleConfig::fromJson)),
@@ -2980,6 +3737,11 @@ public final class Model {
                     in.required("paused", Fields.BOOLEAN), in.list("runs", Fields.struct(ScheduleRun::fromJson)),
                     in.required("totals", Fields.struct(ScheduleTotals::fromJson)),
                     in.optional("blocked", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("config", config(), "name", name(), "next", next(), "paused", paused(),
+                    "runs", runs(), "totals", totals(), "blocked", blocked());
         }
     }
 
@@ -3012,7 +3774,7 @@ public final class Model {
             @Nullable Long catchUpLimit, @Nullable String cron, @Nullable Duration every,
             @Nullable Duration grace, @Nullable Duration jitter, @Nullable ScheduleMessage message,
             @Nullable String onOverlap, @Nullable String queue, @Nullable String topic,
-            @Nullable String zone) {
+            @Nullable String zone) implements JsonResponse {
         public static ScheduleConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ScheduleConfig(in.optional("at", Fields.INSTANT), in.optional("catch_up", Fields.STRING),
@@ -3023,16 +3785,26 @@ public final class Model {
                     in.optional("on_overlap", Fields.STRING), in.optional("queue", Fields.STRING),
                     in.optional("topic", Fields.STRING), in.optional("zone", Fields.STRING));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("at", at(), "catch_up", catchUp(), "catch_up_limit", catchUpLimit(),
+                    "cron", cron(), "every", every(), "grace", grace(), "jitter", jitter(), "message", message(),
+                    "on_overlap", onOverlap(), "queue", queue(), "topic", topic(), "zone", zone());
+        }
     }
 
     /**
      * The message that a schedule sends.
      * @param value The stored value and its content type.
      */
-    public record ScheduleMessage(@Nullable Value value) {
+    public record ScheduleMessage(@Nullable Value value) implements JsonResponse {
         public static ScheduleMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ScheduleMessage(in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("value", value());
         }
     }
 
@@ -3049,12 +3821,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record SchedulePage(List<Schedule> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static SchedulePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SchedulePage(in.list("items", Fields.struct(Schedule::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -3071,12 +3848,17 @@ public final class Model {
      * @param messageId The ID of the message in the queue.
      */
     public record ScheduleRun(long count, String id, String state, Instant time, @Nullable Instant ended,
-            @Nullable String messageId) {
+            @Nullable String messageId) implements JsonResponse {
         public static ScheduleRun fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ScheduleRun(in.required("count", Fields.LONG), in.required("id", Fields.STRING),
                     in.required("state", Fields.STRING), in.required("time", Fields.INSTANT),
                     in.optional("ended", Fields.INSTANT), in.optional("message_id", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("count", count(), "id", id(), "state", state(), "time", time(), "ended", ended(),
+                    "message_id", messageId());
         }
     }
 
@@ -3090,12 +3872,17 @@ public final class Model {
      * @param succeeded The number of messages that were acknowledged.
      */
     public record ScheduleTotals(long cancelled, long failed, long fired, long missed, long skipped,
-            long succeeded) {
+            long succeeded) implements JsonResponse {
         public static ScheduleTotals fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ScheduleTotals(in.required("cancelled", Fields.LONG), in.required("failed", Fields.LONG),
                     in.required("fired", Fields.LONG), in.required("missed", Fields.LONG),
                     in.required("skipped", Fields.LONG), in.required("succeeded", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("cancelled", cancelled(), "failed", failed(), "fired", fired(),
+                    "missed", missed(), "skipped", skipped(), "succeeded", succeeded());
         }
     }
 
@@ -3104,11 +3891,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param run The new run.
      */
-    public record ScheduleTriggered(long revision, ScheduleRun run) {
+    public record ScheduleTriggered(long revision, ScheduleRun run) implements JsonResponse {
         public static ScheduleTriggered fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ScheduleTriggered(in.required("revision", Fields.LONG),
                     in.required("run", Fields.struct(ScheduleRun::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "run", run());
         }
     }
 
@@ -3123,7 +3914,7 @@ public final class Model {
      * @param waiting The total number of waiters. Only present if <code>waiters</code> is truncated.
      */
     public record Semaphore(long free, List<PermitHolder> holders, long limit, String name,
-            List<PermitWaiter> waiters, boolean moreHolders, @Nullable Long waiting) {
+            List<PermitWaiter> waiters, boolean moreHolders, @Nullable Long waiting) implements JsonResponse {
         public static Semaphore fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Semaphore(in.required("free", Fields.LONG),
@@ -3131,6 +3922,11 @@ public final class Model {
                     in.required("name", Fields.STRING),
                     in.list("waiters", Fields.struct(PermitWaiter::fromJson)), in.flag("more_holders"),
                     in.optional("waiting", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("free", free(), "holders", holders(), "limit", limit(), "name", name(),
+                    "waiters", waiters(), "more_holders", moreHolders(), "waiting", waiting());
         }
     }
 
@@ -3147,12 +3943,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record SemaphorePage(List<Semaphore> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static SemaphorePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SemaphorePage(in.list("items", Fields.struct(Semaphore::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -3164,11 +3965,16 @@ public final class Model {
      * @param etcdserver The etcd version whose protocols the node implements.
      */
     public record ServerVersion(String api, String version, @Nullable String etcdcluster,
-            @Nullable String etcdserver) {
+            @Nullable String etcdserver) implements JsonResponse {
         public static ServerVersion fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ServerVersion(in.required("api", Fields.STRING), in.required("version", Fields.STRING),
                     in.optional("etcdcluster", Fields.STRING), in.optional("etcdserver", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("api", api(), "version", version(), "etcdcluster", etcdcluster(),
+                    "etcdserver", etcdserver());
         }
     }
 
@@ -3183,9 +3989,9 @@ public final class Model {
      * died. Absent if 0.
      */
     public record Service(long ejected, long healthy, long instances, String name,
-            @Nullable ServiceConfig config, @Nullable Long permanent) {
+            @Nullable ServiceConfig config, @Nullable Long permanent) implements JsonResponse {
         public static Service fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
+            var in = new Fields(json).withInConfig("strategy");
             var decoded = new Service(in.required("ejected", Fields.LONG), in.required("healthy", Fields.LONG),
                     in.required("instances", Fields.LONG), in.required("name", Fields.STRING),
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
@@ -3202,6 +4008,17 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String strategy() { return STRATEGY.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("ejected", ejected(), "healthy", healthy(), "instances", instances(),
+                    "name", name(), "config", config(), "permanent", permanent(), "strategy", strategy());
+        }
+
+        @Override public String toString() {
+            return "Service[" + String.join(", ", "ejected=" + ejected(), "healthy=" + healthy(),
+                    "instances=" + instances(), "name=" + name(), "config=" + config(),
+                    "permanent=" + permanent(), "strategy=" + strategy()) + "]";
+        }
     }
 
     /**
@@ -3218,7 +4035,7 @@ public final class Model {
      * (immediately).
      */
     public record ServiceConfig(@Nullable Duration deregisterAfter, @Nullable Long ejectErrors,
-            @Nullable Duration ejectFor, @Nullable Double protect, @Nullable Duration slowStart) {
+            @Nullable Duration ejectFor, @Nullable Double protect, @Nullable Duration slowStart) implements JsonResponse {
         public static ServiceConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new ServiceConfig(in.optional("deregister_after", Fields.DURATION),
@@ -3232,11 +4049,23 @@ public final class Model {
 
         /**
          * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
-         * reset removes. Responses have it beside <code>config</code>, not inside. Requires feature level 8. Known
-         * values: <code>round_robin</code>, <code>random</code>, <code>weighted</code>.
+         * reset removes. Requires feature level 8. Known values: <code>round_robin</code>, <code>random</code>,
+         * <code>weighted</code>.
          * It is not a component of this record.
          */
         public @Nullable String strategy() { return STRATEGY.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deregister_after", deregisterAfter(), "eject_errors", ejectErrors(),
+                    "eject_for", ejectFor(), "protect", protect(), "slow_start", slowStart(),
+                    "strategy", strategy());
+        }
+
+        @Override public String toString() {
+            return "ServiceConfig[" + String.join(", ", "deregisterAfter=" + deregisterAfter(),
+                    "ejectErrors=" + ejectErrors(), "ejectFor=" + ejectFor(), "protect=" + protect(),
+                    "slowStart=" + slowStart(), "strategy=" + strategy()) + "]";
+        }
     }
 
     /**
@@ -3251,9 +4080,9 @@ public final class Model {
      * @param warning A human-readable warning, present if some instances are permanent.
      */
     public record ServiceInstances(boolean degraded, long healthy, List<Instance> items, String name,
-            long revision, @Nullable ServiceConfig config, @Nullable String warning) {
+            long revision, @Nullable ServiceConfig config, @Nullable String warning) implements JsonResponse {
         public static ServiceInstances fromJson(Map<?, ?> json) {
-            var in = new Fields(json);
+            var in = new Fields(json).withInConfig("strategy");
             var decoded = new ServiceInstances(in.required("degraded", Fields.BOOLEAN),
                     in.required("healthy", Fields.LONG), in.list("items", Fields.struct(Instance::fromJson)),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
@@ -3281,6 +4110,18 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable String strategy() { return STRATEGY.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("degraded", degraded(), "healthy", healthy(), "items", items(), "name", name(),
+                    "revision", revision(), "config", config(), "warning", warning(), "dns_name", dnsName(),
+                    "strategy", strategy());
+        }
+
+        @Override public String toString() {
+            return "ServiceInstances[" + String.join(", ", "degraded=" + degraded(), "healthy=" + healthy(),
+                    "items=" + items(), "name=" + name(), "revision=" + revision(), "config=" + config(),
+                    "warning=" + warning(), "dnsName=" + dnsName(), "strategy=" + strategy()) + "]";
+        }
     }
 
     /**
@@ -3296,12 +4137,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record ServicePage(List<Service> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static ServicePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ServicePage(in.list("items", Fields.struct(Service::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -3336,7 +4182,7 @@ public final class Model {
             @Nullable Instant created, List<Attached> items, @Nullable Duration lockDelay,
             Map<String, String> meta, @Nullable String name, @Nullable String owner,
             @Nullable Progress progress, @Nullable Duration stallAfter, @Nullable Instant stalledSince,
-            @Nullable Duration validFor) {
+            @Nullable Duration validFor) implements JsonResponse {
         public static Session fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Session(in.required("create_revision", Fields.LONG),
@@ -3350,6 +4196,14 @@ public final class Model {
                     in.optional("progress", Fields.struct(Progress::fromJson)),
                     in.optional("stall_after", Fields.DURATION), in.optional("stalled_since", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("create_revision", createRevision(), "holds", holds(), "id", id(),
+                    "keys", keys(), "on_expire", onExpire(), "state", state(), "ttl", ttl(), "waits", waits(),
+                    "created", created(), "items", Trees.unlessEmpty(items()), "lock_delay", lockDelay(),
+                    "meta", meta(), "name", name(), "owner", owner(), "progress", progress(),
+                    "stall_after", stallAfter(), "stalled_since", stalledSince(), "valid_for", validFor());
         }
     }
 
@@ -3381,7 +4235,7 @@ public final class Model {
             String state, Duration ttl, @Nullable Instant created, @Nullable Duration lockDelay,
             Map<String, String> meta, @Nullable String name, @Nullable String owner,
             @Nullable Progress progress, @Nullable Duration stallAfter, @Nullable Instant stalledSince,
-            @Nullable Duration validFor) {
+            @Nullable Duration validFor) implements JsonResponse {
         public static SessionBrief fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionBrief(in.required("counts", Fields.struct(SessionCounts::fromJson)),
@@ -3393,6 +4247,14 @@ public final class Model {
                     in.optional("progress", Fields.struct(Progress::fromJson)),
                     in.optional("stall_after", Fields.DURATION), in.optional("stalled_since", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("counts", counts(), "create_revision", createRevision(), "id", id(),
+                    "on_expire", onExpire(), "state", state(), "ttl", ttl(), "created", created(),
+                    "lock_delay", lockDelay(), "meta", meta(), "name", name(), "owner", owner(),
+                    "progress", progress(), "stall_after", stallAfter(), "stalled_since", stalledSince(),
+                    "valid_for", validFor());
         }
     }
 
@@ -3409,12 +4271,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record SessionBriefPage(List<SessionBrief> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static SessionBriefPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionBriefPage(in.list("items", Fields.struct(SessionBrief::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -3425,11 +4292,15 @@ public final class Model {
      * @param item The part of the object, if any: the ID of a service instance, group member or message.
      * @param token The fencing token of the grant, if there was one.
      */
-    public record SessionClaim(String family, String name, @Nullable String item, @Nullable Long token) {
+    public record SessionClaim(String family, String name, @Nullable String item, @Nullable Long token) implements JsonResponse {
         public static SessionClaim fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionClaim(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.optional("item", Fields.STRING), in.optional("token", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "name", name(), "item", item(), "token", token());
         }
     }
 
@@ -3438,11 +4309,15 @@ public final class Model {
      * @param released What was released by closing the session.
      * @param revision The revision at which the request was applied or read.
      */
-    public record SessionClosed(List<SessionClaim> released, long revision) {
+    public record SessionClosed(List<SessionClaim> released, long revision) implements JsonResponse {
         public static SessionClosed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionClosed(in.list("released", Fields.struct(SessionClaim::fromJson)),
                     in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("released", released(), "revision", revision());
         }
     }
 
@@ -3453,11 +4328,15 @@ public final class Model {
      * @param keys The number of keys.
      * @param waits The number of claims with which the session is waiting.
      */
-    public record SessionCounts(long holds, long items, long keys, long waits) {
+    public record SessionCounts(long holds, long items, long keys, long waits) implements JsonResponse {
         public static SessionCounts fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionCounts(in.required("holds", Fields.LONG), in.required("items", Fields.LONG),
                     in.required("keys", Fields.LONG), in.required("waits", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("holds", holds(), "items", items(), "keys", keys(), "waits", waits());
         }
     }
 
@@ -3469,11 +4348,15 @@ public final class Model {
      * @param validFor Time until the session expires unless it is renewed, counted from when the request was
      * sent.
      */
-    public record SessionCreated(String id, long revision, Duration ttl, Duration validFor) {
+    public record SessionCreated(String id, long revision, Duration ttl, Duration validFor) implements JsonResponse {
         public static SessionCreated fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionCreated(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("ttl", Fields.DURATION), in.required("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("id", id(), "revision", revision(), "ttl", ttl(), "valid_for", validFor());
         }
     }
 
@@ -3485,11 +4368,15 @@ public final class Model {
      * @param mode The lock mode. Absent for resource types that have none. Known values:
      * <code>exclusive</code>, <code>shared</code>.
      */
-    public record SessionHold(String family, String name, long token, @Nullable String mode) {
+    public record SessionHold(String family, String name, long token, @Nullable String mode) implements JsonResponse {
         public static SessionHold fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionHold(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("token", Fields.LONG), in.optional("mode", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "name", name(), "token", token(), "mode", mode());
         }
     }
 
@@ -3506,12 +4393,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record SessionPage(List<Session> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static SessionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionPage(in.list("items", Fields.struct(Session::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -3528,13 +4420,18 @@ public final class Model {
      * @param stalled True if the session's progress has not changed for its <code>stall_after</code>.
      */
     public record SessionRenewed(List<SessionHold> holds, List<Lost> lost, long lostAfter, long revision,
-            Duration validFor, boolean stalled) {
+            Duration validFor, boolean stalled) implements JsonResponse {
         public static SessionRenewed fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionRenewed(in.list("holds", Fields.struct(SessionHold::fromJson)),
                     in.list("lost", Fields.struct(Lost::fromJson)), in.required("lost_after", Fields.LONG),
                     in.required("revision", Fields.LONG), in.required("valid_for", Fields.DURATION),
                     in.flag("stalled"));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("holds", holds(), "lost", lost(), "lost_after", lostAfter(),
+                    "revision", revision(), "valid_for", validFor(), "stalled", stalled());
         }
     }
 
@@ -3544,11 +4441,15 @@ public final class Model {
      * @param name The object's name.
      * @param position The position in the wait queue. Position 1 is next.
      */
-    public record SessionWait(String family, String name, long position) {
+    public record SessionWait(String family, String name, long position) implements JsonResponse {
         public static SessionWait fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionWait(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("position", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("family", family(), "name", name(), "position", position());
         }
     }
 
@@ -3561,11 +4462,15 @@ public final class Model {
      * the response was built. Absent if the delivery has none. A delivery with a session ends with the session
      * or after <code>valid_for</code>, whichever is first.
      */
-    public record Settled(boolean ok, String receipt, @Nullable Duration validFor) {
+    public record Settled(boolean ok, String receipt, @Nullable Duration validFor) implements JsonResponse {
         public static Settled fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Settled(in.required("ok", Fields.BOOLEAN), in.required("receipt", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("ok", ok(), "receipt", receipt(), "valid_for", validFor());
         }
     }
 
@@ -3576,11 +4481,15 @@ public final class Model {
      * @param visibility Only for <code>renew</code>: the requested or default visibility timeout. It does not
      * apply to an item without <code>valid_for</code>, which ends only with its session.
      */
-    public record SettledMany(List<Settled> items, long revision, @Nullable Duration visibility) {
+    public record SettledMany(List<Settled> items, long revision, @Nullable Duration visibility) implements JsonResponse {
         public static SettledMany fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SettledMany(in.list("items", Fields.struct(Settled::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("visibility", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "visibility", visibility());
         }
     }
 
@@ -3591,11 +4500,16 @@ public final class Model {
      * @param memberId The member ID of the responding node.
      * @param revision The revision at which the hash was computed.
      */
-    public record StateHash(boolean diverged, String hash, String memberId, long revision) {
+    public record StateHash(boolean diverged, String hash, String memberId, long revision) implements JsonResponse {
         public static StateHash fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new StateHash(in.required("diverged", Fields.BOOLEAN), in.required("hash", Fields.STRING),
                     in.required("member_id", Fields.STRING), in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("diverged", diverged(), "hash", hash(), "member_id", memberId(),
+                    "revision", revision());
         }
     }
 
@@ -3604,11 +4518,15 @@ public final class Model {
      * @param quotaBytes The quota. Above it, writes that add data are rejected.
      * @param usedBytes The bytes of live data.
      */
-    public record StorageUsage(long quotaBytes, long usedBytes) {
+    public record StorageUsage(long quotaBytes, long usedBytes) implements JsonResponse {
         public static StorageUsage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new StorageUsage(in.required("quota_bytes", Fields.LONG),
                     in.required("used_bytes", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("quota_bytes", quotaBytes(), "used_bytes", usedBytes());
         }
     }
 
@@ -3644,7 +4562,7 @@ public final class Model {
             long delivered, long gaps, long inFlight, long lag, long maxDeliveries, String mode,
             String name, long returned, String topic, Duration visibility, @Nullable String consumer,
             @Nullable String filter, boolean lagIsMore, @Nullable Instant lastRead,
-            @Nullable Instant oldest) {
+            @Nullable Instant oldest) implements JsonResponse {
         public static Subscription fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Subscription(in.required("acked", Fields.LONG), in.required("after", Fields.LONG),
@@ -3658,6 +4576,15 @@ public final class Model {
                     in.optional("filter", Fields.STRING), in.flag("lag_is_more"),
                     in.optional("last_read", Fields.INSTANT), in.optional("oldest", Fields.INSTANT));
         }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("acked", acked(), "after", after(), "created", created(), "dead", dead(),
+                    "dead_letter", deadLetter(), "delivered", delivered(), "gaps", gaps(),
+                    "in_flight", inFlight(), "lag", lag(), "max_deliveries", maxDeliveries(), "mode", mode(),
+                    "name", name(), "returned", returned(), "topic", topic(), "visibility", visibility(),
+                    "consumer", consumer(), "filter", filter(), "lag_is_more", lagIsMore(),
+                    "last_read", lastRead(), "oldest", oldest());
+        }
     }
 
     /**
@@ -3667,11 +4594,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record SubscriptionPage(List<Subscription> items, long revision, @Nullable String nextCursor) {
+    public record SubscriptionPage(List<Subscription> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static SubscriptionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SubscriptionPage(in.list("items", Fields.struct(Subscription::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -3706,7 +4637,7 @@ public final class Model {
             List<RejectedDeadlock> deadlocks, long faultTolerance, long healthyVoters,
             List<MemberSummary> members, String node, long revision, StorageUsage storage, Instant time,
             long voters, @Nullable Instant countedAt, @Nullable String leader,
-            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
+            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) implements JsonResponse {
         public static Summary fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             var decoded = new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
@@ -3732,6 +4663,24 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable HistoryStatus history() { return HISTORY.get(this); }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("attention", attention(), "cluster_id", clusterId(), "counts", counts(),
+                    "deadlocks", deadlocks(), "fault_tolerance", faultTolerance(),
+                    "healthy_voters", healthyVoters(), "members", members(), "node", node(),
+                    "revision", revision(), "storage", storage(), "time", time(), "voters", voters(),
+                    "counted_at", countedAt(), "leader", leader(), "samples", Trees.unlessEmpty(samples()),
+                    "token_expiry", tokenExpiry(), "history", history());
+        }
+
+        @Override public String toString() {
+            return "Summary[" + String.join(", ", "attention=" + attention(), "clusterId=" + clusterId(),
+                    "counts=" + counts(), "deadlocks=" + deadlocks(), "faultTolerance=" + faultTolerance(),
+                    "healthyVoters=" + healthyVoters(), "members=" + members(), "node=" + node(),
+                    "revision=" + revision(), "storage=" + storage(), "time=" + time(), "voters=" + voters(),
+                    "countedAt=" + countedAt(), "leader=" + leader(), "samples=" + samples(),
+                    "tokenExpiry=" + tokenExpiry(), "history=" + history()) + "]";
+        }
     }
 
     /**
@@ -3753,7 +4702,7 @@ public final class Model {
      */
     public record Token(Instant made, String name, long revision, List<String> roles,
             @Nullable Instant expires, @Nullable Instant lastUsed, @Nullable Instant previousExpires,
-            boolean selfIssued, @Nullable String token, @Nullable String user) {
+            boolean selfIssued, @Nullable String token, @Nullable String user) implements JsonResponse {
         public static Token fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Token(in.required("made", Fields.INSTANT), in.required("name", Fields.STRING),
@@ -3763,12 +4712,17 @@ public final class Model {
                     in.optional("token", Fields.STRING), in.optional("user", Fields.STRING));
         }
 
-        @Override
-        public String toString() {
-            return "Token[" + "made=" + made + ", " + "name=" + name + ", " + "revision=" + revision + ", " +
-                    "roles=" + roles + ", " + "expires=" + expires + ", " + "lastUsed=" + lastUsed + ", " +
-                    "previousExpires=" + previousExpires + ", " + "selfIssued=" + selfIssued + ", " +
-                    "user=" + user + ", " + "secret redacted]";
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("made", made(), "name", name(), "revision", revision(), "roles", roles(),
+                    "expires", expires(), "last_used", lastUsed(), "previous_expires", previousExpires(),
+                    "self_issued", selfIssued(), "token", token(), "user", user());
+        }
+
+        @Override public String toString() {
+            return "Token[" + String.join(", ", "made=" + made(), "name=" + name(), "revision=" + revision(),
+                    "roles=" + roles(), "expires=" + expires(), "lastUsed=" + lastUsed(),
+                    "previousExpires=" + previousExpires(), "selfIssued=" + selfIssued(), "user=" + user(),
+                    "secret redacted") + "]";
         }
     }
 
@@ -3777,10 +4731,14 @@ public final class Model {
      * @param expires When the token expires.
      * @param name The token's name.
      */
-    public record TokenExpiry(Instant expires, String name) {
+    public record TokenExpiry(Instant expires, String name) implements JsonResponse {
         public static TokenExpiry fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TokenExpiry(in.required("expires", Fields.INSTANT), in.required("name", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("expires", expires(), "name", name());
         }
     }
 
@@ -3791,11 +4749,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record TokenPage(List<Token> items, long revision, @Nullable String nextCursor) {
+    public record TokenPage(List<Token> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static TokenPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TokenPage(in.list("items", Fields.struct(Token::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -3814,7 +4776,7 @@ public final class Model {
      */
     public record Topic(long bytes, boolean configured, long lastSeq, long messages, String name,
             long subscriptions, @Nullable TopicConfig config, @Nullable Long firstSeq,
-            @Nullable Instant firstTime) {
+            @Nullable Instant firstTime) implements JsonResponse {
         public static Topic fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Topic(in.required("bytes", Fields.LONG), in.required("configured", Fields.BOOLEAN),
@@ -3822,6 +4784,12 @@ public final class Model {
                     in.required("name", Fields.STRING), in.required("subscriptions", Fields.LONG),
                     in.optional("config", Fields.struct(TopicConfig::fromJson)),
                     in.optional("first_seq", Fields.LONG), in.optional("first_time", Fields.INSTANT));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("bytes", bytes(), "configured", configured(), "last_seq", lastSeq(),
+                    "messages", messages(), "name", name(), "subscriptions", subscriptions(), "config", config(),
+                    "first_seq", firstSeq(), "first_time", firstTime());
         }
     }
 
@@ -3839,12 +4807,17 @@ public final class Model {
      * default is <code>drop_oldest</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
      */
     public record TopicConfig(@Nullable Duration maxAge, @Nullable Long maxBytes,
-            @Nullable Long maxMessages, @Nullable Long maxPerKey, @Nullable String overflow) {
+            @Nullable Long maxMessages, @Nullable Long maxPerKey, @Nullable String overflow) implements JsonResponse {
         public static TopicConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicConfig(in.optional("max_age", Fields.DURATION),
                     in.optional("max_bytes", Fields.LONG), in.optional("max_messages", Fields.LONG),
                     in.optional("max_per_key", Fields.LONG), in.optional("overflow", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("max_age", maxAge(), "max_bytes", maxBytes(), "max_messages", maxMessages(),
+                    "max_per_key", maxPerKey(), "overflow", overflow());
         }
     }
 
@@ -3858,12 +4831,17 @@ public final class Model {
      * @param reason Why the message became a dead letter.
      */
     public record TopicDeadLetter(long deliveries, long seq, String subject, String subscription,
-            String topic, @Nullable String reason) {
+            String topic, @Nullable String reason) implements JsonResponse {
         public static TopicDeadLetter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicDeadLetter(in.required("deliveries", Fields.LONG), in.required("seq", Fields.LONG),
                     in.required("subject", Fields.STRING), in.required("subscription", Fields.STRING),
                     in.required("topic", Fields.STRING), in.optional("reason", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("deliveries", deliveries(), "seq", seq(), "subject", subject(),
+                    "subscription", subscription(), "topic", topic(), "reason", reason());
         }
     }
 
@@ -3873,11 +4851,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param subscriptions The number of subscriptions deleted.
      */
-    public record TopicDeleted(long messages, long revision, long subscriptions) {
+    public record TopicDeleted(long messages, long revision, long subscriptions) implements JsonResponse {
         public static TopicDeleted fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicDeleted(in.required("messages", Fields.LONG), in.required("revision", Fields.LONG),
                     in.required("subscriptions", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("messages", messages(), "revision", revision(), "subscriptions", subscriptions());
         }
     }
 
@@ -3905,7 +4887,7 @@ public final class Model {
     public record TopicDelivery(long revision, long seq, Instant time, String topic,
             @Nullable TopicDeadLetter dead, @Nullable Long deliveries, @Nullable Instant expires,
             Map<String, String> headers, @Nullable String key, @Nullable String receipt,
-            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) {
+            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
         public static TopicDelivery fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicDelivery(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
@@ -3915,6 +4897,13 @@ public final class Model {
                     in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
                     in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION), in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
+                    "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
+                    "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
+                    "value", value());
         }
     }
 
@@ -3942,7 +4931,7 @@ public final class Model {
     public record TopicMessage(long revision, long seq, Instant time, String topic,
             @Nullable TopicDeadLetter dead, @Nullable Long deliveries, @Nullable Instant expires,
             Map<String, String> headers, @Nullable String key, @Nullable String receipt,
-            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) {
+            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) implements JsonResponse {
         public static TopicMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicMessage(in.required("revision", Fields.LONG), in.required("seq", Fields.LONG),
@@ -3952,6 +4941,13 @@ public final class Model {
                     in.map("headers", Fields.STRING), in.optional("key", Fields.STRING),
                     in.optional("receipt", Fields.STRING), in.optional("until", Fields.INSTANT),
                     in.optional("valid_for", Fields.DURATION), in.value());
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "seq", seq(), "time", time(), "topic", topic(),
+                    "dead", dead(), "deliveries", deliveries(), "expires", expires(), "headers", headers(),
+                    "key", key(), "receipt", receipt(), "until", until(), "valid_for", validFor(),
+                    "value", value());
         }
     }
 
@@ -3965,12 +4961,17 @@ public final class Model {
      * @param gap The range of messages that retention removed before they could be read, if any.
      */
     public record TopicMessages(long after, List<TopicMessage> items, boolean more, long revision,
-            @Nullable Gap gap) {
+            @Nullable Gap gap) implements JsonResponse {
         public static TopicMessages fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicMessages(in.required("after", Fields.LONG),
                     in.list("items", Fields.struct(TopicMessage::fromJson)), in.required("more", Fields.BOOLEAN),
                     in.required("revision", Fields.LONG), in.optional("gap", Fields.struct(Gap::fromJson)));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("after", after(), "items", items(), "more", more(), "revision", revision(),
+                    "gap", gap());
         }
     }
 
@@ -3987,12 +4988,17 @@ public final class Model {
      * <code>count_only</code>.
      */
     public record TopicPage(List<Topic> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, @Nullable Long scanned) {
+            @Nullable String nextCursor, @Nullable Long scanned) implements JsonResponse {
         public static TopicPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicPage(in.list("items", Fields.struct(Topic::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "count", count(),
+                    "next_cursor", nextCursor(), "scanned", scanned());
         }
     }
 
@@ -4007,13 +5013,18 @@ public final class Model {
      * session.
      */
     public record TopicReceived(List<TopicDelivery> items, long revision, List<Settled> acks,
-            @Nullable Gap gap, @Nullable String session, @Nullable Duration validFor) {
+            @Nullable Gap gap, @Nullable String session, @Nullable Duration validFor) implements JsonResponse {
         public static TopicReceived fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicReceived(in.list("items", Fields.struct(TopicDelivery::fromJson)),
                     in.required("revision", Fields.LONG), in.list("acks", Fields.struct(Settled::fromJson)),
                     in.optional("gap", Fields.struct(Gap::fromJson)), in.optional("session", Fields.STRING),
                     in.optional("valid_for", Fields.DURATION));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "acks", Trees.unlessEmpty(acks()),
+                    "gap", gap(), "session", session(), "valid_for", validFor());
         }
     }
 
@@ -4024,11 +5035,15 @@ public final class Model {
      * @param revision The revision at which the request was applied or read.
      * @param succeeded Whether all comparisons were true.
      */
-    public record TxnResult(List<OperationResult> results, long revision, boolean succeeded) {
+    public record TxnResult(List<OperationResult> results, long revision, boolean succeeded) implements JsonResponse {
         public static TxnResult fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TxnResult(in.list("results", Fields.struct(OperationResult::fromJson)),
                     in.required("revision", Fields.LONG), in.required("succeeded", Fields.BOOLEAN));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("results", results(), "revision", revision(), "succeeded", succeeded());
         }
     }
 
@@ -4039,11 +5054,16 @@ public final class Model {
      * @param revision The revision at which the user was last changed.
      * @param roles The names of the user's roles.
      */
-    public record User(boolean hasPassword, String name, long revision, List<String> roles) {
+    public record User(boolean hasPassword, String name, long revision, List<String> roles) implements JsonResponse {
         public static User fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new User(in.required("has_password", Fields.BOOLEAN), in.required("name", Fields.STRING),
                     in.required("revision", Fields.LONG), in.list("roles", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("has_password", hasPassword(), "name", name(), "revision", revision(),
+                    "roles", roles());
         }
     }
 
@@ -4054,11 +5074,15 @@ public final class Model {
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      */
-    public record UserPage(List<User> items, long revision, @Nullable String nextCursor) {
+    public record UserPage(List<User> items, long revision, @Nullable String nextCursor) implements JsonResponse {
         public static UserPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new UserPage(in.list("items", Fields.struct(User::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision(), "next_cursor", nextCursor());
         }
     }
 
@@ -4067,11 +5091,15 @@ public final class Model {
      * @param items The policies, in the order of their prefixes.
      * @param revision The revision at which the request was applied or read.
      */
-    public record VersionPolicies(List<VersionPolicy> items, long revision) {
+    public record VersionPolicies(List<VersionPolicy> items, long revision) implements JsonResponse {
         public static VersionPolicies fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new VersionPolicies(in.list("items", Fields.struct(VersionPolicy::fromJson)),
                     in.required("revision", Fields.LONG));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("items", items(), "revision", revision());
         }
     }
 
@@ -4086,12 +5114,17 @@ public final class Model {
      * UTF-8.
      */
     public record VersionPolicy(long completeSince, long keep, Duration keepDeleted,
-            @Nullable String prefix, byte @Nullable [] prefixBytes) {
+            @Nullable String prefix, byte @Nullable [] prefixBytes) implements JsonResponse {
         public static VersionPolicy fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new VersionPolicy(in.required("complete_since", Fields.LONG),
                     in.required("keep", Fields.LONG), in.required("keep_deleted", Fields.DURATION),
                     in.optional("prefix", Fields.STRING), in.optional("prefix_base64", Fields.BYTES));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("complete_since", completeSince(), "keep", keep(), "keep_deleted", keepDeleted(),
+                    "prefix", prefix(), "prefix_base64", prefixBytes());
         }
     }
 
@@ -4106,12 +5139,17 @@ public final class Model {
      * @param owner Free-form text with which the client identified itself, if any.
      */
     public record Waiter(String mode, long position, String session, Instant since,
-            @Nullable String note, @Nullable String owner) {
+            @Nullable String note, @Nullable String owner) implements JsonResponse {
         public static Waiter fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Waiter(in.required("mode", Fields.STRING), in.required("position", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.optional("note", Fields.STRING), in.optional("owner", Fields.STRING));
+        }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("mode", mode(), "position", position(), "session", session(), "since", since(),
+                    "note", note(), "owner", owner());
         }
     }
 }

@@ -97,6 +97,12 @@ public final class Requests {
     /** Body of <code>PUT /v1/locks/{name}</code>. */
     public static final class LockConfig extends RequestBody {
         public LockConfig() {}
+        /** Returns a request with all the settings of a response. */
+        public static LockConfig copyOf(Model.LockConfig shown) {
+            var copy = new LockConfig();
+            shown.toJson().forEach(copy::set);
+            return copy;
+        }
         /** How long the lock is unavailable after a holder's session expires: 0 to 60 seconds. */
         public LockConfig lockDelay(@Nullable Duration lockDelay) { set("lock_delay", lockDelay); return this; }
         /** A hold that lasts longer than this is reported as overdue, but is not released. */
@@ -351,10 +357,16 @@ public final class Requests {
      * A queue's configuration, and the body of <code>PUT /v1/queues/{name}</code>. Absent fields take their
      * defaults, except those of flow control: <code>order</code>, <code>group_concurrency</code>,
      * <code>max_in_flight</code>, <code>rate</code> with <code>burst</code>, and <code>dedup</code>. Those
-     * keep their values, require feature level 8, and are beside <code>config</code> in responses.
+     * keep their values, and require feature level 8.
      */
     public static final class QueueConfig extends RequestBody {
         public QueueConfig() {}
+        /** Returns a request with all the settings of a response. */
+        public static QueueConfig copyOf(Model.QueueConfig shown) {
+            var copy = new QueueConfig();
+            shown.toJson().forEach(copy::set);
+            return copy;
+        }
         /** The release condition and delivery mode. Only for a queue of kind <code>barrier</code>. */
         public QueueConfig barrier(Requests.QueueBarrier barrier) { set("barrier", barrier); return this; }
         /** The name of the dead-letter queue. The default is this queue's name followed by <code>.dead</code>. */
@@ -578,6 +590,12 @@ public final class Requests {
      */
     public static final class ScheduleConfig extends RequestBody {
         public ScheduleConfig() {}
+        /** Returns a request with all the settings of a response. */
+        public static ScheduleConfig copyOf(Model.ScheduleConfig shown) {
+            var copy = new ScheduleConfig();
+            shown.toJson().forEach(copy::set);
+            return copy;
+        }
         /** A single time. */
         public ScheduleConfig at(Instant at) { set("at", at); return this; }
         /**
@@ -645,6 +663,12 @@ public final class Requests {
      */
     public static final class ServiceConfig extends RequestBody {
         public ServiceConfig() {}
+        /** Returns a request with all the settings of a response. */
+        public static ServiceConfig copyOf(Model.ServiceConfig shown) {
+            var copy = new ServiceConfig();
+            shown.toJson().forEach(copy::set);
+            return copy;
+        }
         /**
          * How long an instance whose session or TTL expired is listed as critical before it is removed. The
          * default is 60 seconds.
@@ -666,8 +690,8 @@ public final class Requests {
         public ServiceConfig slowStart(@Nullable Duration slowStart) { set("slow_start", slowStart); return this; }
         /**
          * The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a
-         * reset removes. Responses have it beside <code>config</code>, not inside. Requires feature level 8. Known
-         * values: <code>round_robin</code>, <code>random</code>, <code>weighted</code>.
+         * reset removes. Requires feature level 8. Known values: <code>round_robin</code>, <code>random</code>,
+         * <code>weighted</code>.
          */
         public ServiceConfig strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
     }
@@ -796,6 +820,12 @@ public final class Requests {
      */
     public static final class TopicConfig extends RequestBody {
         public TopicConfig() {}
+        /** Returns a request with all the settings of a response. */
+        public static TopicConfig copyOf(Model.TopicConfig shown) {
+            var copy = new TopicConfig();
+            shown.toJson().forEach(copy::set);
+            return copy;
+        }
         /** The maximum age of a message. The default is 24 hours, or no limit if <code>max_per_key</code> is set. */
         public TopicConfig maxAge(@Nullable Duration maxAge) { set("max_age", maxAge); return this; }
         /**

@@ -42,6 +42,20 @@ public final class Fields {
         this.object = object;
     }
 
+    /** Returns these fields, with the named settings also inside {@code config}. */
+    public Fields withInConfig(String... settings) {
+        if (!(object.get("config") instanceof Map<?, ?> sent)) {
+            return this;
+        }
+        var config = new LinkedHashMap<Object, @Nullable Object>(sent);
+        for (String name : settings) {
+            config.putIfAbsent(name, object.get(name));
+        }
+        var completed = new LinkedHashMap<Object, @Nullable Object>(object);
+        completed.put("config", config);
+        return new Fields(completed);
+    }
+
     private static <T> Reader<T> parsed(Function<String, T> parser) {
         return json -> {
             try {
