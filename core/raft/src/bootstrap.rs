@@ -2,4 +2,5 @@
 //! restarts.
 
 pub(crate) mod data_dir;
+mod integrity;
 mod new_cluster;

@@ -188,7 +188,7 @@ async fn write_restored_member(
 
 /// Creates an empty log with a vote in `term`, which is above all terms of the old cluster.
 async fn create_log(data: &Path, identity: &NodeIdentity, term: u64) -> Result<(), StartError> {
-    let mut log = open_log(data, identity)?;
+    let (mut log, _) = open_log(data, identity, None)?;
     let vote = Vote { leader_id: LeaderId::new(term, identity.node), committed: false };
     log.save_vote(&vote).await.map_err(|error| data_error(data, &error))
 }

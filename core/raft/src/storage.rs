@@ -9,3 +9,5 @@ pub mod member_key;
 pub mod snapshot;
 pub(crate) mod state_storage;
 pub mod wal;
+
+pub use data_dir::REPLACED;

@@ -99,7 +99,7 @@ async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verify_names_what_is_wrong_with_a_file() {
+async fn verify_and_restore_name_what_is_wrong_with_a_file() {
     let (cluster, good) = node_and_backup().await;
     let (folder, end) = (cluster.folder(), good.len());
     for (bytes, expected_text) in [
@@ -118,7 +118,10 @@ async fn verify_names_what_is_wrong_with_a_file() {
     ] {
         fs::write(folder.join("bad"), bytes).unwrap();
         fails(folder, "", "snapshot verify bad", 1, expected_text).await;
+        fails(folder, "", "snapshot restore bad --data new", 1, expected_text).await;
     }
+    fails(folder, "", "snapshot restore absent --data new", 1, "No such file").await;
+    assert!(!folder.join("new").exists());
     fails(folder, "", "snapshot verify absent", 1, "No such file").await;
     fails(folder, "", "snapshot verify n1", 1, "directory").await;
 }

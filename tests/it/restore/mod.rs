@@ -1,6 +1,7 @@
 //! Tests the commands that create a new cluster from a snapshot or from a surviving member's data directory.
 
 mod bootstrap;
+mod damaged;
 mod guarantees;
 mod numbers;
 mod recover;

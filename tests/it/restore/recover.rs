@@ -8,7 +8,7 @@ use coracle_tests::node::Node;
 use coracle_tests::wait::{self, TIMEOUT};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use super::{coracle, result, text};
+use super::{coracle, refusal, result, text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_warns_of_lost_writes_and_rejects_old_members() {
@@ -57,7 +57,6 @@ async fn recover_warns_of_lost_writes_and_rejects_old_members() {
     back.http().put("/v1/kv/kept", "no").header("If-Held", &guard).expect_error(410, "epoch_changed").await;
 }
 
-/// A crash during the installation of a snapshot leaves its checkpoint beside the entries that it replaces.
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_does_not_apply_entries_of_another_history_to_the_checkpoint() {
     let mut cluster = Cluster::start(1).await;
@@ -83,7 +82,10 @@ async fn recover_does_not_apply_entries_of_another_history_to_the_checkpoint() {
     fs::rename(node.data().join("state"), old.join("state")).unwrap();
     fs::remove_dir_all(node.data()).unwrap();
 
-    result(&coracle(["recover", "--from", text(&old), "--data", text(node.data())]));
+    let recover = ["recover", "--from", text(&old), "--data", text(node.data())];
+    assert!(refusal(&coracle(recover)).contains("the log is missing or outdated"));
+    let (_, warnings) = result(&coracle(recover.iter().chain(&["--without-log"])));
+    assert!(warnings.contains("the log was not read"), "{warnings}");
     node.clear_arguments();
     node.restart().await;
     assert_eq!(node.http().get("/v1/kv/second").expect(200).await.text(), "second");

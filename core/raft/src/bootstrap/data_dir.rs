@@ -1,5 +1,4 @@
-//! Opens a node's data directory: reads or creates its identity, and checks that the log and the checkpoint belong
-//! together.
+//! Opens a node's data directory: reads or creates its identity, and opens its log, checkpoint and archive.
 
 use std::io;
 use std::path::Path;
@@ -7,13 +6,14 @@ use std::sync::Arc;
 
 use coracle_store::{Program, Store};
 
+use super::integrity;
 use crate::errors::StartError;
 use crate::options::{Options, StartMode};
 use crate::runtime::{self, files};
 use crate::state::shared::AppliedState;
 use crate::storage::archive::{self, Archive, ArchiveOptions};
 use crate::storage::data_dir::{
-    REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
+    HIGH_WATER, LOG, REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
 };
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::member_key::{self, MemberKey};
@@ -53,11 +53,9 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             cluster: *cluster,
             node: *id,
             members: members.clone(),
-            is_initial_member: false,
             votes: *votes,
-            origin: 0,
-            epoch: None,
-            incarnation: None,
+            directory_id: runtime::random(),
+            ..NodeIdentity::default()
         },
     };
     identity
@@ -109,7 +107,7 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     // The first entry is the one that each initial member writes for itself.
     let is_unused = |last: Option<LogId>| last.is_none_or(|last| last.index == 0);
     // The open log keeps the directory locked.
-    let Ok(log) = open_log(data, &identity) else { return };
+    let Ok((log, _)) = open_log(data, &identity, None) else { return };
     if !is_unused(log.stamp().last) {
         return;
     }
@@ -195,10 +193,8 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
         node: place as NodeId + 1,
         members,
         is_initial_member: true,
-        votes: false,
-        origin: 0,
-        epoch: None,
-        incarnation: None,
+        directory_id: runtime::random(),
+        ..NodeIdentity::default()
     })
 }
 
@@ -209,53 +205,54 @@ pub async fn open(
     key: &MemberKey,
     program: fn() -> Box<dyn Program>,
 ) -> Result<(Wal, Arc<StateStorage>, AppliedState, Archive), StartError> {
-    let (data, identity, segment_bytes) = (options.data.clone(), identity.clone(), options.segment_bytes);
-    let owner = archive_owner(&identity, key);
-    let open = move || {
-        let (wal, disk, applied) = open_storage(&data, &identity, segment_bytes, program)?;
-        let archive = open_archive(&data, owner, segment_bytes, &applied.store)?;
-        Ok((wal, disk, applied, archive))
-    };
-    let (wal, disk, applied, archive) =
+    let (data, segment_bytes) = (options.data.clone(), options.segment_bytes);
+    let OpenStorage { wal, disk, applied, .. } =
+        open_storage(&data, identity, segment_bytes, program).await?;
+    let owner = archive_owner(identity, key);
+    let open =
+        move || open_archive(&data, owner, segment_bytes, &applied.store).map(|archive| (applied, archive));
+    let (applied, archive) =
         runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))??;
-    if let Some(position) = applied.position {
-        wal.continue_from(position).await.map_err(|error| data_error(&options.data, &error))?;
-    }
     Ok((wal, disk, applied, archive))
 }
 
-/// Opens the log and the checkpoint, and checks that they belong together.
-fn open_storage(
+/// The log and the checkpoint of a data directory.
+pub struct OpenStorage {
+    pub wal: Wal,
+    pub disk: Arc<StateStorage>,
+    pub applied: AppliedState,
+    /// The last entry that the log had on disk.
+    pub log_end: Option<LogId>,
+}
+
+/// Opens the log and the checkpoint, checks that they are complete and belong together, and makes the log continue from
+/// the checkpoint. Everything that uses a directory's state must open it here.
+pub async fn open_storage(
     data: &Path,
     identity: &NodeIdentity,
-    wanted_segment_bytes: Option<u64>,
+    segment_bytes: Option<u64>,
     program: fn() -> Box<dyn Program>,
-) -> Result<(Wal, Arc<StateStorage>, AppliedState), StartError> {
-    let broken = |reason: String| StartError::Data(reason);
-    let whose = wal::WalIdentity { cluster: identity.cluster, node: identity.node };
-    let mut options = wal::Options::new(whose);
-    options.segment_bytes =
-        u32::try_from(wanted_segment_bytes.unwrap_or_else(|| default_segment_bytes(data)))
-            .map_err(|_| broken("the log segment size must be less than 4 GiB".into()))?;
-    options.high_water = Some(data.join("HIGH-WATER"));
-    let log = data.join("log");
-    let (wal, recovered) =
-        Wal::open(files::current(), &log, options).map_err(|error| broken(error.to_string()))?;
-    let (disk, store, position) = StateStorage::open(data, program).map_err(broken)?;
-    if position.applied.is_some() && position.cluster != identity.cluster {
-        return Err(broken(format!(
-            "the checkpoint in {} belongs to cluster {:032x}, but the data directory belongs to cluster {:032x}: restore the matching checkpoint.",
-            data.display(),
-            position.cluster,
-            identity.cluster
-        )));
+) -> Result<OpenStorage, StartError> {
+    let (path, identity) = (data.to_owned(), identity.clone());
+    let open = move || open_storage_blocking(&path, &identity, segment_bytes, program);
+    let opened =
+        runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))??;
+    if let Some(position) = opened.applied.position {
+        opened.wal.continue_from(position).await.map_err(|error| data_error(&data.join(LOG), &error))?;
     }
-    if recovered.stamp.purged > position.applied {
-        return Err(broken(format!(
-            "the log in {} begins after the checkpoint ends, so the checkpoint is missing or outdated. Remove the member, then start it with an empty data directory and --join.",
-            data.display()
-        )));
-    }
+    Ok(opened)
+}
+
+fn open_storage_blocking(
+    data: &Path,
+    identity: &NodeIdentity,
+    segment_bytes: Option<u64>,
+    program: fn() -> Box<dyn Program>,
+) -> Result<OpenStorage, StartError> {
+    integrity::check_log_exists(data, identity)?;
+    let (wal, recovered) = open_log(data, identity, segment_bytes)?;
+    let (disk, store, position) = StateStorage::open(data, program).map_err(StartError::Data)?;
+    integrity::check(data, identity, &recovered.stamp, &position, &store).inspect_err(|_| disk.close())?;
     tracing::info!(
         revision = store.revision().0,
         applied = position.applied.map(|id| id.index),
@@ -265,7 +262,7 @@ fn open_storage(
     );
     let applied =
         AppliedState { store, position: position.applied, membership: position.membership, unsaved: 0 };
-    Ok((wal, disk, applied))
+    Ok(OpenStorage { wal, disk, applied, log_end: recovered.stamp.last })
 }
 
 /// Opens the history archive that belongs to the checkpoint's `store`, and starts its thread. Blocks.
@@ -296,12 +293,17 @@ fn archive_owner(identity: &NodeIdentity, key: &MemberKey) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&[&cluster[..], &node, &key.public()[..]].concat())
 }
 
-pub fn open_log(data: &Path, identity: &NodeIdentity) -> Result<Wal, StartError> {
+pub fn open_log(
+    data: &Path,
+    identity: &NodeIdentity,
+    segment_bytes: Option<u64>,
+) -> Result<(Wal, wal::RecoveryReport), StartError> {
     let mut options = wal::Options::new(wal::WalIdentity { cluster: identity.cluster, node: identity.node });
-    options.segment_bytes = u32::try_from(default_segment_bytes(data)).unwrap_or(options.segment_bytes);
-    options.high_water = Some(data.join("HIGH-WATER"));
-    let opened = Wal::open(files::current(), &data.join("log"), options);
-    opened.map(|(log, _)| log).map_err(|error| data_error(data, &error))
+    options.directory_id = identity.directory_id;
+    options.segment_bytes = u32::try_from(segment_bytes.unwrap_or_else(|| default_segment_bytes(data)))
+        .map_err(|_| StartError::Data("the log segment size must be less than 4 GiB".into()))?;
+    options.high_water = Some(data.join(HIGH_WATER));
+    Wal::open(files::current(), &data.join(LOG), options).map_err(|error| StartError::Data(error.to_string()))
 }
 
 pub fn data_error(path: &Path, reason: &dyn std::fmt::Display) -> StartError {

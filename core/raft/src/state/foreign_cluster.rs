@@ -144,10 +144,7 @@ mod tests {
             node: 1,
             members,
             is_initial_member: true,
-            votes: false,
-            origin: 0,
-            epoch: None,
-            incarnation: None,
+            ..NodeIdentity::default()
         })
     }
 

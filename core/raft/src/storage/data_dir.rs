@@ -4,6 +4,13 @@ use std::path::Path;
 
 use crate::runtime::files::{self, OpenMode};
 
+/// The folder of the write-ahead log.
+pub const LOG: &str = "log";
+/// The file with the log's high-water mark.
+pub const HIGH_WATER: &str = "HIGH-WATER";
+/// The folder of the checkpoint.
+pub const STATE: &str = "state";
+
 /// A node does not start on a directory that has this file. The file contains the reason.
 pub const REPLACED: &str = "REPLACED";
 /// The ids of the undeclared successors that were met while this cluster served, one per line.
@@ -12,8 +19,8 @@ pub const TRIALS: &str = "TRIALS";
 /// Marks a directory that a restore or recovery has not finished writing.
 pub const RESTORING: &str = "RESTORING";
 /// The files that a node keeps in its data directory, except for its key.
-const NODE_FILES: [&str; 6] = ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", REPLACED, TRIALS];
-const NODE_FOLDERS: [&str; 4] = ["log", "state", "snapshots", super::archive::FOLDER];
+const NODE_FILES: [&str; 6] = ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", REPLACED, TRIALS];
+const NODE_FOLDERS: [&str; 4] = [LOG, STATE, "snapshots", super::archive::FOLDER];
 
 /// Returns whether [`remove_node_files`] removes the file or folder with this name.
 pub fn is_node_file(name: &str) -> bool {

@@ -44,7 +44,7 @@ pub(crate) fn derive_cluster_id<'a>(initial_members: impl Iterator<Item = &'a Me
 }
 
 /// The identity of a data directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeIdentity {
     pub format: u32,
     /// The cluster ID. It is random for a cluster bootstrapped by one node, and derived for one bootstrapped by
@@ -66,6 +66,9 @@ pub struct NodeIdentity {
     /// The cluster's incarnation, once this node has applied it. Like the epoch, it is needed before the log is
     /// replayed. Releases 0.1.0 and 0.1.1 skip both lines.
     pub incarnation: Option<Incarnation>,
+    /// A random ID that ties the log to this directory, because a cluster that is bootstrapped again has the same
+    /// cluster and node IDs. It is 0 if a release up to 0.1.3 has written the file.
+    pub directory_id: u64,
 }
 
 impl NodeIdentity {
@@ -102,6 +105,7 @@ impl NodeIdentity {
             "# Coracle data directory. Do not copy it to another node.\nformat {}\ncluster {:032x}\nnode {}\nfounder {}\nvotes {}\n",
             self.format, self.cluster, self.node, self.is_initial_member, self.votes
         );
+        let _ = writeln!(text, "directory {}", self.directory_id);
         if self.origin != 0 {
             let _ = writeln!(text, "origin {:032x}", self.origin);
         }
@@ -119,17 +123,7 @@ impl NodeIdentity {
 
     fn parse(text: &str) -> Result<Self, String> {
         let mut format = None;
-        let mut identity = NodeIdentity {
-            format: 0,
-            cluster: 0,
-            node: 0,
-            members: Vec::new(),
-            is_initial_member: false,
-            votes: false,
-            origin: 0,
-            epoch: None,
-            incarnation: None,
-        };
+        let mut identity = NodeIdentity::default();
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             let (word, rest) = line.split_once(' ').ok_or_else(|| format!("damaged line {line:?}"))?;
             let damaged = || format!("damaged line {line:?}");
@@ -142,6 +136,7 @@ impl NodeIdentity {
                     identity.incarnation =
                         Some(Incarnation(u64::from_str_radix(rest, 16).map_err(|_| damaged())?));
                 }
+                "directory" => identity.directory_id = rest.parse().map_err(|_| damaged())?,
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.is_initial_member = rest.parse().map_err(|_| damaged())?,
                 "votes" => identity.votes = rest.parse().map_err(|_| damaged())?,
@@ -183,6 +178,7 @@ mod tests {
             origin: 9,
             epoch: Some(Epoch(5)),
             incarnation: Some(Incarnation(0xab)),
+            directory_id: 3,
         }
     }
 

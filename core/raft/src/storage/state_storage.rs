@@ -64,7 +64,7 @@ impl StateStorage {
     ) -> Result<(Arc<Self>, Store, CheckpointPosition), String> {
         // First, because this frees the space of snapshot files that an earlier process left behind.
         let spool = SnapshotDir::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
-        let state = data.join("state");
+        let state = data.join(super::data_dir::STATE);
         let files = files::current();
         files.create_dir(&state).map_err(|error| format!("cannot create {}: {error}", state.display()))?;
         let reserve =

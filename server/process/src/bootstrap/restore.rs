@@ -6,6 +6,7 @@ use std::path::Path;
 use coracle_host::config::Config;
 pub use coracle_raft::restore::{Replacement, RestoreReport};
 use coracle_raft::restore::{RestoreAmendment, RestoreOptions, RestoreSource, restore_cluster};
+use coracle_raft::storage::REPLACED;
 use coracle_raft::types::Member;
 use coracle_recipes::{Recipes, counter};
 use coracle_store::{Epoch, Operation, Reply, Store};
@@ -62,18 +63,31 @@ pub async fn restore(
     create_cluster(RestoreSource::Snapshot(file), &config.data, restore_options, options).await
 }
 
-/// Creates a single-node cluster in `data` from the data directory `from`.
+/// Creates a single-node cluster in `data` from the data directory `from`, or with `without_log` from its checkpoint alone.
 ///
 /// # Errors
 /// A message for the operator, for example if `from` is not a data directory.
-pub async fn recover(from: &Path, data: &Path, options: RestoreParameters) -> Result<RestoreSummary, String> {
+pub async fn recover(
+    from: &Path,
+    data: &Path,
+    without_log: bool,
+    options: RestoreParameters,
+) -> Result<RestoreSummary, String> {
     if from.is_file() {
         return Err(format!(
             "--from is a file, not a data directory: `coracle snapshot restore` reads a backup, and `coracle import-etcd` a snapshot of etcd from={}",
             from.display()
         ));
     }
-    create_cluster(RestoreSource::Directory(from), data, RestoreOptions::default(), options).await
+    let marker = from.join(REPLACED);
+    if marker.exists() && options.replacement != Replacement::Trial {
+        return Err(format!(
+            "this member's cluster was replaced, so its data lacks the newer cluster's writes. To examine it, pass --trial. To return to it, stop the newer cluster and delete {}",
+            marker.display()
+        ));
+    }
+    let source = if without_log { RestoreSource::Checkpoint(from) } else { RestoreSource::Directory(from) };
+    create_cluster(source, data, RestoreOptions::default(), options).await
 }
 
 async fn create_cluster(

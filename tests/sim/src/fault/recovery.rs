@@ -36,7 +36,11 @@ pub async fn recovery(injection: &FaultContext) {
     host.disk.borrow().set_capacity(None);
     let process = Process::new(world.clone(), Rc::new(host), injection.rng.derive("recovery"));
     let verification = process.run(async move {
-        let (made, mut store) = recover().await.map_err(|reason| Violation::new("R1", "", reason))?;
+        let (made, mut store) = match recover().await {
+            // The member's log lacks the cluster's first entries, or those of its checkpoint.
+            Err(reason) if reason.contains("it was catching up") => return Ok(()),
+            recovered => recovered.map_err(|reason| Violation::new("R1", "", reason))?,
+        };
         check_data_kept(&world.ledger.borrow(), &made, &store)?;
         check_claims_ended(&made, &store)?;
         check_timers_finish(&mut store)

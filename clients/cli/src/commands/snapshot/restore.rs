@@ -79,6 +79,9 @@ pub struct RecoverArgs {
     /// Data directory to create for the new single-node cluster; it must be empty
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     data: PathBuf,
+    /// Use only the checkpoint, and lose all writes after it; a last resort if the log is damaged
+    #[arg(long)]
+    without_log: bool,
     #[command(flatten)]
     begin: NewClusterArgs,
 }
@@ -173,7 +176,8 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
     let beginning = recover.begin.into_options(true);
     let replacement = beginning.replacement;
     let owner = DirectoryOwner::of(&recover.data);
-    let restored = coracle_server::recover(&recover.from, &recover.data, beginning).await;
+    let restored =
+        coracle_server::recover(&recover.from, &recover.data, recover.without_log, beginning).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
     owner.hand_over();
     let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
@@ -183,6 +187,12 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
         start = start.in_place_of(&old.peer, &old.client, &recover.from);
     }
     print_summary(connection, &restored, &recover.data, 1, start)?;
+    if recover.without_log {
+        report!(
+            "coracle: warning: the log was not read, so all writes after {} are lost, including changes to authentication",
+            last_write_time(&restored.cluster)
+        );
+    }
     if replaced.is_some() {
         report!(
             "coracle: the data does not record the old member's other settings. Add any that the start command lacks, above all its peer secret and certificates"
@@ -252,6 +262,7 @@ fn print_summary(
     let summary = json!({
         "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
         "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced, "start_command": start.0,
+        "auth_enabled": restored.is_auth_enabled,
     });
     let mut fields = vec![
         ("data directory", data),
@@ -260,6 +271,7 @@ fn print_summary(
         ("last log entry", format!("term {term}, index {index}")),
         ("last written", written),
         ("new epoch", format!("{epoch} or later: the Unix time at which the cluster first serves requests")),
+        ("authentication", if restored.is_auth_enabled { "enabled" } else { "disabled" }.to_owned()),
         ("sessions ended", ended.sessions.to_string()),
         ("ephemeral keys deleted", ended.keys.to_string()),
     ];

@@ -43,6 +43,23 @@ use crate::runtime;
 use crate::runtime::files::{self, FileSystem};
 use crate::types::{LogId, NodeId, Vote};
 
+/// The file in the log's directory that the process using the log has locked.
+pub(crate) const LOCK_FILE: &str = "lock";
+
+/// Returns whether a file in the log's directory is a segment.
+pub(crate) fn is_segment(name: &str) -> bool {
+    segment::parse_name(name).is_some()
+}
+
+/// Locks the log in `dir` against other processes, until the result is dropped.
+pub(crate) fn lock(files: &dyn FileSystem, dir: &Path) -> Result<Box<dyn Any + Send + Sync>, WalError> {
+    let path = dir.join(LOCK_FILE);
+    files.lock(&path).map_err(|e| match e.kind() {
+        io::ErrorKind::WouldBlock => WalError::Locked { path: dir.to_owned() },
+        _ => WalError::io("lock", &path, e),
+    })
+}
+
 /// The cluster and node that own a log. It is written into every segment, and checked when the log is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalIdentity {
@@ -62,6 +79,8 @@ impl fmt::Display for WalIdentity {
 #[derive(Debug, Clone)]
 pub struct Options {
     pub identity: WalIdentity,
+    /// The ID of the data directory, or 0 if it has none. A segment with another ID is rejected.
+    pub directory_id: u64,
     /// Size of a segment file in bytes: a multiple of 4096, at least 8192, below 4 GiB. Bounds the size of an
     /// entry. May be changed between runs.
     pub segment_bytes: u32,
@@ -87,6 +106,7 @@ impl Options {
     pub fn new(identity: WalIdentity) -> Self {
         Self {
             identity,
+            directory_id: 0,
             segment_bytes: 64 << 20,
             tail_bytes: 8 << 20,
             fill_bytes: 128 << 10,
@@ -225,11 +245,7 @@ impl Wal {
             return Err(WalError::Options("segment_bytes must be a multiple of 4096 and at least 8192"));
         }
         files.create_dir(dir).map_err(|e| WalError::io("create the directory", dir, e))?;
-        let lock_path = dir.join("lock");
-        let lock = files.lock(&lock_path).map_err(|e| match e.kind() {
-            io::ErrorKind::WouldBlock => WalError::Locked { path: dir.to_owned() },
-            _ => WalError::io("lock", &lock_path, e),
-        })?;
+        let lock = lock(&*files, dir)?;
         let (state, recovered) = recovery::recover(files, dir, options)?;
         let (shared, writer) = writer::prepare(state);
         let thread = runtime::IoThread::start("wal", writer.run())

@@ -77,7 +77,8 @@ pub fn recover(
             // The names, records and mark that were read may exist only in the page cache so far.
             files.sync_dir(dir).map_err(|e| WalError::io("sync", dir, e))?;
             let mut settle = || -> Result<(), WalError> {
-                repair(&segment, &ending).map_err(|e| WalError::io("repair", &segment.path, e))?;
+                repair(&segment, &ending, replay.allocated)
+                    .map_err(|e| WalError::io("repair", &segment.path, e))?;
                 high_water.write(*high_water.mark()).map_err(|e| WalError::io("write", &mark_path, e))
             };
             // On a full copy-on-write file system, overwriting fails until a spare segment is deleted.
@@ -114,6 +115,8 @@ struct LogReplay {
     end: SegmentEnd,
     /// Offset in the last segment that its last record says was synced.
     synced: u32,
+    /// The length of the last segment according to its header.
+    allocated: u64,
     /// The oldest segment on disk is the first segment of the log, so none has been deleted.
     has_first_segment: bool,
 }
@@ -137,6 +140,7 @@ impl LogReplay {
             last: None,
             end: SegmentEnd { offset: 0, crc: 0 },
             synced: HEADER,
+            allocated: 0,
             has_first_segment: false,
         }
     }
@@ -153,6 +157,14 @@ impl LogReplay {
         if header.identity != self.options.identity {
             let (found, expected) = (header.identity, self.options.identity);
             return Err(WalError::Foreign { path: segment.path, found, expected });
+        }
+        let (found, expected) = (header.directory_id, self.options.directory_id);
+        if found != 0 && expected != 0 && found != expected {
+            return Err(corrupt(
+                &segment.path,
+                0,
+                "the file and IDENTITY are from different data directories",
+            ));
         }
         match &self.last {
             None => {
@@ -177,11 +189,18 @@ impl LogReplay {
         loop {
             let found =
                 scan.record_at(self.end.offset).map_err(|e| WalError::io("read", &segment.path, e))?;
-            let Some(record) = found.filter(|record| record.previous == self.end.crc) else { return Ok(()) };
+            let Some(record) = found.filter(|record| record.previous == self.end.crc) else { break };
             self.record(&record, keep).map_err(|what| corrupt(&segment.path, self.end.offset, what))?;
             self.synced = record.synced;
             self.end.crc = record.crc;
             self.end.offset += length(record.size);
+        }
+        self.allocated = header.length.into();
+        // A crash can tear a record, but never shortens the file.
+        match scan.is_truncated_at(self.end.offset, self.allocated) {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(corrupt(&segment.path, self.end.offset, "the file is truncated")),
+            Err(e) => Err(WalError::io("read", &segment.path, e)),
         }
     }
 
@@ -265,8 +284,14 @@ impl LogReplay {
             Some(spare) => spare,
             None => SpareSegment::create(files, dir, 1, options.segment_bytes).map_err(failed)?,
         };
-        let header =
-            SegmentHeader { number: 1, identity: options.identity, previous: None, stamp: self.stamp };
+        let header = SegmentHeader {
+            number: 1,
+            identity: options.identity,
+            previous: None,
+            stamp: self.stamp,
+            length: options.segment_bytes,
+            directory_id: options.directory_id,
+        };
         let header_crc = spare.prepare(&header).map_err(failed)?;
         let segment = Arc::new(Segment::begin(files, dir, spare, 1, header_crc).map_err(failed)?);
         self.end = SegmentEnd { offset: HEADER, crc: segment.header_crc };
@@ -280,7 +305,10 @@ impl LogReplay {
 /// The last batch may only have been in the page cache: after a failed sync such pages look clean, so they are
 /// written again rather than just synced. Leftover records would become part of the log again if a later record
 /// happened to be identical to the broken one before them.
-fn repair(segment: &Segment, ending: &SegmentEnding) -> io::Result<()> {
+fn repair(segment: &Segment, ending: &SegmentEnding, allocated: u64) -> io::Result<()> {
+    if segment.file.len()? < allocated {
+        segment.file.allocate(allocated)?;
+    }
     if let Some((from, to)) = ending.last_batch {
         let mut bytes = vec![0; (to - from) as usize];
         segment.file.read_at(&mut bytes, u64::from(from))?;

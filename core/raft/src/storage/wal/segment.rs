@@ -37,6 +37,10 @@ pub struct SegmentHeader {
     pub previous: Option<SegmentEnd>,
     /// The state of the log at the end of the previous segment.
     pub stamp: LogSummary,
+    /// The allocated length of the file in bytes. Releases up to 0.1.3 ignore this field and the next, and write 0.
+    pub length: u32,
+    /// See [`super::Options::directory_id`].
+    pub directory_id: u64,
 }
 
 impl SegmentHeader {
@@ -54,6 +58,8 @@ impl SegmentHeader {
             out.extend_from_slice(&end.crc.to_le_bytes());
         });
         self.stamp.put(&mut out);
+        out.extend_from_slice(&self.length.to_le_bytes());
+        out.extend_from_slice(&self.directory_id.to_le_bytes());
         out.resize(HEADER as usize, 0);
         let crc = crc32c::crc32c(&out[PREFIX..]);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
@@ -78,6 +84,8 @@ impl SegmentHeader {
             identity: WalIdentity { cluster: input.u128()?, node: input.u64()? },
             previous: input.option(|input| Ok(SegmentEnd { offset: input.u32()?, crc: input.u32()? }))?,
             stamp: LogSummary::read(&mut input)?,
+            length: input.u32()?,
+            directory_id: input.u64()?,
         };
         Ok((header, crc))
     }
@@ -238,6 +246,14 @@ impl<'a> SegmentScanner<'a> {
             return Ok(None);
         }
         Ok(record::parse(self.from(offset), self.segment.seed))
+    }
+
+    /// Returns whether the file is shorter than `allocated` bytes, and ends within what may be a record at `offset`.
+    pub fn is_truncated_at(&mut self, offset: u32, allocated: u64) -> io::Result<bool> {
+        let offset = u64::from(offset);
+        Ok(self.length < allocated
+            && (!self.load(offset, record::HEAD)?
+                || offset + record::claimed_size(self.from(offset)) as u64 > self.length))
     }
 
     fn from(&self, offset: u64) -> &[u8] {

@@ -122,13 +122,15 @@ impl WalWriter {
                     if InjectedBug::AckBeforeSync.is_on() {
                         batch.notify_durable();
                     }
+                    let segment = self.segment.number;
                     self.write_batch(batch).await?;
                     self.shared.stats.appends.record_durable(number);
                     self.publish(number)?;
                     self.shared.stats.wrote(batch.records, batch.entries, batch.bytes.len() as u64);
                     batch.notify_durable();
                     self.recycle()?;
-                    self.raise_high_water(batch.vote)?;
+                    // Only the mark can show that the newest segment is missing.
+                    self.raise_high_water(batch.vote || self.segment.number != segment)?;
                     self.keep_spare()?;
                     batch.clear();
                 }
@@ -258,6 +260,8 @@ impl WalWriter {
             identity: self.options.identity,
             previous: Some(self.end),
             stamp: self.stamp,
+            length: self.options.segment_bytes,
+            directory_id: self.options.directory_id,
         };
         let header_crc = loop {
             match spare.prepare(&header) {
