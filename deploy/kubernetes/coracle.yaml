@@ -143,7 +143,7 @@ spec:
             - {name: data, mountPath: /var/lib/coracle}
             - {name: secrets, mountPath: /etc/coracle, readOnly: true}
       volumes:
-        # Optional, so that a cluster bootstrapped without this Secret keeps running. A new cluster requires it. The mode is 0440.
+        # Optional, so that a cluster bootstrapped without this Secret keeps running. Any other cluster requires it. The mode is 0440.
         - name: secrets
           secret: {secretName: coracle, optional: true, defaultMode: 288}
   # Cannot be changed in place: see "More memory and storage" in docs/operations/kubernetes.md.

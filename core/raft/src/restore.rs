@@ -129,7 +129,7 @@ pub async fn restore_cluster(
 async fn write_restored_member(
     data: &Path,
     disk: &StateStorage,
-    SourceState { mut store, position, incarnation, term, own }: SourceState,
+    SourceState { mut store, position, incarnation, term, own, requires_peer_auth }: SourceState,
     options: RestoreOptions,
     amend: &mut impl RestoreAmendment,
 ) -> Result<RestoreReport, StartError> {
@@ -159,6 +159,7 @@ async fn write_restored_member(
     identity.origin = xxhash_rust::xxh3::xxh3_128(&seen);
     identity.cluster ^= identity.origin;
     identity.format = identity::FORMAT;
+    identity.requires_peer_auth = requires_peer_auth.filter(|_| options.replacement != Replacement::Trial);
     let members: BTreeMap<_, _> = identity.members.iter().cloned().collect();
     let membership = Membership::new(vec![members.keys().copied().collect()], members);
     let membership =

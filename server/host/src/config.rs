@@ -219,7 +219,7 @@ settings! {
     "Peer authentication and TLS" {
         peer_secret_file: Option<PathBuf> = "" "FILE" "File with the shared secret with which nodes authenticate each other. Create it with `coracle cert secret`. During a rotation it has one secret per line [default: none]";
         default_peer_secret_file: Option<PathBuf> = "" "FILE" "Fallback for --peer-secret-file, meant for packages and images. It is used if it exists and neither --peer-secret-file nor --peer-tls-cert is set. A node that bootstraps a single-node cluster generates it; with several initial members it must already exist [default: none]";
-        peer_allow_plain: bool = "false" "" "Also accept peers that have neither a secret nor a certificate. Use it only while adding those to a running cluster";
+        peer_allow_plain: bool = "false" "" "Accept peers that have neither a secret nor a certificate. Use it only while adding those to a running cluster, or to turn peer authentication off";
         peer_tls_cert: Option<PathBuf> = "" "FILE" "Certificate (PEM) that this node presents to its peers. Setting it enables mTLS between nodes [default: none]";
         peer_tls_key: Option<PathBuf> = "" "FILE" "Private key (PEM) of --peer-tls-cert";
         peer_tls_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the certificates of all nodes";

@@ -6,6 +6,7 @@
 
 mod admin_token_request;
 mod initial_secrets;
+pub mod peer_port;
 
 use std::path::Path;
 use std::sync::atomic::Ordering;

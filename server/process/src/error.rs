@@ -32,6 +32,8 @@ pub enum RunError {
     Join(String),
     #[error("cannot bootstrap a cluster with authentication: {0}")]
     AuthBootstrap(String),
+    #[error("refusing to open the peer port: {0}")]
+    PeerAuth(String),
     #[error("the node stopped by itself: {0}")]
     Stopped(Arc<str>),
     #[error("cannot write the audit log: {reason} path={}", path.display())]

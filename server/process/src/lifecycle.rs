@@ -130,6 +130,7 @@ impl Server {
         reject_etcd_data(&config.data)?;
         let data_dir = DataDirState::inspect(&config);
         auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
+        auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
         let (clients, peers) = (
             CredentialFiles::read(PortKind::Clients, &config)?,
             CredentialFiles::read(PortKind::Peers, &config)?,

@@ -200,6 +200,7 @@ async fn peer_secret_is_rotated_and_never_printed() {
     .await;
     is_shut_out(&mut cluster, "speaks TLS and this one does not", |node| {
         node.remove_flag(&flag("peer-secret-file", &own(node, "secret")));
+        node.add_args(&[ALLOW_PLAIN]);
     })
     .await;
 
@@ -325,4 +326,68 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
             );
         }
     }
+}
+
+async fn refuses_to_open_its_port(node: &mut Node, cause: &str) {
+    let output = node.expect_start_failure().await;
+    assert!(output.contains(cause) && output.contains(ALLOW_PLAIN), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_without_its_clusters_secret_does_not_start() {
+    let cluster = Cluster::prepare(3);
+    let secret = secret(&cluster, "first");
+    let fallback = [flag("default-peer-secret-file", &secret)];
+    let mut cluster = started(|node| node.add_args(&fallback), cluster).await;
+    fs::remove_file(&secret).unwrap();
+
+    let mut joining = Node::new("n4", cluster.folder()).with_args(&["--join", &cluster.nodes[0].url()]);
+    refuses_to_open_its_port(&mut joining, "the other members require").await;
+    assert!(!cluster.nodes[0].http().get("/v1/members").expect(200).await.text().contains("n4"));
+
+    let node = &mut cluster.nodes[2];
+    node.kill9();
+    refuses_to_open_its_port(node, "does not exist").await;
+    node.remove_flag(&fallback[0]);
+    refuses_to_open_its_port(node, "has used peer authentication").await;
+    // Releases up to 0.1.3 do not write this line.
+    let identity = node.data().join("IDENTITY");
+    fs::write(&identity, fs::read_to_string(&identity).unwrap().replace("peer-auth true\n", "")).unwrap();
+    refuses_to_open_its_port(node, "the other members require").await;
+    fs::remove_dir_all(node.data()).unwrap();
+    refuses_to_open_its_port(node, "the other members require").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovered_and_restored_nodes_keep_peer_authentication() {
+    let mut cluster = Cluster::prepare(1);
+    let (folder, node) = (cluster.folder().to_owned(), &mut cluster.nodes[0]);
+    let secret = node.data().join("peer.secret");
+    node.add_args(&[flag("default-peer-secret-file", &secret)]);
+    node.restart().await;
+    run(&folder, &format!("-u {} snapshot save backup", node.url()));
+    node.kill9();
+    fs::rename(node.data(), folder.join("old")).unwrap();
+    run(&folder, "recover --from old --data n1");
+    refuses_to_open_its_port(node, "has used peer authentication").await;
+
+    fs::remove_dir_all(node.data()).unwrap();
+    run(&folder, "snapshot restore backup --data n1 --name n1");
+    node.restart().await;
+    assert!(secret.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_cluster_turns_peer_authentication_off() {
+    let cluster = Cluster::prepare(3);
+    let secret = secret(&cluster, "first");
+    let mut cluster = started(|node| give_secret(node, &secret), cluster).await;
+    let load = load(&cluster);
+    roll(&mut cluster, &load, |node| node.add_args(&[ALLOW_PLAIN])).await;
+    roll(&mut cluster, &load, |node| {
+        node.remove_flag(&flag("peer-secret-file", &own(node, "secret")));
+        node.remove_flag(ALLOW_PLAIN);
+    })
+    .await;
+    end(&mut cluster, load).await;
 }

@@ -203,6 +203,10 @@ async fn start(
         let mut argv = vec![executable::installed().into_os_string()];
         argv.extend(serve_arguments(dev.base_port, dev.nodes, index, data));
         argv.extend(tls.map(|tls| tls.for_node(&name)).transpose()?.unwrap_or_default());
+        if tls.is_none() && data.join(tls::FOLDER).exists() {
+            // An earlier run has used --tls.
+            argv.push("--peer-allow-plain".into());
+        }
         argv.extend(dev.console_dir.iter().flat_map(|folder| ["--console-dir".into(), folder.into()]));
         let pid = data.join(format!("{name}.pid"));
         let process = spawn(&argv, &log, &pid).await?;

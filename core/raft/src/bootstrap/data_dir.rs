@@ -46,7 +46,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             data.display()
         )));
     }
-    let identity = match &options.start {
+    let mut identity = match &options.start {
         StartMode::Bootstrap { members, token } => bootstrap_identity(members, token, &options.member)?,
         StartMode::Join { id, cluster, members, votes } => NodeIdentity {
             format: 1,
@@ -58,10 +58,22 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             ..NodeIdentity::default()
         },
     };
+    identity.requires_peer_auth = Some(!options.keyring.current().allows_plain);
     identity
         .write(data)
         .map_err(|error| StartError::Data(format!("cannot write to {}: {error}", data.display())))?;
     Ok(identity)
+}
+
+/// Records whether this start requires peers to authenticate. The directory must be locked.
+pub fn record_peer_auth(identity: &NodeIdentity, options: &Options) {
+    let requires_peer_auth = Some(!options.keyring.current().allows_plain);
+    if requires_peer_auth != identity.requires_peer_auth
+        && let Err(error) = (NodeIdentity { requires_peer_auth, ..identity.clone() }).write(&options.data)
+    {
+        // A node must be able to start on a full disk.
+        tracing::warn!(%error, "cannot record whether peer authentication is in use; retrying at the next start");
+    }
 }
 
 /// Fails if the directory belongs to another node name or another cluster. Other differences from the options are

@@ -54,6 +54,7 @@ impl NodeInner {
         let has_tried = MemberKey::exists_in(&options.data);
         let key = read_or_create_key(&options.data)?;
         let (wal, disk, applied, archive) = data_dir::open(&options, &identity, &key, program).await?;
+        data_dir::record_peer_auth(&identity, &options);
         let shared = Arc::new(NodeShared::new(applied, archive));
         let peer_tracker =
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));

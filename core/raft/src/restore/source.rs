@@ -42,6 +42,8 @@ pub(crate) struct SourceState {
     pub term: u64,
     /// The member that owned the source, if the source records it.
     pub own: Member,
+    /// Whether that member required peer authentication, if the source records it.
+    pub requires_peer_auth: Option<bool>,
 }
 
 impl SourceState {
@@ -54,6 +56,7 @@ impl SourceState {
             incarnation: store.incarnation(),
             term: position.applied.map_or(0, |id| id.leader_id.term),
             own: Member { key: None, since: None, ..own.unwrap_or_default() },
+            requires_peer_auth: identity.and_then(|old| old.requires_peer_auth),
             store,
             position,
         }

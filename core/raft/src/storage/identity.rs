@@ -69,6 +69,9 @@ pub struct NodeIdentity {
     /// A random ID that ties the log to this directory, because a cluster that is bootstrapped again has the same
     /// cluster and node IDs. It is 0 if a release up to 0.1.3 has written the file.
     pub directory_id: u64,
+    /// Whether the node required its peers to authenticate when it last ran. `None` before its first start, and if a
+    /// release up to 0.1.3 has written the file.
+    pub requires_peer_auth: Option<bool>,
 }
 
 impl NodeIdentity {
@@ -101,8 +104,10 @@ impl NodeIdentity {
     }
 
     fn serialize(&self) -> String {
+        // Before the mandatory lines, so that a truncated file cannot lose it unnoticed.
+        let peer_auth = self.requires_peer_auth.map(|it| format!("peer-auth {it}\n")).unwrap_or_default();
         let mut text = format!(
-            "# Coracle data directory. Do not copy it to another node.\nformat {}\ncluster {:032x}\nnode {}\nfounder {}\nvotes {}\n",
+            "# Coracle data directory. Do not copy it to another node.\n{peer_auth}format {}\ncluster {:032x}\nnode {}\nfounder {}\nvotes {}\n",
             self.format, self.cluster, self.node, self.is_initial_member, self.votes
         );
         let _ = writeln!(text, "directory {}", self.directory_id);
@@ -137,6 +142,7 @@ impl NodeIdentity {
                         Some(Incarnation(u64::from_str_radix(rest, 16).map_err(|_| damaged())?));
                 }
                 "directory" => identity.directory_id = rest.parse().map_err(|_| damaged())?,
+                "peer-auth" => identity.requires_peer_auth = Some(rest.parse().map_err(|_| damaged())?),
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.is_initial_member = rest.parse().map_err(|_| damaged())?,
                 "votes" => identity.votes = rest.parse().map_err(|_| damaged())?,
@@ -179,6 +185,7 @@ mod tests {
             epoch: Some(Epoch(5)),
             incarnation: Some(Incarnation(0xab)),
             directory_id: 3,
+            requires_peer_auth: Some(true),
         }
     }
 

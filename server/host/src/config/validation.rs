@@ -82,7 +82,7 @@ pub fn warnings(config: &Config) -> Vec<String> {
             && config.peer_secret_file.is_none()
             && config.default_peer_secret_file.is_none()
             && config.peer_tls_cert.is_none(),
-        "--peer-allow-plain does nothing without --peer-secret-file or --peer-tls-cert",
+        "--peer-allow-plain without --peer-secret-file or --peer-tls-cert turns peer authentication off, and does nothing after this start",
     );
     warn(
         config.is_given("trusted_proxy_header") && config.trusted_proxy.is_empty(),

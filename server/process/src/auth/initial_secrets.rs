@@ -8,6 +8,7 @@ use std::path::Path;
 
 use coracle_app::auth::admin;
 use coracle_host::Config;
+use coracle_raft::storage::member_key;
 
 use super::admin_token_request::{self, AdminTokenRequest, write_private};
 use crate::bootstrap::data_dir::DataDirState;
@@ -22,13 +23,16 @@ fn is_bootstrapping(data_dir: &DataDirState, config: &Config) -> bool {
     matches!(data_dir, DataDirState::New) && !config.joins()
 }
 
-/// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new
-/// single-node cluster. An existing cluster without the file is not changed.
+/// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new or
+/// restored single-node cluster. An existing cluster without the file is not changed.
 pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Result<(), String> {
     let has_proof = config.peer_secret_file.is_some() || config.peer_tls_cert.is_some();
     let Some(file) = config.default_peer_secret_file.clone().filter(|_| !has_proof) else { return Ok(()) };
     if file.try_exists().is_ok_and(|is_there| !is_there) {
-        if !is_bootstrapping(data_dir, config) {
+        // A backup does not record whether its cluster had a secret. A node creates its key at its first start.
+        let is_restored = matches!(data_dir, DataDirState::Initialized(it) if it.origin != 0 && it.requires_peer_auth.is_none())
+            && !config.data.join(member_key::FILE).exists();
+        if !(is_bootstrapping(data_dir, config) || (is_restored && !config.peer_allow_plain)) {
             return Ok(());
         }
         if config.initial_cluster.0.len() > 1 {

@@ -123,7 +123,8 @@ impl JoiningNode<'_> {
         }
     }
 
-    /// The configured name, or else the first name that no member has.
+    /// The configured name, or else the first name that no member has. Fails if the members would reject this node as a
+    /// peer for lack of credentials.
     async fn choose_name(&self, url: &str) -> Result<String, JoinFailure> {
         let members =
             JoinClient(self.config).request(url, &Method::GET, "/v1/members", &Bytes::new()).await?;
@@ -131,6 +132,8 @@ impl JoiningNode<'_> {
         if members.items.is_empty() {
             return Err(JoinFailure::Temporary("that node has only just started".to_owned()));
         }
+        let peers: Vec<&str> = members.items.iter().map(|member| &*member.peer).collect();
+        crate::auth::peer_port::check_members(self.config, &peers).await.map_err(JoinFailure::Permanent)?;
         let is_given = self.config.is_given("name");
         Ok(if is_given { self.config.name.clone() } else { free_name(&members.items) })
     }
