@@ -2,6 +2,7 @@
 
 mod incarnations;
 mod invalid;
+mod removed_values;
 mod resource_limits;
 mod rotation;
 mod stale;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use coracle_store::Revision;
 use coracle_store::checkpoint::Table;
+use coracle_store::checkpoint::backup::BackupFilter;
 use futures::FutureExt;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -153,7 +154,7 @@ impl BackupProducer {
         };
         // Both closures borrow it mutably, but never at the same time.
         let spooler = std::cell::RefCell::new(SnapshotWriter::new(put, PIECE_BYTES));
-        let mut begin = Some(begin);
+        let (mut begin, mut filter) = (Some(begin), BackupFilter::default());
         let unsent = |source| checkpoint::Error::Io { action: "send", file: "backup".into(), source };
         let read = self.node.disk.checkpoint().read_at(
             |position| spooler.borrow_mut().header(position).map_err(unsent),
@@ -163,6 +164,8 @@ impl BackupProducer {
                     let _ = begin.send(head.revision);
                 }
                 priority::pause_if_due();
+                let replaced = filter.replace(table, key, value);
+                let (key, value) = replaced.as_ref().map_or((key, value), |(key, value)| (key, value));
                 spooler.borrow_mut().row(table, key, value).map_err(unsent)
             },
         );

@@ -76,7 +76,12 @@ impl Store {
                 return rejected(rejection);
             }
             match state.replies.lookup(&principal, idempotency_key, &action) {
-                Some(Ok(reply)) => return Reply { replayed: true, ..reply },
+                Some(Ok(mut reply)) => {
+                    if Some(reply.revision) <= state.compacted_by_client {
+                        reply.remove_values();
+                    }
+                    return Reply { replayed: true, ..reply };
+                }
                 Some(Err(rejection)) => return rejected(rejection),
                 None => {}
             }
@@ -232,6 +237,10 @@ impl EntryContext<'_> {
                 let state = &mut *self.txn.state;
                 state.compact(target);
                 state.evict_batch();
+                if state.level.compacts_stored_replies() && *self.principal != Principal::cluster() {
+                    state.compacted_by_client =
+                        state.compacted_by_client.max(Some(target.min(state.compacted)));
+                }
                 Ok(Outcome::Compacted(state.compacted))
             }
             Action::Configure(mut settings) => {

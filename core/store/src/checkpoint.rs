@@ -4,6 +4,7 @@
 //! shared pointers. It encodes the rows outside the lock and writes them in one durable transaction with the applied
 //! log ID. A snapshot consists of all rows. [`crate::Loader`] rebuilds a store from them.
 
+pub mod backup;
 pub mod chunk;
 mod head;
 mod key_rows;

@@ -246,6 +246,9 @@ impl EntryContext<'_> {
                 }
                 query::check_revision(state, floor)?;
                 state.etcd_compact_revision = floor;
+                if state.level.compacts_stored_replies() {
+                    state.compacted_by_client = state.compacted_by_client.max(Some(floor));
+                }
             }
             EtcdCommand::BumpRevision(to) if to > max_bump_revision(self.txn.now()) => {
                 return Err(Rejection::OutOfBounds {

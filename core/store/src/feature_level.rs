@@ -38,8 +38,10 @@ impl FeatureLevel {
     /// Level 8, unreleased: history on disk, key versions, write rates and the results of health checks.
     /// `CHANGELOG.md` marks its changes with (8).
     pub const HISTORY_ARCHIVE: Self = Self(8);
+    /// Level 9, unreleased: compaction leaves no old value readable. `CHANGELOG.md` marks its changes with (9).
+    pub const STRICT_COMPACTION: Self = Self(9);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::HISTORY_ARCHIVE;
+    pub const NEWEST: Self = Self::STRICT_COMPACTION;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -262,5 +264,13 @@ rules! {
         schedules,
         /// A restore of this state begins an epoch with short numbers. Below, it begins one with long numbers.
         restores_with_short_numbers,
+    }
+    STRICT_COMPACTION {
+        /// The change at etcd's compact revision is evicted from the tail, which hides the values that it replaced.
+        /// Below, it stays, and the native API can read them.
+        evicts_etcd_compact_revision,
+        /// Once a client has compacted a write's revision, a retry does not return the values that the write read or
+        /// replaced. Below, it returns them.
+        compacts_stored_replies,
     }
 }

@@ -32,7 +32,7 @@ use crate::limits::{IDEMPOTENCY_LONG_BYTES, IDEMPOTENCY_MS, IDEMPOTENCY_STEP_MS,
 use block::{BLOCK_RECORDS, ReplyBlock};
 use index::ReplyIndex;
 use rows::ReplyRowId;
-pub(crate) use rows::{ReplyRow, ReplyRowValue, is_reply_row};
+pub(crate) use rows::{ReplyRow, ReplyRowValue, is_reply_row, row_without_values};
 
 /// A timestamp in a key is ignored if it is more than this far ahead of log time.
 const MAX_CLOCK_SKEW: Millis = Millis(60_000);

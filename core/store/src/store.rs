@@ -52,7 +52,9 @@ pub struct State {
     pub(crate) waiters: WaiterIndex,
     pub(crate) write_rates: WriteRates,
     pub(crate) version_policies: VersionPolicies,
-    /// See [`Store::compact_revision`].
+    /// The revision up to which a client has compacted. Stored replies up to it no longer return values.
+    pub(crate) compacted_by_client: Option<Revision>,
+    /// See [`Store::archive_start`].
     pub(crate) compacted: Revision,
     /// The tail of the history.
     pub(crate) history: History,
@@ -211,7 +213,7 @@ impl Store {
     /// Revisions below this one cannot be read; watches resume after a revision ≥ this one.
     #[must_use]
     pub fn compact_revision(&self) -> Revision {
-        self.state.compacted
+        self.state.oldest_readable()
     }
     #[must_use]
     pub fn now(&self) -> Timestamp {

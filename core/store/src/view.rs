@@ -110,7 +110,7 @@ impl<'a> View<'a> {
         let Some(at) = self.at else { return self.state.now };
         let history = &self.state.history;
         if let Some(window) = self.window
-            && at.max(self.state.compacted.next()) <= history.start()
+            && at.max(self.state.oldest_readable().next()) <= history.start()
         {
             return window.time();
         }

@@ -289,7 +289,7 @@ fn open_archive(
         directory: directory.clone(),
         owner,
         segment_bytes: archive::default_segment_bytes(data).min(wanted_segment_bytes.unwrap_or(u64::MAX)),
-        compacted: store.compact_revision(),
+        compacted: store.archive_start(),
         tail_start: store.tail_start(),
     };
     let failed = |error| data_error(&directory, &error);

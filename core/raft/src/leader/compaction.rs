@@ -40,7 +40,7 @@ pub async fn run(node: Arc<NodeInner>) {
                 // A compaction that discards nothing still evicts a batch.
                 let evicts = applied.store.is_tail_too_large() && !node.shared.archive.is_behind();
                 next_compaction(&applied.store, revision, now, is_full && has_no_space)
-                    .or(evicts.then(|| applied.store.compact_revision()))
+                    .or(evicts.then(|| applied.store.archive_start()))
             };
             let Some(target) = target else { break };
             if propose(&node, target).await.is_err() {
@@ -76,7 +76,7 @@ fn next_compaction(store: &Store, revision: Revision, now: Timestamp, is_full: b
         over_bytes = over_bytes.saturating_sub(change.bytes() as u64);
         upto = change.revision;
     }
-    (upto > store.compact_revision()).then_some(upto)
+    (upto > store.archive_start() || store.has_pending_etcd_compaction()).then_some(upto)
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub async fn run(node: Arc<NodeInner>) {
         };
         let members = node.members();
         let reports = join_all(members.iter().map(|member| report_of(&node, member, limits))).await;
-        let compacted = node.shared.read().store.compact_revision();
+        let compacted = node.shared.read().store.archive_start();
         let mut target = compacted;
         for (member, report) in members.iter().zip(&reports) {
             let Some(report) = report else { continue };
@@ -72,7 +72,7 @@ fn limits(node: &NodeInner) -> Option<RetentionLimits> {
     let bytes = settings.history_bytes;
     let is_default_size = bytes == Settings::default_at(store.level()).history_bytes
         && node.settings_flags.history_bytes.is_none();
-    let has_archive = store.tail_start() > store.compact_revision();
+    let has_archive = store.tail_start() > store.archive_start();
     has_archive.then_some(RetentionLimits { horizon, bytes, is_default_size })
 }
 

@@ -40,7 +40,7 @@ impl NodeInner {
         let (compacted, tail_bytes, extents) = {
             let applied = self.shared.read();
             let store = &applied.store;
-            (store.compact_revision(), store.history().bytes as u64, self.shared.archive.extents())
+            (store.archive_start(), store.history().bytes as u64, self.shared.archive.extents())
         };
         let budget = self.history_budget.get();
         let share = if limits.is_default_size { budget.default_share } else { u64::MAX };

@@ -120,11 +120,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
                 _ => AppliedChanges::since(&applied.store, &evicted, before, leases_before),
             };
             // Under the lock, so that a reader who sees the new tail start finds the evicted changes.
-            self.shared.archive.advance(
-                evicted,
-                applied.store.compact_revision(),
-                applied.store.tail_start(),
-            );
+            self.shared.archive.advance(evicted, applied.store.archive_start(), applied.store.tail_start());
             self.shared.apply_micros.time(locked.elapsed());
             (replies, changes)
         };
@@ -148,7 +144,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         let CheckpointPosition { applied, membership, .. } = position;
         {
             let mut state = self.shared.write();
-            self.shared.archive.advance(Vec::new(), store.compact_revision(), store.tail_start());
+            self.shared.archive.advance(Vec::new(), store.archive_start(), store.tail_start());
             *state = AppliedState { store, position: applied, membership, unsaved: 0 };
         }
         self.update_identity_file();

@@ -59,6 +59,8 @@ pub(crate) struct HeadRow {
     /// What roles have written ahead of their write rates.
     #[n(16)]
     pub write_debts: Option<WriteDebts>,
+    #[n(17)]
+    pub compacted_by_client: Option<Revision>,
 }
 
 impl HeadRow {
@@ -87,6 +89,7 @@ impl State {
             tombstones_since: Some(self.tombstones.since).filter(|_| self.level.tombstones()),
             evicted: Some(self.history.start()).filter(|start| *start > self.compacted),
             write_debts: self.write_rates.unpaid(self.now),
+            compacted_by_client: self.compacted_by_client,
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

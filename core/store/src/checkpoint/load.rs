@@ -156,6 +156,7 @@ impl Loader {
             etcd_compact_revision: head.etcd_compact_revision.unwrap_or_default(),
             keys: KeyMap::build(self.keys),
             compacted: head.compacted,
+            compacted_by_client: head.compacted_by_client,
             history: History::after(tail_start),
             detachments: Detachments::after(tail_start),
             tombstones: self.tombstones,

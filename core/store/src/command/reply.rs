@@ -26,6 +26,23 @@ pub struct Reply {
     pub result: Result<Outcome, Rejection>,
 }
 
+impl Reply {
+    /// Removes the values of keys, and returns whether there were any. A put or delete only loses the record that it
+    /// replaced. Any other result with a value becomes [`Rejection::ReplyForgotten`].
+    pub fn remove_values(&mut self) -> bool {
+        match &mut self.result {
+            Ok(
+                Outcome::Put(PutOutcome { previous, .. }) | Outcome::Deleted(DeleteOutcome { previous, .. }),
+            ) => previous.take().is_some(),
+            Ok(outcome) if outcome.has_values() => {
+                self.result = Err(Rejection::ReplyForgotten(self.revision));
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
 impl Default for Reply {
     fn default() -> Self {
         Self { revision: Revision(0), replayed: false, result: Ok(Outcome::None) }
@@ -65,6 +82,19 @@ pub enum Outcome {
     Etcd(#[n(0)] EtcdTxnResult),
     #[n(11)]
     Versions(#[n(0)] Box<VersionOutcome>),
+}
+
+impl Outcome {
+    /// Returns whether this contains a key's value. etcd's requests have no idempotency keys, so they are not examined.
+    fn has_values(&self) -> bool {
+        match self {
+            Self::Put(PutOutcome { previous: record, .. })
+            | Self::Deleted(DeleteOutcome { previous: record, .. })
+            | Self::Got(_, record) => record.is_some(),
+            Self::Transaction(transaction) => transaction.results.iter().any(Self::has_values),
+            _ => false,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::ReplyCache;
 use super::block::{BLOCK_RECORDS, ReplyBlock};
+use super::{ReplyCache, stored_reply};
+use crate::ids::Revision;
 
 /// The prefix of these rows' keys. The keys of legacy rows start with the length of a principal, and so sort first.
 /// The next byte is 0 for a block and 1 for a long reply. Claim rows share the prefix and continue with 2.
@@ -66,6 +67,23 @@ impl ReplyRowValue {
 /// Returns whether a row key in the replies table is that of a block or a long reply.
 pub(crate) fn is_reply_row(key: &[u8]) -> bool {
     ReplyRowId::from_key(key).is_some()
+}
+
+/// Rewrites a row so that its replies up to revision `compacted` have no values of keys. Returns `None` if the row needs no
+/// change.
+pub(crate) fn row_without_values(key: &[u8], row: &[u8], compacted: Revision) -> Option<Vec<u8>> {
+    let without_values = |reply: &[u8]| stored_reply::without_values(reply, compacted);
+    if let ReplyRowId::Long(_) = ReplyRowId::from_key(key)? {
+        return without_values(row);
+    }
+    let (old, mut new, mut out) = (ReplyBlock::decode(row)?, ReplyBlock::default(), Vec::new());
+    (new.age, new.newest_key_time) = (old.age, old.newest_key_time);
+    for (number, key_hash) in (0..).zip(old.key_hashes()) {
+        let (fingerprint, reply) = old.get(number);
+        new.push(key_hash, fingerprint, without_values(reply).as_deref().unwrap_or(reply));
+    }
+    new.encode(&mut out);
+    Some(out)
 }
 
 impl ReplyCache {

@@ -72,3 +72,13 @@ pub(super) fn read(bytes: &[u8], action: &Action) -> Option<Reply> {
     };
     Some(Reply { revision, replayed: false, result })
 }
+
+/// Returns a stored reply without the values of keys, if it has any and its revision is at most `compacted`.
+pub(super) fn without_values(bytes: &[u8], compacted: Revision) -> Option<Vec<u8>> {
+    let StoredReply::Whole(mut reply) = minicbor::decode(bytes).ok()? else { return None };
+    (reply.revision <= compacted && reply.remove_values()).then(|| {
+        let mut out = Vec::new();
+        write(&reply, &mut out);
+        out
+    })
+}

@@ -21,12 +21,12 @@ impl State {
 
     /// Returns the error for a revision that is older than the tail.
     pub(crate) fn compacted_error(&self, at: Revision) -> HistoryError {
-        if at >= self.compacted {
+        if at >= self.oldest_readable() {
             HistoryError::Archived
         } else if self.predates(at, self.epoch) {
             HistoryError::BeforeRestore(self.epoch)
         } else {
-            HistoryError::Compacted(self.compacted)
+            HistoryError::Compacted(self.oldest_readable())
         }
     }
 

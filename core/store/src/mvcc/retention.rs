@@ -7,6 +7,9 @@
 //! *Compaction* discards changes for good, when a log entry says so. *Eviction* moves them from the tail to the node's
 //! archive, after every entry that leaves the tail too large. Both depend only on the log, so replicas agree on both
 //! boundaries. Below feature level 8 nothing is evicted, and the tail starts at the compact revision.
+//!
+//! An etcd watch may start *at* the revision that an etcd client has compacted to. That one change stays in the archive,
+//! but counts as compacted for all other readers, because it holds the values that it replaced.
 
 use std::sync::Arc;
 
@@ -17,6 +20,19 @@ use crate::mvcc::record::Change;
 use crate::store::{State, Store};
 
 impl Store {
+    /// Returns the revision after which the archive keeps the changes. It is [`Self::compact_revision`], or lower after
+    /// a compaction by an etcd client.
+    #[must_use]
+    pub fn archive_start(&self) -> Revision {
+        self.state.compacted
+    }
+
+    /// Returns whether an etcd client has compacted changes that further [`crate::Action::Compact`] entries must hide.
+    #[must_use]
+    pub fn has_pending_etcd_compaction(&self) -> bool {
+        self.state.level.evicts_etcd_compact_revision() && self.tail_start() < self.etcd_compact_revision()
+    }
+
     /// Returns the revision after which the changes are in memory. Older ones, back to [`Self::compact_revision`], are
     /// in the node's archive.
     #[must_use]
@@ -45,6 +61,11 @@ impl Store {
 }
 
 impl State {
+    /// See [`Store::compact_revision`].
+    pub(crate) fn oldest_readable(&self) -> Revision {
+        self.compacted.max(self.etcd_compact_revision.min(self.history.start()))
+    }
+
     /// Evicts the oldest changes until the tail fits into its memory, or is no larger than `enough`.
     pub(crate) fn evict(&mut self, enough: usize) {
         while self.is_tail_too_large() && self.history.footprint() > enough {
@@ -87,6 +108,11 @@ impl State {
         self.compacted = self.compacted.max(target.min(self.history.start()));
         let compacted = self.evicted.partition_point(|change| change.revision <= self.compacted);
         self.evicted.drain(..compacted);
+        if self.level.evicts_etcd_compact_revision()
+            && self.history.start().next() == self.etcd_compact_revision
+        {
+            self.evict_oldest();
+        }
     }
 
     /// Compacts the whole history.

@@ -60,7 +60,11 @@ impl Model {
             && let Some((fingerprint, reply)) = self.replies.get(name)
         {
             if *fingerprint == idempotency.fingerprint {
-                return Reply { replayed: true, ..reply.clone() };
+                let mut reply = Reply { replayed: true, ..reply.clone() };
+                if reply.revision.0 <= self.compacted {
+                    reply.remove_values();
+                }
+                return reply;
             }
             let result = Err(Rejection::IdempotencyKeyReused);
             return Reply { revision: self.revision(), replayed: false, result };

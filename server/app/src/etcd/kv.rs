@@ -4,6 +4,8 @@ mod past_ranges;
 mod read_txn;
 mod scan;
 
+use std::time::Duration;
+
 use coracle_api::CodeV2 as Code;
 use coracle_store::etcd::{
     EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, max_bump_revision,
@@ -18,6 +20,8 @@ use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
 pub use scan::scan;
+
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Reads a range. Also returns the newest revision, whichever revision was read.
 ///
@@ -122,6 +126,16 @@ pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revis
     let revision = propose_request(app, caller, EtcdCommand::Compact(floor)).await?.revision;
     // A compaction creates no revision to wait for.
     app.read_barrier(deadline).await.map_err(ApiError::with_unknown_effect)?;
+    // The leader removes the changes in further entries. Until then, the native API and backups still have them.
+    while app.node.read(|store| store.has_pending_etcd_compaction() && store.compact_revision() < floor) {
+        if Instant::now() >= deadline {
+            return Err(ApiError::new(
+                Code::CommitTimeout,
+                "the compaction was accepted, but has not finished yet",
+            ));
+        }
+        tokio::time::sleep(COMPACTION_POLL_INTERVAL).await;
+    }
     Ok(revision)
 }
 

@@ -23,7 +23,7 @@ impl Ledger {
         let (target, limits) = (entry.compacted, store.settings());
         let changes = || self.changes().map(|(_, change)| change).skip_while(|it| it.revision < target);
         let exceeds_limit = store.revision() >= Revision(target.0.saturating_add(limits.history_count))
-            || target < store.etcd_compact_revision()
+            || target <= store.etcd_compact_revision()
             || changes().next().is_some_and(|it| it.time.after(limits.history_age) <= store.now())
             || changes().map(|change| change.bytes() as u64).sum::<u64>() > limits.history_bytes;
         ensure!(

@@ -7,6 +7,7 @@ mod writes;
 
 use coracle_app::cluster::{self, CompactionTarget};
 use coracle_app::resources::kv::KeySelector;
+use coracle_store::etcd::EtcdCommand;
 use coracle_store::{Action, Key, ResourceType, Revision};
 use futures::future::try_join3;
 
@@ -81,7 +82,9 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
     }
     let (mut before, mut requested) = (Revision(0), Revision(0));
     for entry in &load_context.ledger().entries {
-        if let Some(Action::Compact(target)) = entry.command.as_ref().map(|command| &command.action) {
+        if let Some(Action::Compact(target) | Action::Etcd(EtcdCommand::Compact(target))) =
+            entry.command.as_ref().map(|command| &command.action)
+        {
             requested = requested.max(*target);
         }
         let now = entry.compacted;

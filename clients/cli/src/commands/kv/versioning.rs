@@ -20,8 +20,8 @@ const PURGE_EXAMPLES: &str = "Examples:
   coracle kv versioning purge config/password
   coracle kv versioning purge --prefix config/old/
 
-To remove a secret, overwrite or delete its key first. The old value stays in the cluster's history until that is \
-compacted, and in earlier backups.";
+To remove a secret, overwrite or delete its key first, and run `coracle compact --keep 0` after the purge. \
+Until then, the old value stays in the history and in new backups. Earlier backups keep it.";
 
 #[derive(Debug, Subcommand)]
 pub enum VersioningCommand {

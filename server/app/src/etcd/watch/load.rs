@@ -71,8 +71,16 @@ async fn load(
     (after, upto): (Revision, Revision),
     max_bytes: usize,
 ) -> Result<Loaded, HistoryError> {
-    let read = app.node.changes_after(after, upto, std::slice::from_ref(&selection), max_bytes).await;
-    let compacted = || app.node.read(Store::compact_revision);
+    let selections = std::slice::from_ref(&selection);
+    let mut read = app.node.changes_after(after, upto, selections, max_bytes).await;
+    let compacted = || app.node.read(Store::archive_start);
+    let hidden = app.node.read(|store| store.archive_start()..store.compact_revision());
+    // A watch may start at the revision that an etcd client has compacted to. The archive keeps that change for it.
+    if read.is_err() && hidden.contains(&after) {
+        read = app.node.archive().changes_after(after, upto.min(hidden.end), selections, max_bytes).await;
+        read = read
+            .map_err(|error| if after < compacted() { HistoryError::Compacted(compacted()) } else { error });
+    }
     match read {
         Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) if after < compacted() => {
             let quiet = gap::check(app, &selection, after.next()).await?;

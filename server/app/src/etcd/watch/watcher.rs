@@ -107,7 +107,7 @@ impl Watcher {
             return self.poll_load(app);
         }
         if self.is_too_old {
-            return Ok(app.node.read(|store| compacted(store, store.compact_revision())));
+            return Ok(app.node.read(|store| compacted(store, store.archive_start())));
         }
         if upto.is_some_and(|upto| upto <= self.after) {
             return Ok(WatcherRead::Events(Vec::new(), self.after));

@@ -29,8 +29,14 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
     for (write, action) in writes.iter().flatten() {
         let Some(entry) = write.effect(&ledger)? else { continue };
         let returned = write.call.success().map(|done| &done.outcome);
+        let mut compacted = entry.reply.clone();
+        if write.call.success().is_some_and(|done| done.replayed) && entry.revision <= ledger.compacted() {
+            compacted.remove_values();
+        }
         let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
-            && returned.is_none_or(|returned| entry.reply.result.as_ref() == Ok(returned));
+            && returned.is_none_or(|returned| {
+                [&entry.reply, &compacted].iter().any(|it| it.result.as_ref() == Ok(returned))
+            });
         ensure!(is_same, "C1", folder.0, "{action:?} returned {returned:?}, but the log has {entry:?}");
         scene.count(if returned.is_some() { "keys: written" } else { "keys: written without a response" });
     }
