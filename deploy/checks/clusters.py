@@ -265,7 +265,43 @@ def kubernetes(engine):
     soon("it votes", lambda: voters(pods[0]) == names)
     assert pods[0].coracle("kv", "get", "color", "-o", "raw") == "blue"
     assert_closed(pods[1:])
+    pods[0].coracle("snapshot", "save", "/var/lib/coracle/today.snap")
+    pods[2].coracle("kv", "put", "color", "green")
+    assert pods[2].coracle("kv", "get", "color", "-o", "raw") == "green"
     stop(pods)
+
+    print("--- Kubernetes: a missing Secret")
+    (manifest.secret / "peer.secret").rename(manifest.secret / "moved")
+    early = manifest.start(0)
+    assert early.process.wait(PATIENCE) == 1 and "has used peer authentication" in early.log.read_text()
+    (manifest.secret / "moved").rename(manifest.secret / "peer.secret")
+    kubernetes_disasters(manifest, manual, names)
+
+
+def kubernetes_disasters(manifest: StatefulSet, manual: str, names: list[str]) -> None:
+    """Follow the manual after only the last pod's volume has survived, and then restore the first pod's backup."""
+    engine, backup = manifest.engine, manifest.engine.folder / "backup"
+    manifest.claim(0).rename(backup)
+    shutil.rmtree(manifest.claim(1))
+    pod = yaml.safe_load((DEPLOY / "kubernetes/recover.yaml").read_text().replace("SURVIVOR", names[2]))["spec"]
+    security, container = pod["securityContext"], pod["containers"][0]
+    assert security == manifest.pod["securityContext"]
+    recover, restore = container["args"], yaml.safe_load(re.search(r"^args: (.*)$", manual, re.MULTILINE)[1])
+    variables = re.search(r"kubectl set env statefulset/coracle (CORACLE_DATA.*)", manual)[1]
+    for index, arguments, color in [(2, recover, "green"), (0, restore, "blue")]:
+        print("--- Kubernetes:", *arguments)
+        volumes = {container["volumeMounts"][0]["mountPath"]: manifest.claim(index), "/backup": backup}
+        user = (security["runAsUser"], security["runAsGroup"])
+        Container(engine, names=[], variables={}, arguments=arguments, volumes=volumes, user=user).ended()
+        manifest.set_env(variables.replace(recover[-1], arguments[-1]).split())
+        pods = [manifest.start(number) for number in range(len(names))]
+        manifest.are_ready([pods[index]])
+        engine.call(pods[index].address, "coracle")
+        manifest.are_ready(pods)
+        soon("all pods vote", lambda: voters(pods[1]) == names)
+        assert pods[1].coracle("kv", "get", "color", "-o", "raw") == color
+        assert_closed(pods)
+        stop(pods)
 
 
 def main():
