@@ -6,6 +6,7 @@
 mod bolt;
 pub mod read;
 mod schema;
+pub mod wal;
 mod write;
 
 use std::collections::BTreeMap;

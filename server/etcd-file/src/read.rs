@@ -74,6 +74,24 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
     Ok(contents)
 }
 
+/// Returns the index of the last log entry that a member's database has applied, or 0.
+///
+/// # Errors
+/// As [`read`].
+pub fn applied_index(file: &mut (impl Read + Seek)) -> Result<u64, Error> {
+    let length = file.seek(SeekFrom::End(0))?;
+    let (mut database, mut index) = (BoltReader::open(file, length)?, 0);
+    if let Some(meta) = database.buckets()?.remove(schema::META) {
+        database.rows(meta, |row| {
+            if row.key == schema::APPLIED_INDEX {
+                index = u64::from_be_bytes(row.value.try_into().map_err(|_| "the applied index is invalid")?);
+            }
+            Ok(())
+        })?;
+    }
+    Ok(index)
+}
+
 fn keys<F: Read + Seek>(
     database: &mut BoltReader<F>,
     bucket: BoltBucket,

@@ -19,6 +19,9 @@ pub const OTHER_BUCKETS: [&str; 7] =
 /// The keys in [`META`] that hold the finished and the scheduled compact revision, each as a [`RevisionKey`].
 pub const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
+/// The key in [`META`] that holds the big-endian index of the last applied log entry.
+pub const APPLIED_INDEX: &[u8] = b"consistent_index";
+
 /// The position of a change in etcd's history.
 #[derive(Clone, Copy)]
 pub struct RevisionKey {

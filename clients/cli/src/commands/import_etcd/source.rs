@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coracle_client::api::Span;
 use coracle_client::{Coracle, TlsOptions};
-use coracle_etcd_file::{AccessControl, Lease, SnapshotContents};
+use coracle_etcd_file::{AccessControl, Lease, SnapshotContents, wal};
 use futures::{StreamExt, TryStreamExt};
 
 use super::gateway::{GatewayClient, of_etcd};
@@ -45,6 +45,7 @@ pub struct EtcdConnectionArgs {
 
 pub enum ImportSource {
     Running(GatewayClient),
+    /// A snapshot, a database or a data directory.
     File(PathBuf),
 }
 
@@ -65,7 +66,7 @@ impl ImportSource {
                     name.display()
                 )));
             }
-            return Ok(Self::File(if name.is_dir() { name.join("member/snap/db") } else { name.to_owned() }));
+            return Ok(Self::File(name.to_owned()));
         };
         let tls = TlsOptions {
             ca_file: access.authority.clone(),
@@ -94,10 +95,13 @@ impl ImportSource {
     pub async fn read(&self, prefix: &[u8]) -> Result<SnapshotContents, Failure> {
         let mut contents = match self {
             Self::Running(gateway) => read_from_server(gateway, prefix).await?,
-            Self::File(path) => {
+            Self::File(name) => {
+                let log = name.is_dir().then(|| name.join("member/wal"));
+                let path = &if log.is_some() { name.join("member/snap/db") } else { name.clone() };
                 let failed =
                     |why| Failure::Other(format!("{why} file={}", readable(bytes(path.as_os_str()))));
-                tokio::task::block_in_place(|| read_from_file(path, prefix)).map_err(failed)?
+                tokio::task::block_in_place(|| read_from_file(path, log.as_deref(), prefix))
+                    .map_err(failed)?
             }
         };
         if !prefix.is_empty() {
@@ -139,7 +143,7 @@ impl EtcdConnectionArgs {
     }
 }
 
-fn read_from_file(path: &Path, prefix: &[u8]) -> Result<SnapshotContents, String> {
+fn read_from_file(path: &Path, log: Option<&Path>, prefix: &[u8]) -> Result<SnapshotContents, String> {
     let unreadable = |error| format!("cannot read the snapshot: {error}");
     let found = path.metadata().map_err(unreadable)?;
     if !found.is_file() {
@@ -152,12 +156,40 @@ fn read_from_file(path: &Path, prefix: &[u8]) -> Result<SnapshotContents, String
     }
     report!("reading {}", human_bytes(found.len()));
     let contents = coracle_etcd_file::read(&mut file, prefix).map_err(|error| error.to_string())?;
-    if !coracle_etcd_file::read::is_snapshot(found.len()) {
+    let is_snapshot = coracle_etcd_file::read::is_snapshot(found.len());
+    if let Some(log) = log.filter(|_| !is_snapshot) {
+        check_log_is_applied(log, &mut file).map_err(|reason| {
+            format!("{reason}. Start etcd, and import from its URL or from `etcdctl snapshot save`. To import the database as it is, specify its file instead of the directory")
+        })?;
+    }
+    if !is_snapshot {
         report!(
-            "coracle: warning: this is a member's database, not a snapshot. Unless etcd was stopped cleanly, its last writes may be only in its write-ahead log, which is not read: start etcd, and import from its URL or from `etcdctl snapshot save`"
+            "coracle: warning: this is a member's database, not a snapshot. Unless etcd was stopped cleanly, its last writes may be only in its write-ahead log, which is not imported: start etcd, and import from its URL or from `etcdctl snapshot save`"
         );
     }
     Ok(contents)
+}
+
+/// Fails unless a member's database has every write of its write-ahead log.
+fn check_log_is_applied(log: &Path, database: &mut File) -> Result<(), String> {
+    let unreadable = |error| {
+        format!("cannot read the write-ahead log in member/wal, which may have newer writes: {error}")
+    };
+    let mut logged = None;
+    for entry in log.read_dir().map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        if path.extension().is_some_and(|it| it == "wal") {
+            logged = logged.max(Some(wal::last_write_index(&std::fs::read(path).map_err(unreadable)?)));
+        }
+    }
+    let logged = logged.ok_or_else(|| unreadable(std::io::ErrorKind::NotFound.into()))?;
+    let applied = coracle_etcd_file::read::applied_index(database).map_err(|error| error.to_string())?;
+    if applied < logged {
+        return Err(format!(
+            "the database lacks writes: it ends at entry {applied}, and the write-ahead log at entry {logged}"
+        ));
+    }
+    Ok(())
 }
 
 async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<SnapshotContents, Failure> {
