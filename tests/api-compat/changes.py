@@ -33,7 +33,12 @@ BREAKS = {
         ("src/watch.ts", "Event = api.Event> =\n", "Event = api.Event> = null\n", "type Update is"),
     ],
     "go": [
-        ("adapters/watermill/publisher.go", "func NewPublisher(", "func New(", "NewPublisher: rem"),
+        (
+            "adapters/watermill/publisher.go",
+            "NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter)",
+            "NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter, _ ...int)",
+            "NewPublisher: changed",
+        ),
         ("counter.go", "Counter) Get(", "Counter) Read(", "(*Counter).Get: removed"),
         (
             "api/types_generated.go",
