@@ -17,7 +17,7 @@ spec:
   containers:
     - name: recover
       image: IMAGE
-      args: [recover, --from, /var/lib/coracle, --data, /var/lib/coracle/from-SURVIVOR]
+      args: [recover, --from, /var/lib/coracle/data, --data, /var/lib/coracle/from-SURVIVOR]
       resources:
         requests: {memory: 2Gi}
       securityContext:

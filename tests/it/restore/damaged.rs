@@ -142,6 +142,20 @@ async fn serve_refuses_a_directory_that_lost_its_log_with_the_high_water_mark() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_of_a_restore_is_recovered_without_the_log() {
+    let mut cluster = Cluster::start_with(1, &SMALL_LOG).await;
+    let node = &mut cluster.nodes[0];
+    let revision = node.http().put("/v1/kv/kept", "x").expect(201).await.revision();
+    let (backup, target) = (save(node, "backup.snap"), node.data().with_file_name("recovered"));
+    lose(node);
+    result(&restore(&backup, node, &[]));
+    node.restart().await;
+    node.kill9();
+    let output = coracle(["recover", "--without-log", "--from", text(node.data()), "--data", text(&target)]);
+    assert!(result(&output).0["revision"].as_u64() >= Some(revision));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn restored_directory_without_its_checkpoint_is_not_an_empty_cluster() {
     let mut cluster = Cluster::start(1).await;
     let node = &mut cluster.nodes[0];

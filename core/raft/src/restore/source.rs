@@ -131,7 +131,10 @@ fn read_checkpoint(
     let old = copy_directory(from, data, false)?;
     let (disk, store, position) =
         StateStorage::open(data, program).map_err(|error| unusable(&StartError::Data(error), from, data))?;
-    if position.cluster != old.cluster || store.incarnation() != old.incarnation {
+    // The checkpoint that a restore writes has no incarnation yet.
+    if position.cluster != old.cluster
+        || store.incarnation().zip(old.incarnation).is_some_and(|(found, ours)| found != ours)
+    {
         disk.close();
         return Err(data_error(&from.join(STATE), &"there is no checkpoint of this member's cluster"));
     }
