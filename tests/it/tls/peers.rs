@@ -350,10 +350,13 @@ async fn node_without_its_clusters_secret_does_not_start() {
     refuses_to_open_its_port(node, "does not exist").await;
     node.remove_flag(&fallback[0]);
     refuses_to_open_its_port(node, "has used peer authentication").await;
-    // Releases up to 0.1.3 do not write this line.
+    // Releases up to 0.1.3 neither write nor update this line.
     let identity = node.data().join("IDENTITY");
-    fs::write(&identity, fs::read_to_string(&identity).unwrap().replace("peer-auth true\n", "")).unwrap();
-    refuses_to_open_its_port(node, "the other members require").await;
+    let recorded = fs::read_to_string(&identity).unwrap();
+    for line in ["", "peer-auth false\n"] {
+        fs::write(&identity, recorded.replace("peer-auth true\n", line)).unwrap();
+        refuses_to_open_its_port(node, "the other members require").await;
+    }
     fs::remove_dir_all(node.data()).unwrap();
     refuses_to_open_its_port(node, "the other members require").await;
 }
@@ -375,6 +378,13 @@ async fn recovered_and_restored_nodes_keep_peer_authentication() {
     run(&folder, "snapshot restore backup --data n1 --name n1");
     node.restart().await;
     assert!(secret.exists());
+
+    node.kill9();
+    fs::remove_dir_all(node.data()).unwrap();
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let members = format!("--initial-cluster n1={},n2=127.0.0.1:1 --epoch {now}", node.peer_address());
+    run(&folder, &format!("snapshot restore backup --data n1 --name n1 {members}"));
+    assert!(node.expect_start_failure().await.contains("need a shared peer secret"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

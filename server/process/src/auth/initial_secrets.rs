@@ -35,7 +35,8 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         if !(is_bootstrapping(data_dir, config) || (is_restored && !config.peer_allow_plain)) {
             return Ok(());
         }
-        if config.initial_cluster.0.len() > 1 {
+        let has_peers = matches!(data_dir, DataDirState::Initialized(it) if it.members.len() > 1);
+        if has_peers || config.initial_cluster.0.len() > 1 {
             return Err(format!(
                 "the initial members need a shared peer secret: create it with `coracle cert secret FILE`, and give it to each member as {} or with --peer-secret-file. To leave the peer port unauthenticated, set --default-peer-secret-file to an empty value",
                 file.display()
@@ -43,7 +44,9 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         }
         let secret = coracle_tls::Secret::draw().map_err(|error| error.0)?;
         create_data_dir(config, &file, "peer.secret")?;
-        write_private(&file, &secret, None).map_err(|error| write_error(&file, &error))?;
+        write_private(&file, &secret, None).map_err(|error| {
+            format!("{}. Provide the peer secret in that file. To leave the peer port unauthenticated, set --default-peer-secret-file to an empty value", write_error(&file, &error))
+        })?;
         tracing::info!("generated a peer secret: each node that joins needs a copy of {}", file.display());
     }
     config.peer_secret_file = Some(file);

@@ -1,6 +1,6 @@
 //! Keeps a node whose peer credentials are missing from opening its peer port, if its cluster uses peer authentication.
 //!
-//! The data directory records whether the node required authentication. Until it does, the other members are asked.
+//! The data directory records whether the node required authentication. If it did not, the other members are asked.
 
 use std::time::Duration;
 
@@ -21,16 +21,13 @@ pub async fn check(data_dir: &DataDirState, config: &Config) -> Result<(), Strin
     let mut peers: Vec<&str> =
         listed.map(|member| &member.peer).chain(&config.join_peer).map(String::as_str).collect();
     if let DataDirState::Initialized(identity) = data_dir {
-        match identity.requires_peer_auth {
-            Some(true) if lacks_credentials(config) => {
-                return Err(refusal(config, "this node has used peer authentication"));
-            }
-            Some(_) => return Ok(()),
-            None => peers.extend(
-                identity.members.iter().filter(|(id, _)| *id != identity.node).map(|(_, it)| &*it.peer),
-            ),
+        if identity.requires_peer_auth == Some(true) && lacks_credentials(config) {
+            return Err(refusal(config, "this node has used peer authentication"));
         }
+        peers.extend(identity.members.iter().filter(|(id, _)| *id != identity.node).map(|(_, it)| &*it.peer));
     }
+    peers.sort_unstable();
+    peers.dedup();
     check_members(config, &peers).await
 }
 
