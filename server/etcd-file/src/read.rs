@@ -74,22 +74,24 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
     Ok(contents)
 }
 
-/// Returns the index of the last log entry that a member's database has applied, or 0.
+/// Returns the index of the last log entry that a member's database has applied, or 0, and whether it counts all
+/// entries. etcd 3.4 counts only those that changed something.
 ///
 /// # Errors
 /// As [`read`].
-pub fn applied_index(file: &mut (impl Read + Seek)) -> Result<u64, Error> {
+pub fn applied_index(file: &mut (impl Read + Seek)) -> Result<(u64, bool), Error> {
     let length = file.seek(SeekFrom::End(0))?;
-    let (mut database, mut index) = (BoltReader::open(file, length)?, 0);
+    let (mut database, mut index, mut counts_all) = (BoltReader::open(file, length)?, 0, false);
     if let Some(meta) = database.buckets()?.remove(schema::META) {
         database.rows(meta, |row| {
+            counts_all |= row.key == schema::APPLIED_TERM;
             if row.key == schema::APPLIED_INDEX {
                 index = u64::from_be_bytes(row.value.try_into().map_err(|_| "the applied index is invalid")?);
             }
             Ok(())
         })?;
     }
-    Ok(index)
+    Ok((index, counts_all))
 }
 
 fn keys<F: Read + Seek>(

@@ -21,6 +21,8 @@ pub const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"
 
 /// The key in [`META`] that holds the big-endian index of the last applied log entry.
 pub const APPLIED_INDEX: &[u8] = b"consistent_index";
+/// The key in [`META`] that holds the term of that entry, from etcd 3.5 on.
+pub const APPLIED_TERM: &[u8] = b"term";
 
 /// The position of a change in etcd's history.
 #[derive(Clone, Copy)]

@@ -28,28 +28,25 @@ struct Entry {
     data: Vec<u8>,
 }
 
-/// The kinds of request that change keys. Only a request of the v3 API has a header.
+/// A logged request. Only one from a client of the v3 API has a header.
 #[derive(Message)]
 struct Request {
     #[prost(bytes, optional, tag = "4")]
     put: Option<Vec<u8>>,
-    #[prost(bytes, optional, tag = "5")]
-    delete_range: Option<Vec<u8>>,
-    #[prost(bytes, optional, tag = "6")]
-    txn: Option<Vec<u8>>,
     #[prost(bytes, optional, tag = "100")]
     header: Option<Vec<u8>>,
 }
 
-/// Returns the index of the last entry in a log file that may change keys, or 0. It stops at a torn or damaged record.
+/// Returns the index of the last client request in a log file, or of the last put, or 0. It stops at a torn or damaged
+/// record.
 #[must_use]
-pub fn last_write_index(file: &[u8]) -> u64 {
+pub fn last_write_index(file: &[u8], only_puts: bool) -> u64 {
     let (mut rest, mut last) = (file, 0);
     while let Some(record) = next_record(&mut rest) {
         if record.kind == ENTRY_RECORD
             && let Ok(Entry { kind: 0, index, data }) = Entry::decode(&*record.data)
-            && let Ok(Request { put, delete_range, txn, header: Some(_) }) = Request::decode(&*data)
-            && (put.is_some() || delete_range.is_some() || txn.is_some())
+            && let Ok(Request { put, header: Some(_) }) = Request::decode(&*data)
+            && (put.is_some() || !only_puts)
         {
             last = index;
         }
@@ -73,11 +70,11 @@ mod tests {
 
     use super::*;
 
-    /// A log with a put at index 7, and a request that changes no key after it. `tests/etcd/moving` uses real logs.
+    /// A log with a put at index 7, and another request after it. `tests/etcd/moving` uses real logs.
     fn log() -> Vec<u8> {
         let mut file = Vec::new();
         for (index, put) in [(7, Some(vec![1])), (8, None)] {
-            let data = Request { put, header: Some(Vec::new()), ..Request::default() }.encode_to_vec();
+            let data = Request { put, header: Some(Vec::new()) }.encode_to_vec();
             let record = Record { kind: ENTRY_RECORD, data: Entry { kind: 0, index, data }.encode_to_vec() };
             file.extend((record.encoded_len() as u64 | 1 << 63).to_le_bytes());
             file.extend(record.encode_to_vec());
@@ -89,14 +86,14 @@ mod tests {
     #[test]
     fn last_write_is_found_before_any_torn_or_damaged_record() {
         let mut random = SmallRng::seed_from_u64(1);
-        assert_eq!(last_write_index(&log()), 7);
+        assert_eq!([true, false].map(|only_puts| last_write_index(&log(), only_puts)), [7, 8]);
         for _ in 0..10_000 {
             let mut torn = log();
             let at = random.random_range(0..torn.len());
             torn[at] = random.random();
             torn.truncate(random.random_range(0..=torn.len()));
-            let found = last_write_index(&[log(), torn.clone()].concat());
-            assert!(found == 7 || found == last_write_index(&torn), "{torn:?}");
+            let found = last_write_index(&[log(), torn.clone()].concat(), true);
+            assert!(found == 7 || found == last_write_index(&torn, true), "{torn:?}");
         }
     }
 }

@@ -175,18 +175,25 @@ fn check_log_is_applied(log: &Path, database: &mut File) -> Result<(), String> {
     let unreadable = |error| {
         format!("cannot read the write-ahead log in member/wal, which may have newer writes: {error}")
     };
+    let files: Vec<PathBuf> =
+        log.read_dir().and_then(|all| all.map(|entry| Ok(entry?.path())).collect()).map_err(unreadable)?;
+    let with_extension = |wanted: &'static str| {
+        files.iter().filter(move |path| path.extension().is_some_and(|it| it == wanted))
+    };
+    let (applied, counts_all) =
+        coracle_etcd_file::read::applied_index(database).map_err(|error| error.to_string())?;
+    // A clean stop commits the database and removes the log's spare file. Later requests have then changed nothing, but
+    // a put still reveals an outdated copy of the database.
+    let only_puts = !counts_all && with_extension("tmp").next().is_none();
     let mut logged = None;
-    for entry in log.read_dir().map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        if path.extension().is_some_and(|it| it == "wal") {
-            logged = logged.max(Some(wal::last_write_index(&std::fs::read(path).map_err(unreadable)?)));
-        }
+    for path in with_extension("wal") {
+        logged =
+            logged.max(Some(wal::last_write_index(&std::fs::read(path).map_err(unreadable)?, only_puts)));
     }
     let logged = logged.ok_or_else(|| unreadable(std::io::ErrorKind::NotFound.into()))?;
-    let applied = coracle_etcd_file::read::applied_index(database).map_err(|error| error.to_string())?;
     if applied < logged {
         return Err(format!(
-            "the database lacks writes: it ends at entry {applied}, and the write-ahead log at entry {logged}"
+            "the database may lack writes: it ends at entry {applied}, and the write-ahead log at entry {logged}"
         ));
     }
     Ok(())
