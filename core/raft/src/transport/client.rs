@@ -144,6 +144,17 @@ impl PeerClient {
         read(&self.0.known).members.keys().copied().collect()
     }
 
+    /// All known addresses of the other members, as `host:port`.
+    pub(crate) fn all_addresses(&self) -> Vec<String> {
+        let known = read(&self.0.known);
+        known
+            .members
+            .values()
+            .flat_map(|peer| peer.addresses.candidates())
+            .map(|it| String::from(&*it.address))
+            .collect()
+    }
+
     /// Whether this node is the only member that it knows of.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -86,7 +86,7 @@ impl PeerServer {
         peers: PeerClient,
         service: Arc<S>,
     ) -> Self {
-        let acceptor = Acceptor::new(peers.dial().keyring.clone()).for_peers();
+        let acceptor = Acceptor::new(peers.dial().keyring.clone()).for_peers(peers.clone());
         let listener = listener.into();
         let address = listener.address().expect("a listener is bound");
         let counters = Arc::<ConnectionCounters>::default();

@@ -15,6 +15,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 use super::keyring::{Keyring, Revocation};
 use super::source_address;
+use crate::transport::PeerClient;
 use crate::transport::log_throttle::KeyedLogThrottle;
 use crate::transport::stream::Stream;
 
@@ -28,7 +29,8 @@ const TLS_PORT_ADVICE: &str = "this port requires TLS: use https://";
 #[derive(Clone, Default)]
 pub struct Acceptor {
     keyring: Keyring,
-    is_for_peers: bool,
+    /// The other members, if this is the peer port.
+    peers: Option<PeerClient>,
     is_for_metrics: bool,
     checks_address: bool,
     refused: Arc<KeyedLogThrottle<(IpAddr, String)>>,
@@ -51,8 +53,8 @@ impl Acceptor {
         Self { is_for_metrics: true, checks_address, ..self }
     }
 
-    pub(crate) fn for_peers(self) -> Self {
-        Self { is_for_peers: true, ..self }
+    pub(crate) fn for_peers(self, peers: PeerClient) -> Self {
+        Self { peers: Some(peers), ..self }
     }
 
     #[must_use]
@@ -72,7 +74,7 @@ impl Acceptor {
     /// If the client uses another protocol, or its certificate is missing or not accepted.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<Stream> {
         tcp.set_nodelay(true)?;
-        if !self.is_tls() && !self.is_for_peers {
+        if !self.is_tls() && self.peers.is_none() {
             return Ok(Stream::Plain(tcp));
         }
         // Boxed, because otherwise the future of every plain connection would be this large.
@@ -84,13 +86,13 @@ impl Acceptor {
         // The third byte of a hello frame is 0, so a hello is not mistaken for TLS.
         let mut first = [0; 3];
         tcp.peek(&mut first).await?;
-        let advice = Some(if self.is_for_peers { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
+        let advice = Some(if self.peers.is_some() { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
         let (credentials, speaks_tls) = (self.keyring.current(), matches!(first, [0x16, 3, 1..=4]));
         let (tcp, reason, advice) = match &credentials.servers[..] {
             _ if first.iter().all(u8::is_ascii_uppercase) => {
                 (tcp, "the client sent plain HTTP".to_owned(), advice)
             }
-            [] if speaks_tls && self.is_for_peers => (
+            [] if speaks_tls && self.peers.is_some() => (
                 tcp,
                 "the other node uses TLS with a peer secret or certificates, and this node has neither"
                     .to_owned(),
@@ -114,7 +116,8 @@ impl Acceptor {
     async fn check_address(&self, stream: Stream, from: IpAddr) -> io::Result<Stream> {
         let has_secret = stream.protocol().is_some_and(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
         let Some(certificate) = stream.certificate().filter(|_| !has_secret) else { return Ok(stream) };
-        if source_address::is_certified(certificate, from).await? {
+        let members = self.peers.as_ref().map(PeerClient::all_addresses).unwrap_or_default();
+        if source_address::is_certified(certificate, from, members).await? {
             return Ok(stream);
         }
         Err(self.reject(from, "the certificate does not name the address that the connection comes from: add it, or set etcd's skip-client-san-verification for this port"))
@@ -124,7 +127,7 @@ impl Acceptor {
     fn reject(&self, from: IpAddr, reason: &str) -> io::Error {
         // The remote side controls the dates and numbers in a reason, so they must not defeat the throttling.
         if self.refused.should_log((from, reason.replace(char::is_numeric, ""))) {
-            let port = if self.is_for_peers {
+            let port = if self.peers.is_some() {
                 "peer"
             } else if self.is_for_metrics {
                 "metrics"

@@ -25,7 +25,7 @@ const TLS_KEYS: &str =
 const GO_FIELDS: &str =
     "listenclienturls listenclienthttpurls listenpeerurls advertiseclienturls advertisepeerurls
     lcurls lpurls acurls apurls hostwhitelist";
-const GO_TLS_FIELDS: &str = "allowedcn allowedcns allowedhostname allowedhostnames ciphersuites servername";
+const GO_TLS_FIELDS: &str = "allowedcn allowedcns allowedhostname allowedhostnames ciphersuites";
 
 pub fn read(path: &Path) -> Result<EtcdInput, String> {
     let bytes =
@@ -86,6 +86,9 @@ fn is_unsupported(section: &str, key: &str) -> bool {
 /// Whether etcd reads a key that names a flag in this section.
 fn is_read_by_etcd(section: &str, key: &str) -> bool {
     match section {
+        // etcd 3.6 reads the first, and 3.4 the second. Peers behind NAT depend on them.
+        "" if key == "experimental-peer-skip-client-san-verification" => true,
+        "peertlsinfo" if key == "skipclientsanverify" => true,
         "" => {
             let is_of_tls = lists(TLS_KEYS, key) || key.contains("peer-skip") || key.starts_with("peer-");
             !is_of_tls && !key.starts_with("client-") && flags::is_spelled_as_in_etcd(key)
@@ -100,6 +103,7 @@ fn flag_name(section: &str, key: &str) -> String {
     let prefix = match (section, key) {
         ("clienttlsinfo", "crlfile") => return "client-crl-file".to_owned(),
         ("peertlsinfo", "crlfile") => return "peer-crl-file".to_owned(),
+        ("peertlsinfo", "skipclientsanverify") => return "peer-skip-client-san-verification".to_owned(),
         (CLIENT, "allowed-cn" | "allowed-hostname") => "client-cert-",
         (PEER, "allowed-cn" | "allowed-hostname") => "peer-cert-",
         (PEER | "peertlsinfo", _) if !key.starts_with("peer-") => "peer-",

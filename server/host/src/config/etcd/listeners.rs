@@ -245,6 +245,10 @@ pub fn peers(out: &mut Translation, name: &str, is_first_start: bool) -> Result<
         }
         if !out.input.is_true("peer-skip-client-san-verification") {
             out.set("peer-skip-client-san-verification", "true");
+            let gates = out.input.get("feature-gates").unwrap_or_default();
+            if gates.contains("SetMemberLocalAddr=true") || out.input.is_true("set-member-localaddr") {
+                out.warn("SetMemberLocalAddr is not supported, so peers reject this node unless its certificate names the source address of its route to them: add that address, or set --peer-skip-client-san-verification on all members".to_owned());
+            }
         }
     } else if out.input.get("peer-cert-file").is_some() || out.input.is_true("peer-client-cert-auth") {
         out.warn(format!(

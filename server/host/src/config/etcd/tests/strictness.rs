@@ -137,3 +137,17 @@ fn limits_are_honored_or_named() {
         warns(&config, "--max-request-bytes cannot be honored") && warns(&config, "--max-txn-ops is ignored")
     );
 }
+
+#[test]
+fn keys_of_older_etcd_versions_turn_the_peer_address_check_off() {
+    let peers = "listen-peer-urls: https://127.0.0.1:2\ninitial-advertise-peer-urls: https://127.0.0.1:2\n\
+        peer-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a}";
+    for (yaml, is_checked) in [
+        ("ClientTLSInfo: {ServerName: x}", true),
+        ("experimental-peer-skip-client-san-verification: true", false),
+        ("PeerTLSInfo: {SkipClientSANVerify: true}", false),
+    ] {
+        let config = load_file(format!("{peers}\n{yaml}").as_bytes()).unwrap();
+        assert_eq!(config.peer_tls_check_address, is_checked, "{yaml}");
+    }
+}
