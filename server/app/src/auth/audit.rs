@@ -69,13 +69,31 @@ impl Drop for PendingAudit {
     }
 }
 
-/// Describes the deletion of key ranges. A range without an end includes the last key.
+/// Describes the deletion of key ranges. A range without an end includes the last key. Only the first ranges are named,
+/// to limit the size of a line.
 #[must_use]
 pub fn deleted_ranges<'a>(ranges: impl IntoIterator<Item = (&'a Key, Option<&'a Key>)>) -> String {
+    const NAMED: usize = 8;
     let text = |key: &Key| truncate(&name_text(key.name()));
     let describe = |(start, end): (&Key, Option<&Key>)| match end {
         Some(end) => format!("delete start={:?} end={:?}", text(start), text(end)),
         None => format!("delete start={:?}", text(start)),
     };
-    ranges.into_iter().map(describe).collect::<Vec<_>>().join("; ")
+    let mut ranges = ranges.into_iter();
+    let named = ranges.by_ref().take(NAMED).map(describe).collect::<Vec<_>>().join("; ");
+    match ranges.count() {
+        0 => named,
+        more => format!("{named}; and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_deleted_ranges_are_only_counted() {
+        let key = Key::new(coracle_store::ResourceType::KV, b"a");
+        assert_eq!(deleted_ranges([(&key, None); 128]), "delete start=\"a\"; ".repeat(8) + "and 120 more");
+    }
 }
