@@ -35,8 +35,7 @@ impl FeatureLevel {
     /// Level 7: eviction of waiters that lose access, and self-service tokens (see
     /// [`crate::auth::AuthChange::required_level`]).
     pub const WAITER_EVICTION: Self = Self(7);
-    /// Level 8, unreleased: history on disk, key versions, write rates and the results of health checks.
-    /// `CHANGELOG.md` marks its changes with (8).
+    /// Level 8: history on disk, key versions, write rates and the results of health checks.
     pub const HISTORY_ARCHIVE: Self = Self(8);
     /// Level 9, unreleased: compaction leaves no old value readable. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);

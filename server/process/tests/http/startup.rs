@@ -112,6 +112,7 @@ async fn a_fresh_volume_counts_as_empty() {
     coracle_server::recover(
         &volume.path().join("data"),
         other.path(),
+        false,
         coracle_server::RestoreParameters::default(),
     )
     .await
