@@ -107,11 +107,10 @@ fn lag_from_counters(view: View<'_>, name: &SubscriptionName, it: &Subscription)
     let log = topic.log(view)?;
     let (first, _) = topic.messages_from(view, log.floor + 1).next()?;
     // Replaced and expired messages leave holes in the seqs, and so does a restore. They may be on either side.
-    if next != first && log.count != log.last_seq - first + 1 {
-        return None;
-    }
-    let messages = usize::try_from(log.count - (next - first)).ok()?;
-    Some(Lag { messages, more: false, oldest: Some(time) })
+    let has_holes = next != first && log.count != log.last_seq - first + 1;
+    let messages = usize::try_from(log.count.saturating_sub(next - first)).ok()?;
+    // With holes this is a lower bound, which is used if counting would not get further.
+    (!has_holes || messages > MAX_LAG).then_some(Lag { messages, more: has_holes, oldest: Some(time) })
 }
 
 impl LagCounter {

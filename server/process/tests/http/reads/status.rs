@@ -160,6 +160,15 @@ async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
     assert_lag(&running, "filtered", 10_000, true).await;
     running.expect(200, "POST", &format!("{path}/receive?max=2&ack=true"), "").await;
     assert_lag(&running, "filtered", 10_000, false).await;
+
+    // An expired message leaves a hole in the seqs.
+    send(&running, "topics/t", &json!({"value": "x", "ttl": "1s"}), 1).await;
+    let deadline = tokio::time::Instant::now() + crate::support::client::PATIENCE;
+    while read(&running, "topics/t").await["messages"] != 10_002 {
+        assert!(tokio::time::Instant::now() < deadline, "the message has not expired");
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    assert_lag(&running, "all", 10_001, true).await;
 }
 
 #[tokio::test]
