@@ -121,25 +121,6 @@ def codec(struct: Struct) -> list[str]:
     return [*lines, "\treturn json.Marshal(w)", "}", ""]
 
 
-def config_decoder(api: Api, struct: Struct) -> list[str]:
-    """Returns the decoder of a struct that has settings beside its `config`."""
-    if not (beside := api.beside_config(struct)):
-        return []
-    name = exported(struct.name)
-    lines = ["// UnmarshalJSON implements [json.Unmarshaler]. It completes Config."]
-    lines += [f"func (x *{name}) UnmarshalJSON(data []byte) error {{", f"\ttype plain {name}"]
-    lines += ["\terr := json.Unmarshal(data, (*plain)(x))"]
-    if any(field.name == "config" and not field.required for field in struct.fields):
-        lines += ["\tif x.Config == nil {", "\t\treturn err", "\t}"]
-    for setting in beside:
-        field = exported(setting)
-        if (struct.name, setting) in ABSENT_IS_NOT_ZERO:
-            lines += [f"\tif x.{field} != nil {{", f"\t\tx.Config.{field} = *x.{field}", "\t}"]
-        else:
-            lines += [f"\tx.Config.{field} = x.{field}"]
-    return [*lines, "\treturn err", "}", ""]
-
-
 def types(api: Api) -> list[str]:
     lines = ["import (", '\t"encoding/json"', '\t"time"', ")", ""]
     for enum, values in api.enums.items():
@@ -154,7 +135,7 @@ def types(api: Api) -> list[str]:
         for field in struct.fields:
             if field.name not in twins:
                 lines += field_lines(api, struct, field)
-        lines += ["}", "", *codec(struct), *config_decoder(api, struct)]
+        lines += ["}", "", *codec(struct)]
     return lines
 
 

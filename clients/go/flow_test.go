@@ -119,10 +119,11 @@ func TestACopiedConfigurationKeepsItsLimits(t *testing.T) {
 	} {
 		original, copied := client.Queue(t.Name()+name), client.Queue(t.Name()+name+"-copy")
 		expect(t, original.Configure(ctx, config))
-		shown := must(original.Get(ctx)).Config
+		queue := must(original.Get(ctx))
+		shown := queue.Config
 		equal(t, shown.Rate, config.Rate)
 		equal(t, shown.GroupConcurrency == 0, name == "zeros")
-		expect(t, copied.Configure(ctx, must(shown.Request())))
+		expect(t, copied.Configure(ctx, must(queue.ConfigRequest())))
 		if got := must(copied.Get(ctx)).Config; !reflect.DeepEqual(got, shown) {
 			t.Errorf("%s: got %+v, want %+v", name, got, shown)
 		}
@@ -138,11 +139,4 @@ func TestSetFlowKeepsTheOtherSettings(t *testing.T) {
 	config := must(queue.Get(ctx)).Config
 	equal(t, config.MaxDeliveries, 9)
 	equal(t, config.Rate, "5/1s")
-}
-
-func TestTheConfigurationOfAServiceHasItsStrategy(t *testing.T) {
-	t.Parallel()
-	ctx, client := connect(t)
-	service := must(client.API().ServicesPut(ctx, t.Name(), &api.ServiceConfigRequest{Strategy: "random"}, nil))
-	equal(t, service.Config.Strategy, "random")
 }

@@ -94,7 +94,7 @@ func (q *Queue) Ack(ctx context.Context, receipt string) error {
 }
 
 // Configure replaces the settings. Those that are not set return to their defaults, except for flow control: Order,
-// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. To copy a queue, use [api.QueueConfig.Request].
+// GroupConcurrency, MaxInFlight, Rate with Burst, and Dedup. To copy a queue, use [api.Queue.ConfigRequest].
 func (q *Queue) Configure(ctx context.Context, config api.QueueConfigRequest) error {
 	return q.client.do(ctx, q.write("PUT", "").JSON(config))
 }

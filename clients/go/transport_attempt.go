@@ -39,6 +39,7 @@ func (r *response) revision() int64 {
 func (r *response) decode(result any) error {
 	err := json.Unmarshal(r.body, result)
 	if err == nil {
+		completeConfigs(result)
 		return nil
 	}
 	// The body is not quoted, because it may contain a secret.

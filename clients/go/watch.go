@@ -106,6 +106,7 @@ func (w *watcher[T]) handle(frame *frame) error {
 		if err := json.Unmarshal(frame.Items, &part); err != nil {
 			return err
 		}
+		completeConfigs(&part)
 		// Resuming after half a snapshot would lose the other half.
 		w.snapshot, w.after = append(w.snapshot, part...), nil
 		if frame.More {

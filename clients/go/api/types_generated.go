@@ -2348,21 +2348,6 @@ type Queue struct {
 	WaitingFor QueueWaitingFor `json:"waiting_for,omitzero"`
 }
 
-// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
-func (x *Queue) UnmarshalJSON(data []byte) error {
-	type plain Queue
-	err := json.Unmarshal(data, (*plain)(x))
-	x.Config.Burst = x.Burst
-	x.Config.Dedup = x.Dedup
-	if x.GroupConcurrency != nil {
-		x.Config.GroupConcurrency = *x.GroupConcurrency
-	}
-	x.Config.MaxInFlight = x.MaxInFlight
-	x.Config.Order = x.Order
-	x.Config.Rate = x.Rate
-	return err
-}
-
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
 // factor^(n-1), capped at max.
 type QueueBackoff struct {
@@ -3376,17 +3361,6 @@ type Service struct {
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
 }
 
-// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
-func (x *Service) UnmarshalJSON(data []byte) error {
-	type plain Service
-	err := json.Unmarshal(data, (*plain)(x))
-	if x.Config == nil {
-		return err
-	}
-	x.Config.Strategy = x.Strategy
-	return err
-}
-
 // ServiceConfig: A service's configuration, and the body of PUT /v1/services/{service}. Absent fields take their
 // defaults, except strategy.
 type ServiceConfig struct {
@@ -3449,17 +3423,6 @@ type ServiceInstances struct {
 	DNSName string `json:"dns_name,omitzero"`
 	// The strategy of picks that name none, if one was set.
 	Strategy DefaultStrategy `json:"strategy,omitzero"`
-}
-
-// UnmarshalJSON implements [json.Unmarshaler]. It completes Config.
-func (x *ServiceInstances) UnmarshalJSON(data []byte) error {
-	type plain ServiceInstances
-	err := json.Unmarshal(data, (*plain)(x))
-	if x.Config == nil {
-		return err
-	}
-	x.Config.Strategy = x.Strategy
-	return err
 }
 
 // ServicePage: One page of a list, at one revision.
