@@ -92,7 +92,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::Token(token) => commands::auth::token::run(connection, token).await,
         Command::Whoami => commands::auth::whoami(connection).await,
         Command::Auth(auth) => commands::auth::run(connection, auth).await,
-        Command::Snapshot(snapshot) => commands::snapshot::run(connection, snapshot).await,
+        Command::Snapshot(snapshot) => Box::pin(commands::snapshot::run(connection, snapshot)).await,
         Command::ImportEtcd(import) => commands::import_etcd::run(connection, import).await,
         Command::Ready => commands::cluster::ready::run(connection).await,
         Command::Recover(recover) => commands::snapshot::restore::recover(connection, recover).await,

@@ -119,7 +119,7 @@ async fn recover_is_complete_or_names_the_damaged_part() {
         let (bytes, used) = (fs::read(path).unwrap(), files::used_length(path));
         for length in [0, used / 2, used.saturating_sub(200)] {
             check(&format!("{name} cut to {length}"), &|| {
-                fs::write(damaged.join(name), &bytes[..length]).unwrap()
+                fs::write(damaged.join(name), &bytes[..length]).unwrap();
             });
         }
     }

@@ -26,7 +26,7 @@ impl Generator {
         let note = self.chance(50).then(|| self.pick(&["slow", "down"]).into());
         match &mut operation {
             service::Operation::Register(it) => {
-                (it.note, it.unverified) = (note, self.chance(40).then_some(true))
+                (it.note, it.unverified) = (note, self.chance(40).then_some(true));
             }
             service::Operation::Renew(_, update) => update.note = note,
             service::Operation::Configure(_, settings) => {

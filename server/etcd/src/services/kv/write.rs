@@ -34,7 +34,7 @@ fn range_deletes<'a>(
         match (operation, result.and_then(|it| it.results.get(index))) {
             (EtcdOp::Delete(EtcdKeyRange::Range(start, end), _), _) => ranges.push((start, end.as_ref())),
             (EtcdOp::Nested(nested), Some((_, EtcdOpResult::Nested(result)))) => {
-                ranges.extend(range_deletes(nested, Some(result)))
+                ranges.extend(range_deletes(nested, Some(result)));
             }
             (EtcdOp::Nested(nested), _) => ranges.extend(range_deletes(nested, None)),
             _ => {}

@@ -27,7 +27,7 @@ fn assert_includes(one: &Value, listed: &Value, path: &str) {
                     // The total is given only with a truncated list.
                     ("waiting", Some(all)) => assert_eq!(*value, all.len(), "{path}"),
                     ("valid_for" | "oldest_age" | "age", _) => {
-                        assert!(one[name].is_string(), "{path} {name}")
+                        assert!(one[name].is_string(), "{path} {name}");
                     }
                     _ => assert_includes(&one[name], value, &format!("{path} {name}")),
                 }
