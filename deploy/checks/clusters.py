@@ -283,7 +283,7 @@ def kubernetes_disasters(manifest: StatefulSet, manual: str, names: list[str]) -
     engine, backup = manifest.engine, manifest.engine.folder / "backup"
     manifest.claim(0).rename(backup)
     shutil.rmtree(manifest.claim(1))
-    pod = yaml.safe_load((DEPLOY / "kubernetes/recover.yaml").read_text().replace("SURVIVOR", names[2]))["spec"]
+    pod = yaml.safe_load((DEPLOY / "kubernetes/recover.yaml.in").read_text().replace("SURVIVOR", names[2]))["spec"]
     security, container = pod["securityContext"], pod["containers"][0]
     assert security == manifest.pod["securityContext"]
     recover, restore = container["args"], yaml.safe_load(re.search(r"^args: (.*)$", manual, re.MULTILINE)[1])
