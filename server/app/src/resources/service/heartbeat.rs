@@ -127,7 +127,7 @@ async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Inst
     let (found, revision) = app.node.read(|store| (live_instance(store, named), store.revision()));
     let ended = if found == Err(Rejection::NotFound) {
         let last = Box::pin(app.last_event(&service::key(&named.service, &named.id), revision)).await?;
-        last.and_then(|last| end_reason(last.event()))
+        last.and_then(|last| end_reason(last.event(), named))
     } else {
         None
     };
@@ -142,9 +142,11 @@ async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Inst
 
 /// Why an instance is gone, according to its last event. An instance that was drained or deregistered on purpose should
 /// not register again.
-fn end_reason(event: &Event) -> Option<&'static str> {
+fn end_reason(event: &Event, named: &InstanceRef) -> Option<&'static str> {
     let (_, was, None) = service::instance_change(event)? else { return None };
     Some(match event.cause {
+        // The removal of a successor was not meant for this registration.
+        _ if was.as_ref().zip(named.generation).is_some_and(|(was, own)| was.generation != own) => "replaced",
         _ if was.is_some_and(|was| was.drain.is_some()) => "drained",
         Cause::SessionExpired => "expired",
         Cause::SessionClosed => "session_closed",
@@ -156,10 +158,11 @@ fn live_instance(store: &Store, named: &InstanceRef) -> Result<Instance, Rejecti
     let instance = service::instance(store.view(), &named.service, &named.id);
     let instance = instance.ok_or(Rejection::NotFound)?;
     match (named.generation, instance.lost, instance.session()) {
+        // A successor that has expired no longer keeps an earlier registration from returning.
+        (_, Some(_), Some(session)) => Err(Rejection::Lost(session)),
         (Some(generation), ..) if generation != instance.generation => {
             Err(Rejection::Replaced(instance.generation))
         }
-        (_, Some(_), Some(session)) => Err(Rejection::Lost(session)),
         _ => Ok(instance),
     }
 }
