@@ -145,6 +145,23 @@ impl Error {
         }
     }
 
+    /// Returns whether the cause is a passing condition of the cluster, such as an outage, overload, or a full disk or
+    /// quota. A long-running program can wait and make a new call. This one may have had an [effect](Self::effect).
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.is_inconclusive()
+            || matches!(
+                self.code(),
+                Some(
+                    Code::QuotaExceeded
+                        | Code::DiskFull
+                        | Code::EpochChanged
+                        | Code::IdempotencyKeyExpired
+                        | Code::ReplyForgotten
+                )
+            )
+    }
+
     /// Returns whether the call ended without a definite result from any node.
     pub(crate) fn is_inconclusive(&self) -> bool {
         match self {

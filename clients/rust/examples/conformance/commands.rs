@@ -128,6 +128,9 @@ impl Driver {
             "register" => {
                 let mut instance =
                     Instance::new("127.0.0.1", command.port).id(&command.instance).ttl(ttl(command)?);
+                if command.stand_by {
+                    instance = instance.stand_by();
+                }
                 if let Some(interval) = command.check_ms.map(Duration::from_millis) {
                     let health = Arc::clone(&own.health);
                     let check = HealthCheck::new(move || probe(Arc::clone(&health)));

@@ -42,6 +42,7 @@ pub struct Command {
     pub error: Option<String>,
     pub service: String,
     pub instance: String,
+    pub stand_by: bool,
     pub port: u16,
     pub status: Status,
     pub weight: u16,

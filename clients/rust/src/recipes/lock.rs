@@ -10,6 +10,7 @@ use coracle_api::{
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
 use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};
@@ -18,7 +19,7 @@ use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
 use crate::recipes::nesting::EnclosingSessions;
 use crate::session::all_pages;
 use crate::session_status::GrantToken;
-use crate::{ClaimGuard, Coracle, Error, ListQuery, Session, WatchBuilder};
+use crate::{ClaimGuard, Coracle, Error, ListQuery, LossReason, Session, WatchBuilder};
 
 pub(crate) static LOCKS: ClaimRoutes =
     ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
@@ -40,7 +41,7 @@ fn mode_or_shared<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<M
     Ok(if mode == Mode::Exclusive.as_str() { Mode::Exclusive } else { Mode::Shared })
 }
 
-type OnWaiting = Arc<dyn Fn(&Waiting) + Send + Sync>;
+type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
 /// A builder for acquiring a lock, permits or leadership. If no session is given, it opens a dedicated one, which is
 /// closed on release.
@@ -56,7 +57,8 @@ pub struct Acquire {
     value: Option<Value>,
     owner: Option<String>,
     wait: Duration,
-    on_waiting: Option<OnWaiting>,
+    on_waiting: Callback<Waiting>,
+    on_error: Callback<Error>,
     within: EnclosingSessions,
 }
 
@@ -72,6 +74,7 @@ impl Acquire {
             owner: None,
             wait: Duration::ZERO,
             on_waiting: None,
+            on_error: None,
             within: EnclosingSessions::default(),
         }
     }
@@ -156,24 +159,50 @@ impl Acquire {
         self
     }
 
+    /// Sets a callback for the errors after which the wait starts over. Without one, they are logged.
+    pub fn on_error(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_error = Some(Arc::new(callback));
+        self
+    }
+
     /// Acquires the claim. Dropping the future withdraws the claim, even if it has just been granted.
+    ///
+    /// A waiter with a dedicated session outlasts temporary faults until its wait ends. It then rejoins the wait queue
+    /// at the end.
     ///
     /// # Errors
     /// If the object is unavailable, an error such as `lock_held` without a wait, and [`Error::NotAcquired`] after one.
-    /// [`Error::SessionLost`] if the session ends first. See [`Error`] for other failures.
+    /// [`Error::SessionLost`] if a given session ends first. See [`Error`] for other failures.
     pub async fn acquire(self) -> Result<ClaimGuard, Error> {
-        let (rotation, mut waiting_since) = (&self.client.transport.rotation, None);
+        let (transport, mut backoff) = (&self.client.transport, Backoff::default());
+        // A leader that has lost its term in an outage campaigns again before it can open a session.
+        let is_candidate = self.claim.routes.name == "elections" && transport.affinity.chosen().is_some();
+        let (rotation, mut waiting_since) = (&transport.rotation, is_candidate.then(Instant::now));
         loop {
             let generation = rotation.generation();
-            match self.attempt(&mut waiting_since).await {
-                // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts
-                // over.
-                Err(error)
-                    if self.session.is_none()
-                        && ends_wait(&error)
-                        && (rotation.generation() != generation || rotation.is_rejected()) => {}
+            let error = match self.attempt(&mut waiting_since).await {
+                Err(error) if self.session.is_none() => error,
                 result => return result,
+            };
+            // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts over.
+            if (is_session_gone(&error) || error.code() == Some(Code::ClaimEnded))
+                && (rotation.generation() != generation || rotation.is_rejected())
+            {
+                continue;
             }
+            let left =
+                waiting_since.map_or(Duration::ZERO, |since| self.wait.saturating_sub(since.elapsed()));
+            if left.is_zero() || !(error.is_temporary() || is_session_gone(&error)) {
+                return Err(error);
+            }
+            if let Some(callback) = &self.on_error {
+                callback(&error);
+            } else {
+                tracing::warn!(claim = %self.claim, %error, "a wait starts over after an error");
+            }
+            let pause = error.retry_delay(backoff.next()).min(left);
+            // After closing, the next attempt fails at once.
+            let _ = tokio::time::timeout(pause, self.client.lifecycle.closing()).await;
         }
     }
 
@@ -260,10 +289,9 @@ impl Acquire {
     }
 }
 
-/// Whether the waiter's session or its position in the wait queue is gone.
-fn ends_wait(error: &Error) -> bool {
-    matches!(error, Error::SessionLost(_))
-        || matches!(error.code(), Some(Code::SessionExpired | Code::SessionNotFound | Code::ClaimEnded))
+fn is_session_gone(error: &Error) -> bool {
+    matches!(error, Error::SessionLost(reason) if *reason != LossReason::Closed)
+        || matches!(error.code(), Some(Code::SessionExpired | Code::SessionNotFound))
 }
 
 impl std::fmt::Debug for Acquire {

@@ -52,7 +52,7 @@ pub enum RegistrationEnd {
     Deregistered,
     /// The instance was drained.
     Drained,
-    /// Another client registered the same ID.
+    /// Another client registered the same ID, and this one does not [stand by](Instance::stand_by).
     Replaced,
     /// Renewals are rejected with 401 or 403, so the registration expires with its TTL.
     #[doc(alias = "Rejected")]
@@ -74,6 +74,7 @@ struct RegistrationShared {
     client: Coracle,
     service: String,
     id: String,
+    stands_by: bool,
     ttl: Duration,
     /// The body with which to register again, including later updates.
     body: Mutex<RegistrationV2>,
@@ -108,12 +109,13 @@ impl RegisterRequest {
     }
 
     pub async fn send(self) -> Result<Registration, Error> {
-        let Instance { id, ttl, body, check, give_up_after } = self.instance;
+        let Instance { id, ttl, body, check, give_up_after, stands_by } = self.instance;
         check.as_ref().map_or(Ok(()), HealthCheck::validate)?;
         let check = check.map(|check| (check, watch::Sender::new(CheckState::default())));
         let shared = Arc::new(RegistrationShared {
             client: self.client,
             service: self.service,
+            stands_by: stands_by || id.is_none(),
             id: id.unwrap_or_else(|| uuid::Uuid::new_v4().simple().to_string()),
             ttl,
             body: Mutex::new(body),

@@ -316,7 +316,7 @@ impl<M> Worker<M> {
             ..Nack::default()
         });
         match delivery.settle(nack.as_ref()).await {
-            Err(error) if error.is_stale_receipt() || is_temporary(&error) => self.report(&error),
+            Err(error) if error.is_stale_receipt() || self.survives(&error) => self.report(&error),
             settled => settled?,
         }
         Ok(())
@@ -330,13 +330,23 @@ impl<M> Worker<M> {
         let mut backoff = Backoff::default();
         loop {
             match call().await {
-                Err(error) if is_temporary(&error) => {
+                // Another session was the exclusive consumer for the whole wait.
+                Err(error) if error.code() == Some(Code::SubscriptionBusy) => backoff.reset(),
+                Err(error) if self.survives(&error) => {
                     self.report(&error);
                     tokio::time::sleep(error.retry_delay(backoff.next())).await;
                 }
                 result => return result,
             }
         }
+    }
+
+    /// Returns whether an error is caused by the cluster's condition, rather than by the request or the credentials.
+    fn survives(&self, error: &Error) -> bool {
+        error.is_temporary()
+            || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
+            // Servers before 0.1.4 report the end of the session that they opened for the wait.
+            || (self.session.is_none() && error.code() == Some(Code::SessionExpired))
     }
 
     fn report(&self, error: &Error) {
@@ -352,16 +362,6 @@ impl<M> fmt::Debug for Worker<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Worker({:?})", self.source.path)
     }
-}
-
-/// Returns whether an error is caused by the cluster's condition, rather than by the request or the credentials.
-fn is_temporary(error: &Error) -> bool {
-    error.is_inconclusive()
-        || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
-        || matches!(
-            error.code(),
-            Some(Code::EpochChanged | Code::IdempotencyKeyExpired | Code::ReplyForgotten)
-        )
 }
 
 /// Formats a handler's error as one line that a server accepts.

@@ -18,6 +18,7 @@ pub struct Instance {
     pub(super) body: RegistrationV2,
     pub(super) check: Option<HealthCheck>,
     pub(super) give_up_after: Duration,
+    pub(super) stands_by: bool,
 }
 
 impl Instance {
@@ -36,12 +37,19 @@ impl Instance {
 
     /// Like [`Self::from_registration`], for a body that can have a `note`.
     pub fn from_registration_v2(body: RegistrationV2) -> Self {
-        Self { id: None, ttl: DEFAULT_TTL, body, check: None, give_up_after: Duration::MAX }
+        Self { id: None, ttl: DEFAULT_TTL, body, check: None, give_up_after: Duration::MAX, stands_by: false }
     }
 
     /// Sets the instance's ID, which must be unique in the service. The default is random.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
+        self
+    }
+
+    /// If another process registers the same [ID](Self::id), suspends the registration until that instance is gone,
+    /// instead of ending it. An instance with the default ID always does this.
+    pub fn stand_by(mut self) -> Self {
+        self.stands_by = true;
         self
     }
 

@@ -137,7 +137,7 @@ async fn renew(
     }
     let problem = error.problem().ok_or(FAILED)?;
     Err(match problem.code {
-        Code::InstanceReplaced => InstanceRenewalError::Ended(RegistrationEnd::Replaced),
+        Code::InstanceReplaced if !shared.stands_by => InstanceRenewalError::Ended(RegistrationEnd::Replaced),
         Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
             Some("drained") => InstanceRenewalError::Ended(RegistrationEnd::Drained),
             Some("deregistered") => InstanceRenewalError::Ended(RegistrationEnd::Deregistered),
