@@ -16,6 +16,7 @@ pub(crate) mod name_args;
 pub(crate) mod output;
 pub(crate) mod password;
 pub(crate) mod progress;
+pub(crate) mod reload;
 pub(crate) mod script;
 pub(crate) mod settle;
 pub(crate) mod token_expiry;

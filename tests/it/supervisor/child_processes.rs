@@ -18,7 +18,7 @@ async fn a_command_that_exits_by_itself_may_leave_processes() {
         assert_eq!(supervisor.code().await, Some(7), "{verb}");
         steps.push(step);
     }
-    let (_watch, step) = fixture.start_job("coracle service watch web -- ./leave false").await;
+    let (_watch, step) = fixture.start_job("coracle service watch web --no-retry -- ./leave false").await;
     fixture.has("said", "the command failed").await;
     assert!(!steps.into_iter().chain([step]).any(is_gone));
 }

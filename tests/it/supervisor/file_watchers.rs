@@ -23,6 +23,19 @@ async fn a_service_watch_skips_updates_below_the_minimum() {
 }
 
 #[tokio::test]
+async fn a_failed_reload_is_repeated_without_a_change() {
+    let fixture = Scene::new().await;
+    fixture.script("reload", r#"echo run >>"$1"; [ "$(wc -l <"$1")" -eq 3 ]"#);
+    for kind in ["kv", "service"] {
+        let _once = fixture.start(&format!("coracle {kind} watch web --no-retry -- ./reload {kind}.once"));
+        fixture.has(&format!("{kind}.once"), "run").await;
+        let _watch = fixture.start(&format!("coracle {kind} watch web -- ./reload {kind}.runs"));
+        fixture.has(&format!("{kind}.runs"), "run\nrun\nrun\n").await;
+        assert_eq!(fixture.read(&format!("{kind}.once")), "run\n");
+    }
+}
+
+#[tokio::test]
 async fn a_key_watch_runs_once_for_a_burst() {
     let fixture = Scene::new().await;
     let http = fixture.cluster.nodes[0].http();

@@ -74,3 +74,16 @@ async fn a_machine_that_slept_kills_the_command_when_it_wakes() {
     assert!(is_gone(step));
     assert!(!fixture.read("said").contains("the claim is about to expire"));
 }
+
+#[tokio::test]
+async fn a_leader_that_rejoins_outlasts_an_outage() {
+    let mut fixture = Scene::new().await;
+    let (mut leader, step) =
+        fixture.start_job("coracle elect x --rejoin --ttl 3s --timeout 2s -- ./job").await;
+    fixture.cluster.nodes[0].kill9();
+    fixture.has("said", "retrying").await;
+    assert!(is_gone(step));
+    fixture.run("touch go").await;
+    fixture.cluster.nodes[0].restart().await;
+    assert_eq!(leader.code().await, Some(0));
+}

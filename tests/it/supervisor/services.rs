@@ -59,3 +59,15 @@ async fn a_server_starts_before_the_cluster() {
     fixture.cluster.nodes[0].restart().await;
     fixture.has("said", "registered service=web").await;
 }
+
+#[tokio::test]
+async fn a_displaced_instance_returns() {
+    let fixture = Scene::new().await;
+    let register = "coracle service register web --address a --port 80 --ttl 3s -- ./job";
+    let _first = fixture.start_job(register).await;
+    let (mut second, _) = fixture.start_job(register).await;
+    fixture.has("said", "another client has this ID").await;
+    second.stop_as_unit();
+    second.status().await;
+    fixture.run("coracle service pick web --wait 20s").await;
+}

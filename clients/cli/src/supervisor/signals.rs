@@ -1,6 +1,7 @@
 //! Lets a command wait for the signals that the signal thread receives, or give them their default action.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
@@ -45,20 +46,29 @@ pub(super) fn ignored() -> SigSet {
 /// While this exists, it receives [`TERMINATING`] signals, SIGUSR1 and SIGUSR2, and they do not end the process.
 pub struct Signals {
     received: tokio::sync::Mutex<mpsc::UnboundedReceiver<Signal>>,
+    was_stopped: AtomicBool,
 }
 
 impl Signals {
     pub fn listen() -> Self {
         let (sender, received) = mpsc::unbounded_channel();
         *LISTENER.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
-        Self { received: received.into() }
+        Self { received: received.into(), was_stopped: false.into() }
     }
 
     pub async fn next(&self) -> Signal {
         match self.received.lock().await.recv().await {
-            Some(signal) => signal,
+            Some(signal) => {
+                self.was_stopped.fetch_or(TERMINATING.contains(&signal), Ordering::Relaxed);
+                signal
+            }
             None => std::future::pending().await,
         }
+    }
+
+    /// Whether [`Self::next`] has returned a termination signal.
+    pub fn was_stopped(&self) -> bool {
+        self.was_stopped.load(Ordering::Relaxed)
     }
 
     /// Waits for a termination signal.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use coracle_client::api::Span;
+use coracle_client::api::{Code, Span};
 use coracle_client::{Coracle, Error, ROTATION_GRACE, TlsOptions};
 
 use crate::support::credentials::{self, CliCredentials};
@@ -197,14 +197,33 @@ fn closest_variable(name: &str) -> Option<String> {
     Some(format!("CORACLE_{known}"))
 }
 
-/// Retries `call` for as long as the cluster is unavailable. Used by commands that must survive an outage.
+/// Returns whether a new call can succeed without anyone changing the command or its permissions.
+pub fn may_pass(error: &Error) -> bool {
+    error.is_temporary()
+        || exit_code(error) == UNAVAILABLE
+        // A read of several pages starts over at the latest revision.
+        || matches!(error.code(), Some(Code::Compacted | Code::CursorExpired))
+}
+
+/// Retries `call` for as long as its error [may pass](may_pass). Used by commands that must survive an outage.
 pub async fn retry_while_unavailable<T, F>(call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+{
+    retry_while(may_pass, call).await
+}
+
+/// Retries `call` for as long as `should_retry` accepts its error, and reports each such error.
+pub async fn retry_while<T, F>(
+    should_retry: impl Fn(&Error) -> bool,
+    call: impl Fn() -> F,
+) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
 {
     loop {
         let pause = match call().await {
-            Err(error) if exit_code(&error) == UNAVAILABLE => {
+            Err(error) if should_retry(&error) => {
                 report!("coracle: retrying: {error}");
                 error.retry_after().unwrap_or_default()
             }

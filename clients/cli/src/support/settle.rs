@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use coracle_client::api::Span;
+use futures::future::OptionFuture;
 use futures::{Stream, StreamExt};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::support::exit::Failure;
 
@@ -12,17 +13,23 @@ use crate::support::exit::Failure;
 const MAX_DELAY_FACTOR: u32 = 4;
 
 /// Waits for a change, and then until there has been no further one for `settle`, or for at most four times as long.
-/// Returns `false` if the stream has ended.
+/// Without a change, the wait ends at `retry_at`. Returns `false` if the stream has ended.
 ///
 /// `apply` gets every update, and returns whether it is a change. Updates that have already arrived are always
 /// applied, so the changes during a slow command lead to one more run.
 pub async fn next_settled<U>(
     updates: &mut (impl Stream<Item = U> + Unpin),
     settle: Span,
+    retry_at: Option<Instant>,
     mut apply: impl FnMut(U) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     loop {
-        let Some(update) = updates.next().await else { return Ok(false) };
+        let next = tokio::select! {
+            biased;
+            next = updates.next() => next,
+            Some(()) = OptionFuture::from(retry_at.map(sleep_until)) => return Ok(true),
+        };
+        let Some(update) = next else { return Ok(false) };
         if apply(update)? {
             break;
         }
@@ -84,7 +91,7 @@ mod tests {
         let end = tokio::time::sleep(Duration::from_mins(1));
         let mut updates = Box::pin(updates.chain(futures::stream::pending()).take_until(end));
         let mut runs = Vec::new();
-        while next_settled(&mut updates, Span::from_millis_saturating(1000), Ok).await.unwrap() {
+        while next_settled(&mut updates, Span::from_millis_saturating(1000), None, Ok).await.unwrap() {
             runs.push(start.elapsed().as_millis());
         }
         runs

@@ -26,8 +26,9 @@ pub const EXAMPLES: &str = "Examples:
 
 The command gets the value on standard input, and the variables CORACLE_KV_KEY and CORACLE_KV_EXISTS (true or \
 false). With --prefix, it gets all entries as JSON, and CORACLE_KV_PREFIX. Only one command runs at a time, \
-always with the latest state, so intermediate changes may be skipped. The watch continues if the command fails, \
-unless the command cannot be started (exit code 126 or 127).";
+always with the latest state, so intermediate changes may be skipped. \
+A command that fails runs again after 1 s, 2 s, 4 s and so on, up to 30 s, unless --no-retry is given. \
+The watch ends if the command cannot be started (exit code 126 or 127).";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -52,6 +53,9 @@ pub struct KvWatchArgs {
     /// Minimum number of keys; with fewer, the command does not run
     #[arg(long, value_name = "N", default_value_t = 0, requires = "command")]
     pub min: usize,
+    /// Do not repeat a command that exits with a nonzero code; it runs again only after the next change
+    #[arg(long, requires = "command")]
+    pub no_retry: bool,
     /// Command to run on each change
     #[arg(index = 2, last = true, value_name = "CMD")]
     pub command: Vec<OsString>,

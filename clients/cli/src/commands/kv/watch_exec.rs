@@ -11,6 +11,7 @@ use crate::supervisor::SupervisedCommand;
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 use crate::support::output;
+use crate::support::reload::Reloads;
 use crate::support::settle::{MinimumItems, next_settled};
 
 pub async fn run_on_each_change(
@@ -20,14 +21,19 @@ pub async fn run_on_each_change(
     mut watch: Watch<Entry>,
     args: &KvWatchArgs,
 ) -> Result<(), Failure> {
-    let (mut last_entries, mut read_at) = (None, 0);
+    let (mut reloads, mut read_at) = (Reloads::new(!args.no_retry), 0);
     let mut minimum = MinimumItems::new("keys", args.min);
-    while next_settled(&mut watch, args.settle, |update| Ok(needs_read(&update?, read_at))).await? {
+    while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| {
+        Ok(needs_read(&update?, read_at))
+    })
+    .await?
+    {
         let (entries, revision) = retry_while_unavailable(|| read(kv, key, is_prefix)).await?;
         read_at = revision;
-        if minimum.admits(entries.len()) && last_entries.as_ref() != Some(&entries) {
-            execute(OsStr::from_bytes(key), is_prefix, &entries, &args.command).await?;
-            last_entries = Some(entries);
+        let is_due = reloads.is_due(&entries);
+        if minimum.admits(entries.len()) && is_due {
+            let code = execute(OsStr::from_bytes(key), is_prefix, &entries, &args.command).await?;
+            reloads.record(entries, code);
         }
     }
     Ok(())
@@ -54,8 +60,8 @@ async fn read(kv: &Kv, key: &[u8], is_prefix: bool) -> Result<(Vec<Entry>, u64),
     Ok((entry.into_iter().collect(), revision))
 }
 
-/// Runs the command until it exits. A failed command is not retried before the next change.
-async fn execute(key: &OsStr, is_prefix: bool, entries: &[Entry], argv: &[OsString]) -> Result<(), Failure> {
+/// Runs the command, and returns its exit code. Fails if it cannot be started.
+async fn execute(key: &OsStr, is_prefix: bool, entries: &[Entry], argv: &[OsString]) -> Result<u8, Failure> {
     let mut input = Vec::new();
     if is_prefix {
         output::line(&mut input, &entries)?;
@@ -69,9 +75,7 @@ async fn execute(key: &OsStr, is_prefix: bool, entries: &[Entry], argv: &[OsStri
         .run()
         .await?;
     match end.code() {
-        0 => {}
-        code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => return Err(Failure::Exit(code)),
-        code => report!("coracle: the command failed code={code}"),
+        code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => Err(Failure::Exit(code)),
+        code => Ok(code),
     }
-    Ok(())
 }

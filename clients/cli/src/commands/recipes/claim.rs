@@ -51,18 +51,51 @@ struct HeldClaimOutput {
 
 /// Acquires the claim, and holds it until the command exits or, without a command, until interrupted.
 pub async fn hold(connection: &Connection, acquire: Acquire, args: ClaimArgs) -> Result<(), Failure> {
-    let grace = grace_period(args.grace, args.ttl)?;
+    match hold_once(connection, acquire, &args, &Signals::listen()).await? {
+        HoldEnd::Released => Ok(()),
+        HoldEnd::Lost => Err(Failure::Exit(CLAIM_LOST)),
+    }
+}
+
+/// Like [`hold`], but starts over whenever the claim is lost.
+pub async fn hold_repeatedly(
+    connection: &Connection,
+    acquire: Acquire,
+    args: ClaimArgs,
+) -> Result<(), Failure> {
     let signals = Signals::listen();
+    while let HoldEnd::Lost = hold_once(connection, acquire.clone(), &args, &signals).await? {
+        if signals.was_stopped() {
+            return Err(Failure::Exit(CLAIM_LOST));
+        }
+        report!("coracle: rejoining the wait queue");
+    }
+    Ok(())
+}
+
+enum HoldEnd {
+    Released,
+    Lost,
+}
+
+async fn hold_once(
+    connection: &Connection,
+    acquire: Acquire,
+    args: &ClaimArgs,
+    signals: &Signals,
+) -> Result<HoldEnd, Failure> {
+    let grace = grace_period(args.grace, args.ttl)?;
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
-    let acquire = acquire.ttl(args.ttl.into()).owner(args.owner.unwrap_or_else(default_owner)).wait(wait);
-    let Some(guard) = wait_for_grant(acquire, wait, &signals).await? else {
+    let acquire =
+        acquire.ttl(args.ttl.into()).owner(args.owner.clone().unwrap_or_else(default_owner)).wait(wait);
+    let Some(guard) = wait_for_grant(acquire, wait, signals).await? else {
         return Err(Failure::Exit(INTERRUPTED));
     };
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
     let end = tokio::select! {
-        end = run(&guard, &args.command, grace, &signals) => end,
+        end = run(&guard, &args.command, grace, signals) => end,
         never = report_rejected_renewal(guard.session()) => match never {},
     };
     if end.as_ref().is_ok_and(|end| end.is_lost) {
@@ -75,14 +108,15 @@ pub async fn hold(connection: &Connection, acquire: Acquire, args: ClaimArgs) ->
             report!("coracle: reason: {reason}");
         }
         let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
-        return Err(Failure::Exit(CLAIM_LOST));
+        return Ok(HoldEnd::Lost);
     }
     if let Err(lost) = release(guard).await {
         end?.kill_leftovers();
-        return Err(lost);
+        report!("coracle: {lost}");
+        return Ok(HoldEnd::Lost);
     }
     match end?.code() {
-        0 => Ok(()),
+        0 => Ok(HoldEnd::Released),
         code => Err(Failure::Exit(code)),
     }
 }
@@ -118,11 +152,11 @@ async fn run(
 
 /// Releases a claim that, by the local clock, was valid until the command exited. Fails only if the cluster reports
 /// that the claim had been lost.
-async fn release(guard: ClaimGuard) -> Result<(), Failure> {
+async fn release(guard: ClaimGuard) -> Result<(), Error> {
     // After the claim's validity ends, a response cannot distinguish a revoked claim from one that has since expired.
     match tokio::time::timeout(RELEASE_TIMEOUT.min(guard.valid_for()), guard.release()).await {
         Ok(Ok(())) => {}
-        Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost.into()),
+        Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost),
         Ok(Err(error)) => report!("coracle: cannot release the claim; it will expire with its TTL: {error}"),
         Err(_) => {
             report!(
@@ -152,6 +186,7 @@ async fn wait_for_grant(
     wait: Duration,
     signals: &Signals,
 ) -> Result<Option<ClaimGuard>, Failure> {
+    let acquire = acquire.on_error(|error| report!("coracle: retrying: {error}"));
     let acquire = acquire.on_waiting(|waiting| {
         if let Some(until) = waiting.closed_until {
             report!("coracle: the lock cannot be acquired until {until}; `coracle lock break NAME` makes it available now");
@@ -180,8 +215,8 @@ async fn wait_for_grant(
 async fn hold_until_interrupted(
     connection: &Connection,
     guard: ClaimGuard,
-    signals: Signals,
-) -> Result<(), Failure> {
+    signals: &Signals,
+) -> Result<HoldEnd, Failure> {
     let held = HeldClaimOutput {
         claim: guard.fence().claim(),
         session: guard.session().id().to_string(),
@@ -195,9 +230,9 @@ async fn hold_until_interrupted(
         never = report_rejected_renewal(guard.session()) => match never {},
         reason = guard.lost() => {
             report!("coracle: claim lost: {reason}");
-            Err(Failure::Exit(CLAIM_LOST))
+            Ok(HoldEnd::Lost)
         }
-        () = signals.stop() => signals.unless_stopped(guard.release()).await,
+        () = signals.stop() => signals.unless_stopped(guard.release()).await.map(|()| HoldEnd::Released),
     }
 }
 

@@ -36,6 +36,9 @@ pub struct ElectArgs {
     /// Priority of this candidate; higher priorities are elected first
     #[arg(long, value_name = "0-255", default_value_t = 0)]
     priority: u8,
+    /// Campaign again after losing the leadership, instead of exiting with code 125
+    #[arg(long)]
+    rejoin: bool,
     #[command(flatten)]
     claim: claim::ClaimArgs,
 }
@@ -90,13 +93,20 @@ pub enum ElectionCommand {
 pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failure> {
     let value = input::value(&args.value.unwrap_or_else(claim::default_owner))?;
     if connection.curl {
+        if args.rejoin {
+            report!("coracle: the printed command does not campaign again");
+        }
         let request = CurlRequest::new("POST", &["elections", &args.name, "campaign"])
             .with("priority", Some(args.priority))
             .body(value);
         return claim::print_curl(connection, request, args.claim);
     }
     let campaign = connection.client()?.election(args.name).campaign(value).priority(args.priority);
-    claim::hold(connection, campaign, args.claim).await
+    if args.rejoin {
+        claim::hold_repeatedly(connection, campaign, args.claim).await
+    } else {
+        claim::hold(connection, campaign, args.claim).await
+    }
 }
 
 pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(), Failure> {

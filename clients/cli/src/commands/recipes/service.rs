@@ -77,6 +77,9 @@ When it exits, the instance is deregistered and its exit code is returned. On a 
 deregistered before the command gets the signal. A registration that is lost is restored automatically. If no \
 node responds within 3 s, the command starts anyway, and is registered as soon as one does.
 
+If another process registers the same ID, this one registers again once that instance is gone. With --id and \
+no command, it exits with code 125 instead.
+
 With a health check, the instance is not picked until the first success. Three consecutive failures make it \
 critical, and two consecutive successes restore it. `service show` gives the reason, such as the last line of \
 a check command's output. A failing check never stops the command.
@@ -99,7 +102,8 @@ const WATCH: &str = "Examples:
 
 The command gets the instances as JSON on standard input, and the variables CORACLE_SERVICE_NAME and \
 CORACLE_SERVICE_ADDRESSES (host:port, separated by spaces). Only one command runs at a time, always with the \
-latest state, so intermediate changes may be skipped.";
+latest state, so intermediate changes may be skipped. \
+A command that fails runs again after 1 s, 2 s, 4 s and so on, up to 30 s, unless --no-retry is given.";
 
 #[derive(Debug, clap::Args)]
 pub struct ServiceRegisterArgs {
@@ -204,6 +208,9 @@ pub struct ServiceWatchArgs {
     /// Minimum number of instances; with fewer, nothing is printed and the command does not run
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub min: usize,
+    /// Do not repeat a command that exits with a nonzero code; it runs again only after the next change
+    #[arg(long, requires = "command")]
+    pub no_retry: bool,
     /// Command to run on each change
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
@@ -297,6 +304,7 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
     // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
     let instance =
         if args.command.is_empty() { instance.give_up_after(connection.rotation_grace()) } else { instance };
+    let instance = if args.command.is_empty() && args.id.is_some() { instance } else { instance.stand_by() };
     let service = client.service(args.name.clone());
     exec::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
 }

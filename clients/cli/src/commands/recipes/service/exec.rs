@@ -15,6 +15,7 @@ use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{RunningCommand, Signal, Signals, SupervisedCommand};
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{CLAIM_LOST, Failure, NOT_ALLOWED};
+use crate::support::reload::Reloads;
 use crate::support::settle::{MinimumItems, next_settled};
 
 /// Keeps an instance registered while the command runs, or until interrupted. On a stop signal, the instance is
@@ -169,7 +170,9 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
         }
         RegistrationState::Registered => "registered",
         RegistrationState::Draining => "this instance is being drained, and is no longer picked",
-        RegistrationState::Suspended => "cannot renew the registration; retrying",
+        RegistrationState::Suspended => {
+            "cannot renew the registration; retrying: the cluster is unavailable, or another client has this ID"
+        }
         RegistrationState::Ended(RegistrationEnd::Drained) => "drained",
         RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by another client",
         RegistrationState::Ended(RegistrationEnd::Replaced) => {
@@ -186,18 +189,22 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
 pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Failure> {
     let mut watch = service.watch_v2().from_snapshot();
     let (mut seen, mut minimum) = (SeenV2::default(), MinimumItems::new("instances", args.min));
-    let mut last_instances: Option<Vec<InstanceV2>> = None;
-    while next_settled(&mut watch, args.settle, |update| apply(&mut seen, &update?)).await? {
+    let mut reloads = Reloads::new(!args.no_retry);
+    while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
+        .await?
+    {
         let items =
             if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
         let comparable: Vec<InstanceV2> = items.iter().map(without_volatile_fields).collect();
-        if minimum.admits(items.len()) && last_instances.as_ref() != Some(&comparable) {
-            if args.command.is_empty() {
+        let is_due = reloads.is_due(&comparable);
+        if minimum.admits(items.len()) && is_due {
+            let code = if args.command.is_empty() {
                 crate::support::output::line(&mut std::io::stdout().lock(), &items)?;
+                0
             } else {
-                execute(&args.name, &items, &args.command).await?;
-            }
-            last_instances = Some(comparable);
+                execute(&args.name, &items, &args.command).await?
+            };
+            reloads.record(comparable, code);
         }
     }
     Ok(())
@@ -234,8 +241,8 @@ async fn healthy_instances(service: &Service) -> Result<Vec<InstanceV2>, Failure
     }
 }
 
-/// Runs the command until it exits. A failed command is reported, and is not retried before the next change.
-async fn execute(name: &str, items: &[InstanceV2], argv: &[OsString]) -> Result<(), Failure> {
+/// Runs the command, and returns its exit code.
+async fn execute(name: &str, items: &[InstanceV2], argv: &[OsString]) -> Result<u8, Failure> {
     let addresses: Vec<String> = items.iter().map(InstanceV2::authority).collect();
     let mut json = serde_json::to_vec(items)?;
     json.push(b'\n');
@@ -245,8 +252,5 @@ async fn execute(name: &str, items: &[InstanceV2], argv: &[OsString]) -> Result<
         .input(json)
         .run()
         .await?;
-    if end.code() != 0 {
-        report!("coracle: the command failed code={}", end.code());
-    }
-    Ok(())
+    Ok(end.code())
 }

@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::Code;
-use coracle_client::{Job, LossReason, Nack, Queue, Session};
+use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
 use super::{Work, WorkerStage, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
-use crate::support::connection::retry_while_unavailable;
+use crate::support::connection::{may_pass, retry_while};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
 const NOT_STARTED: &str = "the command could not be started";
@@ -199,7 +199,9 @@ async fn settle(
     nack: Option<&Nack>,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Option<Code> {
-    let settled = retry_while_unavailable(|| async {
+    // No receipt survives a restore.
+    let should_retry = |error: &Error| may_pass(error) && error.code() != Some(Code::EpochChanged);
+    let settled = retry_while(should_retry, || async {
         let receipts = vec![job.receipt().to_owned()];
         match nack {
             Some(nack) => queue.nack(receipts, nack).await,

@@ -8,7 +8,7 @@ use coracle_client::{Coracle, Error, Job, Queue, Session};
 use tokio::sync::Mutex;
 
 use super::{Work, scheduled};
-use crate::support::connection::retry_while_unavailable;
+use crate::support::connection::{may_pass, retry_while, retry_while_unavailable};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a previous queue is tried while it has runs that cannot be received yet.
@@ -104,12 +104,10 @@ impl<'a> Receiver<'a> {
             }
             match self.receive_with(queue, session.as_ref(), wait).await {
                 Err(error)
-                    if error.code()
-                        == Some(if session.is_some() {
-                            Code::SessionExpired
-                        } else {
-                            Code::SessionRequired
-                        }) =>
+                    if matches!(
+                        error.code(),
+                        Some(Code::SessionExpired | Code::EpochChanged | Code::SessionRequired)
+                    ) =>
                 {
                     let open = || self.client.session().name(format!("queue work {}", queue.name())).open();
                     *session = Some(retry_while_unavailable(open).await?);
@@ -148,9 +146,13 @@ impl<'a> Receiver<'a> {
         if let Some(session) = session {
             receive = receive.session(session.id());
         }
-        match wait {
-            None => receive.await,
-            Some(wait) => retry_while_unavailable(|| receive.clone().wait(wait)).await,
-        }
+        let should_retry = |error: &Error| match error.code() {
+            // Servers before 0.1.4 report the end of the session that they opened for the wait.
+            Some(Code::SessionExpired | Code::EpochChanged) => session.is_none(),
+            // No node has responded to the first receive, so the URL may be wrong.
+            None | Some(Code::Unrecognised) if wait.is_none() => false,
+            _ => may_pass(error),
+        };
+        retry_while(should_retry, || receive.clone().wait(wait.unwrap_or_default())).await
     }
 }
