@@ -10,8 +10,8 @@ use std::sync::Arc;
 use coracle_store::command::{Comparison, Precondition};
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision,
-    Selection, Txn, View,
+    Cause, ContentType, Event, Key, Principal, Purpose, Record, Rejection as StoreRejection, ResourceType,
+    Revision, Selection, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -235,7 +235,7 @@ fn write(txn: &mut Txn<'_>, name: &str, value: i64) -> Result<(), StoreRejection
     check_bounds("counter", name.len(), 1, NAME_BYTES)?;
     let key = key(name);
     if txn.get(&key).is_none() {
-        txn.check_quota(KEY_OVERHEAD + name.len() + 16)?;
+        txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + 16)?;
     }
     txn.put(key, crate::encode_value(&CounterRecord { value }), ContentType::Binary, None);
     Ok(())

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ClaimedResource, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection,
+    Cause, ClaimedResource, ContentType, Event, Key, Principal, Purpose, Record, Rejection as StoreRejection,
     ResourceType, Revision, Selection, SessionId, Txn, Value, View,
 };
 
@@ -244,7 +244,7 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
     // Reserve space for the claim, and for either the leader key or the counts.
-    txn.check_quota(2 * size)?;
+    txn.check_quota(Purpose::Coordination, 2 * size)?;
     let rank = rank(&candidacy);
     let (since, meta) = (txn.now(), "".into());
     let waiter =
@@ -325,7 +325,7 @@ fn proclaim(
     check_bounds("value", value.len(), 0, MAX_VALUE_BYTES)?;
     let election = Election::new(&claim.election);
     let mut hold = current_term(txn.view(), &election, claim)?;
-    txn.check_quota(2 * value.len().saturating_sub(hold.terms.value.len()))?;
+    txn.check_quota(Purpose::Coordination, 2 * value.len().saturating_sub(hold.terms.value.len()))?;
     (hold.terms.value, hold.terms.content_type) = (value, content_type);
     election.set_hold(txn, &hold);
     let leader = leader_from_hold(hold);

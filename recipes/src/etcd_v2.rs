@@ -13,7 +13,7 @@ mod tree;
 use std::sync::Arc;
 
 use coracle_store::{
-    Cause, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
+    Cause, Key, Principal, Purpose, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
 };
 
 use crate::EventDescription;
@@ -42,7 +42,7 @@ pub(crate) fn apply(
     let event = change::apply(txn, operation)?;
     if may_grow {
         // The net growth is only known now, after old events have been evicted.
-        txn.check_quota(1)?;
+        txn.check_quota(Purpose::Keys, 1)?;
     }
     Ok(event)
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision,
-    Selection, Txn, View,
+    Cause, ContentType, Event, Key, Principal, Purpose, Record, Rejection as StoreRejection, ResourceType,
+    Revision, Selection, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -97,7 +97,7 @@ pub(crate) fn apply(
                 Some(seen) if seen == token => {}
                 _ => {
                     if seen.is_none() {
-                        txn.check_quota(KEY_OVERHEAD + resource.len() + 16)?;
+                        txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + resource.len() + 16)?;
                     }
                     let stored = crate::encode_value(&FenceRecord { token });
                     txn.put(key(&resource), stored, ContentType::Binary, None);

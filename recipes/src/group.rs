@@ -18,7 +18,7 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ClaimedResource, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection,
+    Cause, ClaimedResource, ContentType, Event, Key, Principal, Purpose, Record, Rejection as StoreRejection,
     ResourceType, Revision, Selection, SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
@@ -265,7 +265,7 @@ fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> 
     let session = txn.attach(&attach, current)?.ok_or(Rejection::NotMember)?;
     let grown = payload.len().saturating_sub(before.as_ref().map_or(0, |(_, member)| member.payload.len()));
     let keys = usize::from(before.is_none()) + usize::from(now.size == 0);
-    txn.check_quota(grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
+    txn.check_quota(Purpose::Coordination, grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
     let moved = current != Some(session);
     let since = before.as_ref().filter(|_| !moved).map_or(txn.now(), |(_, member)| member.since);
     let member = crate::encode_value(&Member { payload, content_type, progress, since });

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType,
-    Revision, Selection, Txn, Value, View,
+    Cause, ContentType, Event, Key, Millis, Principal, Purpose, Record, Rejection as StoreRejection,
+    ResourceType, Revision, Selection, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -238,7 +238,7 @@ fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejec
         return Ok(Outcome::Latch(latch, false));
     }
     let keys = if ttl.is_some() { 4 } else { 2 };
-    txn.check_quota(keys * (KEY_OVERHEAD + name.len()) + 16)?;
+    txn.check_quota(Purpose::Coordination, keys * (KEY_OVERHEAD + name.len()) + 16)?;
     declared_members::set(txn, RESOURCE_TYPE, &object, &members)?;
     let latch = Latch { count, left: count };
     write(txn, &name, latch);
@@ -258,7 +258,7 @@ fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejec
     if latch.left == 0 || has_counted(txn.view(), name, id) {
         return Ok(Outcome::Counted(latch, false));
     }
-    txn.check_quota(KEY_OVERHEAD + name.len() + id.len())?;
+    txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + id.len())?;
     txn.put(counted, Value::from(&[][..]), ContentType::Binary, None);
     latch.left -= 1;
     write(txn, name, latch);

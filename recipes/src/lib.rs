@@ -405,6 +405,10 @@ impl coracle_store::Program for Recipes {
         minicbor::decode(operation).is_ok_and(|operation| drains(&operation))
     }
 
+    fn message_types(&self) -> &'static [ResourceType] {
+        &[queue::RESOURCE_TYPE, topic::RESOURCE_TYPE, shared::timer::RESOURCE_TYPE]
+    }
+
     fn check_invariants(&self, view: View<'_>) -> Result<(), BrokenInvariant> {
         invariants::check(view)
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, InjectedBug, Key, Millis, Principal, Record, Rejection as StoreRejection,
-    ResourceType, Selection, Timestamp, Txn, View,
+    Cause, ContentType, Event, InjectedBug, Key, Millis, Principal, Purpose, Record,
+    Rejection as StoreRejection, ResourceType, Selection, Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -155,7 +155,7 @@ fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<T
                 set_timer(txn, name, bucket.full_at(rate, now))
             }
             None => {
-                txn.check_quota(2 * (KEY_OVERHEAD + name.len() + 32))?;
+                txn.check_quota(Purpose::Coordination, 2 * (KEY_OVERHEAD + name.len() + 32))?;
                 set_timer(txn, name, bucket.full_at(rate, now))
             }
         };

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ClaimedResource, ContentType, Event, InjectedBug, Key, Principal, Record,
+    Cause, ClaimedResource, ContentType, Event, InjectedBug, Key, Principal, Purpose, Record,
     Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Txn, View,
 };
 
@@ -270,7 +270,7 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     }
     txn.attach(&attach, None)?;
     let made = if known.is_none() { 2 * (KEY_OVERHEAD + name.len()) } else { 0 };
-    txn.check_quota(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
+    txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
     if known.is_none() {
         set_limit(txn, &semaphore, limit);
     }
@@ -461,7 +461,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, Store
     let before = limit_of(&semaphore, txn.view());
     let is_new = before.is_none();
     if is_new {
-        txn.check_quota(KEY_OVERHEAD + name.len() + 16)?;
+        txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + 16)?;
     }
     set_limit(txn, &semaphore, Limit { limit, is_configured: true });
     if txn.level().evicts_oversized_waiters() && before.is_some_and(|before| limit < before.limit) {

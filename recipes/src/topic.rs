@@ -45,7 +45,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, VALUE_BYTES};
 use coracle_store::{
-    Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn, View,
+    Cause, Event, Key, Principal, Purpose, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
+    View,
 };
 
 use crate::shared::names;
@@ -257,7 +258,7 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     retention::enforce(txn, &topic, &mut log, &retention, &published)?;
     if log.bytes > before {
         // The new messages, and any that retention removed for them, are already counted in the quota.
-        txn.check_quota(1)?;
+        txn.check_quota(Purpose::Send, 1)?;
     }
     topic.save(txn, log);
     Ok(Outcome::Published { first, last })
@@ -297,7 +298,8 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
     let topic = TopicHandle::new(name);
     let before = topic.retention(txn.view());
     if retention.is_some() && before.is_none() {
-        txn.check_quota(KEY_OVERHEAD + name.len() + 32)?;
+        let purpose = if topic.log(txn.view()).is_some() { Purpose::Drain } else { Purpose::Messaging };
+        txn.check_quota(purpose, KEY_OVERHEAD + name.len() + 32)?;
     }
     if retention != before {
         topic.set_retention(txn, retention.as_ref());

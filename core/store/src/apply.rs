@@ -184,14 +184,21 @@ pub(crate) fn apply_atomically(
     spared: Option<ClaimId>,
     act: impl FnOnce(&mut EntryContext<'_>) -> Result<Outcome, Rejection>,
 ) -> Result<Outcome, Rejection> {
-    let (before, kept, live) = (state.revision, state.history.bytes(), state.keys.live_bytes);
+    let message_types = program.message_types();
+    let (before, kept, usage) = (state.revision, state.history.bytes(), state.usage(message_types));
     let mut entry =
         EntryContext { txn: Txn::begin(state, principal), program, principal, delete_budget: None };
     let result = act(&mut entry).and_then(|outcome| {
         if entry.txn.record_versions() {
-            entry.txn.check_growth(live)?;
+            entry.txn.check_versions(usage.total)?;
         }
-        entry.txn.charge_write_rates().map(|()| outcome)
+        if entry.txn.level().quota_by_net_growth() {
+            entry.txn.end_empty_sessions();
+        }
+        let reserve_used = entry.txn.settle_quota(usage, entry.txn.state.usage(message_types))?;
+        entry.txn.charge_write_rates()?;
+        entry.txn.state.reserve_used = reserve_used;
+        Ok(outcome)
     });
     match &result {
         Ok(_) => entry.txn.commit(),

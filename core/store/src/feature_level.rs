@@ -37,7 +37,8 @@ impl FeatureLevel {
     pub const WAITER_EVICTION: Self = Self(7);
     /// Level 8: history on disk, key versions, write rates and the results of health checks.
     pub const HISTORY_ARCHIVE: Self = Self(8);
-    /// Level 9, unreleased: compaction leaves no old value readable. `CHANGELOG.md` marks its changes with (9).
+    /// Level 9, unreleased: compaction leaves no old value readable, the quota has a reserve, and clocks can be
+    /// corrected. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::STRICT_COMPACTION;
@@ -271,5 +272,8 @@ rules! {
         /// Once a client has compacted a write's revision, a retry does not return the values that the write read or
         /// replaced. Below, it returns them.
         compacts_stored_replies,
+        /// An entry is judged by its net growth, and can use a reserve while messages fill the quota. Below, the first
+        /// operation that lacks space rejects it.
+        quota_by_net_growth,
     }
 }

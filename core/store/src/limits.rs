@@ -62,8 +62,9 @@ pub const fn idempotency_bytes(quota_bytes: u64) -> u64 {
     let (quarter, least) = (quota_bytes / 4, 16 * 1024 * 1024);
     if quarter > least { quarter } else { least }
 }
-/// Returns by how many bytes operations that help to free resources may exceed the quota: a sixteenth of it, but at
-/// least 1 MiB.
+/// The most that one write of keys may take from the reserve, in bytes.
+pub const SMALL_WRITE_BYTES: u64 = 64 * 1024;
+/// Returns the size of the reserve beyond the quota: a sixteenth of it, but at least 1 MiB. See [`crate::Purpose`].
 #[must_use]
 pub const fn reserve_bytes(quota_bytes: u64) -> u64 {
     let (share, least) = (quota_bytes / 16, 1024 * 1024);

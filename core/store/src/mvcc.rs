@@ -69,6 +69,10 @@ impl KeyMap {
         bytes.filter(|(_, bytes)| **bytes > 0).map(|(resource_type, bytes)| (resource_type, *bytes))
     }
 
+    pub fn bytes_of(&self, resource_type: ResourceType) -> u64 {
+        self.bytes_by_type.0[usize::from(resource_type.0)]
+    }
+
     pub fn get(&self, key: &Key) -> Option<&Arc<Record>> {
         let record = self.records.get(key).map(|(_, record)| record);
         step(record.map_or(0, |record| record.value.len()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::auth::{Authorizer, NameSet, RequiredPermission};
 use crate::command::Principal;
 use crate::command::reply::Rejection;
-use crate::ids::{Key, Timestamp};
+use crate::ids::{Key, ResourceType, Timestamp};
 use crate::invariants::BrokenInvariant;
 use crate::mvcc::record::{Cause, Record};
 use crate::txn::Txn;
@@ -94,6 +94,11 @@ pub trait Program: Send + Sync + 'static {
     fn drains(&self, operation: &[u8]) -> bool {
         let _ = operation;
         false
+    }
+
+    /// Returns the resource types that a backlog of messages fills. All others can then use the quota's reserve.
+    fn message_types(&self) -> &'static [ResourceType] {
+        &[]
     }
 
     /// Recomputes the program's counts, indexes and timers, for [`crate::Store::check_invariants`].

@@ -66,6 +66,8 @@ pub struct State {
     pub(crate) claims: ClaimTable,
     pub(crate) unsaved: UnsavedHistory,
     pub(crate) leases: LeaseEvents,
+    /// The bytes beyond the quota that count against its reserve.
+    pub(crate) reserve_used: u64,
     /// The size of the last write that the quota rejected. Used only by [`Store::is_full`], and not persisted.
     pub(crate) rejected_bytes: u64,
     /// A reusable buffer for the events of an entry.
@@ -267,11 +269,6 @@ impl Store {
     /// Bytes counted against the quota, for each resource type that has any.
     pub fn live_bytes_by_type(&self) -> impl Iterator<Item = (ResourceType, u64)> {
         self.state.keys.bytes_by_type()
-    }
-    /// Returns whether the quota is used up, or still has no space for the last write that it rejected.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.live_bytes().saturating_add(self.state.rejected_bytes.max(1)) > self.state.settings.quota_bytes
     }
     /// Returns the size of the history's tail, for metrics and for the leader's compaction task.
     #[must_use]

@@ -8,10 +8,11 @@ use crate::command::reply::Rejection;
 use crate::command::{Attach, OpenSession, Principal};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
-use crate::limits::{HOLDS, reserve_bytes};
+use crate::limits::HOLDS;
 use crate::mvcc::annotations::Explanation;
 use crate::mvcc::record::{Cause, ContentType, Event, Record};
 use crate::mvcc::{self, KeyWrite};
+use crate::quota::Shortage;
 use crate::session::{self, Session};
 use crate::store::State;
 use crate::testing::injected_bug::InjectedBug;
@@ -40,6 +41,7 @@ pub struct Txn<'a> {
     cost: usize,
     /// Whether the response names the new revision, so that the entry must create it even if its writes cancel out.
     pub(crate) needs_revision: bool,
+    pub(crate) shortage: Shortage,
 }
 
 /// This many bytes of values add as much to the cost as one key.
@@ -62,6 +64,7 @@ impl<'a> Txn<'a> {
             token_before,
             cost: 0,
             needs_revision: false,
+            shortage: Shortage::default(),
         }
     }
 
@@ -176,22 +179,6 @@ impl<'a> Txn<'a> {
     pub fn open_session(&mut self, open: &OpenSession) -> Result<SessionId, Rejection> {
         self.open(open, false)
     }
-    /// Rejects growth beyond the quota or a role's byte limit. Recipes call it before they add a claim or an item,
-    /// never before a release. `bytes` is the total growth, including [`crate::limits::KEY_OVERHEAD`] per new key.
-    ///
-    /// # Errors
-    /// [`Rejection::QuotaExceeded`].
-    pub fn check_quota(&self, bytes: usize) -> Result<(), Rejection> {
-        let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
-        if bytes > 0 && live.saturating_add(bytes as u64) > quota {
-            return Err(Rejection::QuotaExceeded { used: live, quota });
-        }
-        if bytes == 0 {
-            Ok(())
-        } else {
-            Ok(self.state.policy.check_byte_limit(self.principal, bytes as u64)?)
-        }
-    }
 
     /// The events of this entry so far.
     pub(crate) fn events(&self) -> &[Event] {
@@ -222,20 +209,6 @@ impl<'a> Txn<'a> {
             0 => Ok(()),
             bytes => Ok(self.state.charge_write_rates(self.principal, bytes as u64)?),
         }
-    }
-
-    /// Like [`Self::check_quota`], but allows a reserve beyond the quota. Use it for what a client needs in order to
-    /// free space, such as a session or a position in a wait queue of receivers.
-    ///
-    /// # Errors
-    /// [`Rejection::QuotaExceeded`].
-    pub fn check_drain_quota(&self, bytes: usize) -> Result<(), Rejection> {
-        let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
-        let reserve = if self.level().drain_reserve() { reserve_bytes(quota) } else { 0 };
-        if live.saturating_add(bytes as u64) > quota.saturating_add(reserve) {
-            return Err(Rejection::QuotaExceeded { used: live, quota });
-        }
-        Ok(())
     }
 
     /// Returns a key with its current record. If the key exists, the returned key shares the stored one's bytes.
@@ -327,14 +300,19 @@ impl<'a> Txn<'a> {
         self.index.get(key).copied()
     }
 
-    /// Commits the changes as a new revision, if there are any.
-    pub(crate) fn commit(mut self) {
+    /// Ends the private sessions to which nothing is attached any more.
+    pub(crate) fn end_empty_sessions(&mut self) {
         for id in std::mem::take(&mut self.emptied) {
             let ends = self.state.sessions.get(id).is_some_and(|session| session.private);
             if ends && self.state.sessions.attached(id).is_empty() {
                 self.delete(&session::key(id), Cause::Command);
             }
         }
+    }
+
+    /// Commits the changes as a new revision, if there are any.
+    pub(crate) fn commit(mut self) {
+        self.end_empty_sessions();
         let author =
             Some(self.principal).filter(|it| self.level().annotates_changes() && it.is_authenticated());
         let Self { state, mut events, needs_revision, explanations, .. } = self;

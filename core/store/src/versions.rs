@@ -25,6 +25,7 @@ use crate::command::reply::{Outcome, Rejection};
 use crate::ids::{Key, Millis, Revision};
 use crate::limits::{KEEP_DELETED_MS, KEY_BYTES, KEY_VERSIONS, VERSIONED_PREFIXES};
 use crate::mvcc::record::Record;
+use crate::quota::Purpose;
 use crate::txn::Txn;
 use crate::validation::{check_bounds, check_existing_key, check_resource_type};
 
@@ -263,7 +264,7 @@ impl Txn<'_> {
             Some((_, old)) => old.clone(),
             None => {
                 check_bounds("versioned_prefixes", policies.0.len() + 1, 0..=VERSIONED_PREFIXES)?;
-                self.check_quota(layout::policy_bytes(prefix))?;
+                self.check_quota(Purpose::Coordination, layout::policy_bytes(prefix))?;
                 VersionPolicy { keep, keep_deleted, complete_since: self.state.revision, trim_from: None }
             }
         };

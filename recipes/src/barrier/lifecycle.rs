@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{
-    Cause, ContentType, InjectedBug, Key, Millis, Record, Rejection as StoreRejection, SessionId, Timestamp,
-    Txn, Value, View,
+    Cause, ContentType, InjectedBug, Key, Millis, Purpose, Record, Rejection as StoreRejection, SessionId,
+    Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -148,9 +148,9 @@ impl BarrierHandle {
     }
 
     /// Rejects a new party if it would exceed the quota.
-    pub fn check_quota(&self, txn: &Txn<'_>, id: &str) -> Result<(), StoreRejection> {
+    pub fn check_quota(&self, txn: &mut Txn<'_>, id: &str) -> Result<(), StoreRejection> {
         // Up to three keys: the party's record, its wait queue entry and a timer.
-        txn.check_quota(3 * (KEY_OVERHEAD + self.prefix.len() + id.len() + 32))
+        txn.check_quota(Purpose::Coordination, 3 * (KEY_OVERHEAD + self.prefix.len() + id.len() + 32))
     }
 
     /// Creates or reconfigures the barrier. It must have no parties.
@@ -172,7 +172,7 @@ impl BarrierHandle {
             }
         }
         let keys = if ttl.is_some() { 4 } else { 2 };
-        txn.check_quota(keys * (KEY_OVERHEAD + self.prefix.len() + 64))?;
+        txn.check_quota(Purpose::Coordination, keys * (KEY_OVERHEAD + self.prefix.len() + 64))?;
         self.delete_all(txn, declared_members::DECLARED_TAG, Cause::Command);
         declared_members::set(txn, RESOURCE_TYPE, &self.prefix[1..], members)?;
         txn.put(self.key(CONFIG, &[]), encoded(config), ContentType::Binary, None);

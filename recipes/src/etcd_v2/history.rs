@@ -111,7 +111,7 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
             break;
         };
         let index = u64::from_be_bytes(*key.name().last_chunk().expect("an event key ends with its index"));
-        if index > head.cleared && head.bytes <= MAX_EVENT_BYTES && txn.check_quota(1).is_ok() {
+        if index > head.cleared && head.bytes <= MAX_EVENT_BYTES && txn.has_space_for(1) {
             break;
         }
         head.cleared = head.cleared.max(index);

@@ -2,7 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
-use coracle_store::{Cause, InjectedBug, Key, Rejection as StoreRejection, SessionId, Txn, View};
+use coracle_store::{Cause, InjectedBug, Key, Purpose, Rejection as StoreRejection, SessionId, Txn, View};
 
 use super::grant::{self, RANK_NORMAL, RANK_UPGRADE};
 use super::{
@@ -65,7 +65,10 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     }
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
-    txn.check_quota(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
+    txn.check_quota(
+        Purpose::Coordination,
+        KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter,
+    )?;
     let (since, together) = (txn.now(), Vec::new());
     let mut waiter = WaitingClaim { session, owner, terms: mode, since, meta, together, within: None };
     if free {
@@ -136,7 +139,10 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
         return Err(Rejection::Held(others, counts.waiting).into());
     }
     txn.attach(&Attach::Session(session), None)?;
-    txn.check_quota(2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len())?;
+    txn.check_quota(
+        Purpose::Coordination,
+        2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len(),
+    )?;
     waiter.within = nesting::enclosing_sessions(txn, session, within)?;
     lock.enqueue(txn, &mut counts, &waiter, RANK_UPGRADE);
     lock.set_counts(txn, counts);
@@ -193,7 +199,10 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     } else if view.attached(session).count() + locks.len() > coracle_store::limits::HOLDS {
         return Err(StoreRejection::TooManyHolds(session, coracle_store::limits::HOLDS as u64));
     }
-    txn.check_quota(locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
+    txn.check_quota(
+        Purpose::Coordination,
+        locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names,
+    )?;
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
         let (owner, together) = (owner.clone(), together.to_vec());

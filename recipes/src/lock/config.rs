@@ -1,7 +1,7 @@
 //! Lock configuration (`lock_delay`, `min_hold`, `max_hold`), the temporary closing of locks, and lock timers.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Cause, ContentType, Millis, Rejection as StoreRejection, Timestamp, Txn, View};
+use coracle_store::{Cause, ContentType, Millis, Purpose, Rejection as StoreRejection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::{Config, Hold, Lock, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, Mode, Outcome, RESOURCE_TYPE, grant};
@@ -85,7 +85,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, name: &str, config: Config) -> Result
         txn.delete(&key, Cause::Command);
     } else {
         if is_new {
-            txn.check_quota(KEY_OVERHEAD + name.len() + 32)?;
+            txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + name.len() + 32)?;
         }
         txn.put(key, encode_value(&config), ContentType::Binary, None);
     }

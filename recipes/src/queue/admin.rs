@@ -1,7 +1,7 @@
 //! Administrative queue operations: remove, purge, configure, pause and transfer.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Key, Rejection as StoreRejection, Revision, SessionId, Txn};
+use coracle_store::{Key, Purpose, Rejection as StoreRejection, Revision, SessionId, Txn};
 
 use super::barrier::{
     BarrierQueueConfig, DeliveryMode, ItemOutcome, MAX_CONDITION_NAMES, MAX_DECLARED_IDS, MAX_ITEMS,
@@ -59,6 +59,11 @@ fn last_id(key: &Key) -> Option<MessageId> {
     MessageId::from_bytes(&bytes[bytes.len().checked_sub(12)?..])
 }
 
+/// The settings of a queue that has messages may be the remedy for its backlog.
+fn purpose_of_settings(queue_txn: &QueueTxn<'_, '_>) -> Purpose {
+    if queue_txn.head.length() > 0 { Purpose::Drain } else { Purpose::Messaging }
+}
+
 pub(super) fn configure(
     txn: &mut Txn<'_>,
     queue: &str,
@@ -77,11 +82,11 @@ pub(super) fn configure(
             check_kind_change(&queue_txn, &config)?;
             let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
             let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
-            queue_txn.txn.check_quota(if fresh {
-                KEY_OVERHEAD + key.as_bytes().len() + 512 + room
-            } else {
-                room
-            })?;
+            let purpose = if room == 0 { purpose_of_settings(&queue_txn) } else { Purpose::Messaging };
+            queue_txn.txn.check_quota(
+                purpose,
+                if fresh { KEY_OVERHEAD + key.as_bytes().len() + 512 + room } else { room },
+            )?;
             queue_txn.config = config;
             let barrier = queue_txn.config.barrier.clone();
             queue_txn.set_barrier(barrier.as_ref())?;
@@ -120,7 +125,8 @@ pub(super) fn change_flow(
     let mut queue_txn = QueueTxn::open(txn, queue);
     let (before, fresh) = (queue_txn.config.flow(), !queue_txn.head.configured);
     if fresh {
-        queue_txn.txn.check_quota(KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;
+        let purpose = purpose_of_settings(&queue_txn);
+        queue_txn.txn.check_quota(purpose, KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;
     }
     queue_txn.config.flow = change.apply_to(before, queue_txn.config.kind)?;
     queue_txn.config.implied = None;

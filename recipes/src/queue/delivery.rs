@@ -271,7 +271,7 @@ impl QueueTxn<'_, '_> {
     /// Returns the `owner` to store, which is none if the quota has no space for it. A receive must work when the store
     /// is full, so owners must not use up the reserve that sessions and waiting receivers need.
     pub fn owner_within_quota(&self, owner: Option<&str>) -> Option<Box<str>> {
-        owner.filter(|owner| self.txn.check_quota(owner.len()).is_ok()).map(Into::into)
+        owner.filter(|owner| self.txn.has_space_for(owner.len())).map(Into::into)
     }
 
     /// Records a failure as the cause of the event of the message's new state key.

@@ -1,6 +1,6 @@
 //! Queue behavior of earlier feature levels, which is needed to replay their log entries.
 
-use coracle_store::{Millis, Rejection, Txn};
+use coracle_store::{Millis, Purpose, Rejection, Txn};
 
 use super::keys::{MessageId, ReadyPosition};
 use super::redrive::RedriveBatch;
@@ -42,7 +42,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
     queue_txn.save();
     for (target, record) in &letters {
         let body: MessageBody<'_> = decoded(&record.value);
-        txn.check_quota(1)?;
+        txn.check_quota(Purpose::Send, 1)?;
         let draft = NewMessage {
             value: body.value,
             content_type: record.content_type.clone(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::auth::{Denial, NameSet, Verb};
-use coracle_store::{Key, Principal, Record, Rejection as StoreRejection, Txn, View};
+use coracle_store::{Key, Principal, Purpose, Record, Rejection as StoreRejection, Txn, View};
 
 use super::barrier::ItemOutcome;
 use super::keys::MessageId;
@@ -140,7 +140,11 @@ fn send_all(
         if !txn.view().is_allowed(principal, &need) {
             return Err(Denial::MissingPermission(need).into());
         }
-        txn.check_quota(1)?;
+        if txn.level().quota_by_net_growth() {
+            txn.check_role_limit(1)?;
+        } else {
+            txn.check_quota(Purpose::Send, 1)?;
+        }
         letter.send(txn);
     }
     Ok(())

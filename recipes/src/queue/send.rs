@@ -2,7 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, TTL_MS, VALUE_BYTES};
-use coracle_store::{Rejection as StoreRejection, SessionId, Txn};
+use coracle_store::{Purpose, Rejection as StoreRejection, SessionId, Txn};
 
 use super::state::DeliveryHistory;
 use super::txn::{NewMessage, QueueTxn};
@@ -56,7 +56,12 @@ pub(super) fn send_one(
     }
     queue_txn.check_delay(message.delay, message.ttl)?;
     queue_txn.enforce_max_length()?;
-    queue_txn.txn.check_quota(quota_bytes(queue_txn, message))?;
+    // A schedule whose earlier runs have ended builds no backlog.
+    let is_only_run = schedule.is_some()
+        && message.group.as_deref().map_or(queue_txn.head.ready == 0, |group| !queue_txn.has_group(group));
+    let purpose = if is_only_run { Purpose::Messaging } else { Purpose::Send };
+    let bytes = quota_bytes(queue_txn, message);
+    queue_txn.txn.check_quota(purpose, bytes)?;
     let now = queue_txn.txn.now();
     let draft = NewMessage {
         value: &message.value,

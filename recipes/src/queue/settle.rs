@@ -17,6 +17,7 @@ use crate::{EventCause, check_bounds};
 pub(super) fn ack(txn: &mut Txn<'_>, request: &Receipts) -> Result<Outcome, StoreRejection> {
     let mut queue_txn = open_queue(txn, request)?;
     let acked = acknowledge(&mut queue_txn, &request.receipts);
+    queue_txn.txn.mark_acknowledged();
     finish(queue_txn, request, acked)
 }
 

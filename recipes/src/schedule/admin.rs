@@ -1,7 +1,7 @@
 //! Creates, changes, pauses, resumes and deletes schedules.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Cause, ContentType, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{Cause, ContentType, Purpose, Rejection as StoreRejection, Timestamp, Txn};
 
 use super::state::{self, DEFINITION, STATE, Schedule, State};
 use super::{Definition, MAX_VALUE_BYTES, Outcome, Rejection, Target, Timing, UPCOMING};
@@ -28,10 +28,13 @@ pub(super) fn put(
         return Ok(Outcome::Put(false));
     }
     let (key, value) = (state::key(name, DEFINITION), encode_value(definition));
-    txn.check_quota(match txn.get(&key) {
-        Some(stored) => value.len().saturating_sub(stored.value.len()),
-        None => 3 * (KEY_OVERHEAD + name.len() + 16) + value.len() + STATE_BYTES,
-    })?;
+    txn.check_quota(
+        Purpose::Coordination,
+        match txn.get(&key) {
+            Some(stored) => value.len().saturating_sub(stored.value.len()),
+            None => 3 * (KEY_OVERHEAD + name.len() + 16) + value.len() + STATE_BYTES,
+        },
+    )?;
     let is_new = before.is_none();
     let is_same_timing = before.as_ref().is_some_and(|before| before.definition.timing == definition.timing);
     let mut state = before.map(|before| before.state).unwrap_or_default();

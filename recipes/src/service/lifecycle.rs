@@ -2,7 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{META_BYTES, NAME_BYTES};
-use coracle_store::{Cause, Millis, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{Cause, Millis, Purpose, Rejection as StoreRejection, Timestamp, Txn};
 
 use crate::check_bounds;
 
@@ -63,10 +63,10 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
     };
     update_up_since(&mut instance, now);
     if was.is_none() {
-        txn.check_quota(keys.overhead(&named.id) + crate::encoded(&instance).len())?;
+        txn.check_quota(Purpose::Coordination, keys.overhead(&named.id) + crate::encoded(&instance).len())?;
     } else {
         let note_bytes = instance.note.as_deref().map_or(0, str::len);
-        txn.check_quota(crate::encoded(&instance.description).len() + note_bytes)?;
+        txn.check_quota(Purpose::Coordination, crate::encoded(&instance.description).len() + note_bytes)?;
     }
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
@@ -158,7 +158,10 @@ pub fn report(txn: &mut Txn<'_>, named: &InstanceRef, succeeded: bool) -> Result
     let may_go = was.is_healthy() && (counts.ejected + 1) * 2 <= counts.up;
     if count < settings.eject_errors || !may_go {
         if before == 0 {
-            txn.check_quota(coracle_store::limits::KEY_OVERHEAD + named.service.len() + named.id.len())?;
+            txn.check_quota(
+                Purpose::Coordination,
+                coracle_store::limits::KEY_OVERHEAD + named.service.len() + named.id.len(),
+            )?;
         }
         // An instance that cannot be ejected now is ejected by the next error, once that is allowed.
         let strikes = ErrorReports { count: count.min(settings.eject_errors), last: now };
@@ -190,7 +193,7 @@ pub fn configure(txn: &mut Txn<'_>, service: &str, settings: &Settings) -> Resul
     let before = keys.settings(txn.view());
     let created = before.is_none();
     if created {
-        txn.check_quota(coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
+        txn.check_quota(Purpose::Coordination, coracle_store::limits::KEY_OVERHEAD + service.len() + 32)?;
     }
     let strategy = settings.strategy.or(before.and_then(|before| before.strategy));
     keys.set_settings(txn, Some(&Settings { strategy, ..settings.clone() }));

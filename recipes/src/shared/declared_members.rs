@@ -4,7 +4,9 @@
 //! no members has no such keys. The recipe itself tracks which members have arrived.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Cause, ContentType, Key, Rejection as StoreRejection, ResourceType, Txn, Value, View};
+use coracle_store::{
+    Cause, ContentType, Key, Purpose, Rejection as StoreRejection, ResourceType, Txn, Value, View,
+};
 
 use crate::check_bounds;
 
@@ -27,7 +29,7 @@ pub(crate) fn set(
         check_bounds("member", member.len(), 1, NAME_BYTES)?;
         bytes += KEY_OVERHEAD + object.len() + member.len();
     }
-    txn.check_quota(bytes)?;
+    txn.check_quota(Purpose::Coordination, bytes)?;
     for member in members {
         txn.put(key(resource_type, object, member), Value::from(&[][..]), ContentType::Binary, None);
     }

@@ -160,7 +160,7 @@ pub(super) fn settle(
 ) -> Result<Outcome, StoreRejection> {
     check_bounds("receipts", receipts.len(), 1, MAX_RECEIPTS)?;
     match how {
-        Settle::Ack => {}
+        Settle::Ack => txn.mark_acknowledged(),
         Settle::Nack(nack) => {
             check_bounds("reason", nack.reason.len(), 0, NAME_BYTES)?;
             let longest = usize::try_from(*VISIBILITY_MS.end()).unwrap_or(usize::MAX);

@@ -6,7 +6,7 @@
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, Key, Millis, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
+    Cause, Key, Millis, Purpose, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -369,7 +369,7 @@ pub(super) fn subscribe(
     if others >= MAX_SUBSCRIPTIONS as u64 {
         return Err(Rejection::TooManySubscriptions(MAX_SUBSCRIPTIONS as u64).into());
     }
-    txn.check_quota(KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
+    txn.check_quota(Purpose::Messaging, KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
     let mut subscription = Subscription {
         settings,
         cursor: start_position(txn.view(), name, start),

@@ -14,10 +14,12 @@ pub(crate) mod topic;
 use coracle_api::{self as api, AttentionItem};
 use coracle_recipes::survey::SurveyedObject;
 use coracle_recipes::{self as recipes, election, lock, semaphore};
+use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};
 
 use crate::App;
 use crate::auth::ReadFilter;
+use crate::cluster::summary::{NEARLY_USED_PERCENT, percent};
 pub use kind::Kind;
 pub(crate) use kind::{is_critical, rank};
 
@@ -35,6 +37,8 @@ pub const FAMILIES: [&str; 8] = [
 
 /// Work that is being consumed may wait this many times as long as work that is not.
 const BACKLOG_FACTOR: u64 = 3;
+/// Roughly what a message's ID and attributes add to each of its keys.
+const MESSAGE_ID_BYTES: usize = 24;
 
 /// What the rules found out about one object.
 #[derive(Debug, Default)]
@@ -60,6 +64,8 @@ pub struct Rules {
     stalled: Cutoff,
     /// For work that waits although its consumers are active.
     backlog: Cutoff,
+    used_bytes: u64,
+    quota_bytes: u64,
 }
 
 impl Rules {
@@ -75,7 +81,31 @@ impl Rules {
                 if family == recipes::queue::NAME { app.node.revision_at(time).await.ok() } else { None };
             Cutoff { time, revision: revision.unwrap_or(Revision(u64::MAX)) }
         };
-        Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await }
+        let (used_bytes, quota_bytes) =
+            app.node.read(|store| (store.live_bytes(), store.settings().quota_bytes));
+        Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await, used_bytes, quota_bytes }
+    }
+
+    /// Reports a queue or topic that takes half of the quota, or a twentieth of one that is nearly used. It has this
+    /// many `keys`, with `bytes` in their values.
+    fn fills_quota(
+        &self,
+        subject: Subject<'_>,
+        keys: u64,
+        bytes: u64,
+        remedy: &str,
+    ) -> Option<AttentionItem> {
+        let key_bytes = (KEY_OVERHEAD + subject.name.len() + MESSAGE_ID_BYTES) as u64;
+        let share = percent(bytes + keys * key_bytes, self.quota_bytes);
+        let least = if percent(self.used_bytes, self.quota_bytes) >= NEARLY_USED_PERCENT { 5 } else { 50 };
+        (share >= least).then(|| {
+            let text = format!(
+                "takes about {share}% of the storage quota. A full quota rejects the messages of all producers. {remedy} \
+                 with {}.",
+                subject.command("config")
+            );
+            subject.problem(Kind::FillsQuota, None, &text)
+        })
     }
 
     /// Assesses an object of any recipe except topics, which take several reads: see [`topic::assess`].

@@ -15,6 +15,7 @@ use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::limits::{DELETE_BATCH, LEGACY_BATCH, META_BYTES, NAME_BYTES, TRANSACTION_KEYS};
 use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType};
+use crate::quota::Purpose;
 use crate::session::{self, Session};
 use crate::txn::RecordDraft;
 use crate::validation::{
@@ -56,7 +57,7 @@ impl EntryContext<'_> {
         let session = self.txn.attach(&attach, current.as_ref().and_then(|current| current.session))?;
         let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
         let growth = mvcc::quota_size(&key, value.len()).saturating_sub(before);
-        self.txn.check_quota(usize::try_from(growth).unwrap_or(usize::MAX))?;
+        self.txn.check_quota(Purpose::Keys, usize::try_from(growth).unwrap_or(usize::MAX))?;
         let draft = RecordDraft { value, content_type, session };
         let version = self.txn.write(key.clone(), draft, Cause::Command);
         let previous = if return_previous { clone_record(current.as_ref()) } else { None };

@@ -14,7 +14,7 @@ use super::{
 use crate::command::Principal;
 use crate::ids::{Key, ResourceType, Timestamp};
 use crate::mvcc::KeyMap;
-use crate::mvcc::record::Record;
+use crate::mvcc::record::{Event, Record};
 
 /// The expiry time of a credential that does not expire.
 pub const NEVER: Timestamp = Timestamp(u64::MAX);
@@ -200,13 +200,25 @@ impl Policy {
 
     /// Rejects a write of `bytes` if it would exceed the byte limit of one of the principal's roles.
     pub(crate) fn check_byte_limit(&self, principal: &Principal, bytes: u64) -> Result<(), Denial> {
+        self.check_roles(principal, |role, max| {
+            self.usage.used_bytes(role).unwrap_or(0).saturating_add(bytes) > max
+        })
+    }
+
+    /// Rejects applied events that have grown the data of one of the principal's roles beyond its byte limit.
+    pub(crate) fn check_growth(&self, principal: &Principal, events: &[Event]) -> Result<(), Denial> {
+        self.check_roles(principal, |role, max| {
+            self.usage.used_bytes(role) > Some(max) && self.usage.has_grown(role, events)
+        })
+    }
+
+    fn check_roles(&self, principal: &Principal, is_full: impl Fn(&str, u64) -> bool) -> Result<(), Denial> {
         if self.usage.is_empty() || !self.is_auth_enabled {
             return Ok(());
         }
-        let is_full = |name, max: &u64| self.usage.used_bytes(name).unwrap_or(0).saturating_add(bytes) > *max;
         let full = self
             .roles_of(principal)
-            .find_map(|(name, role)| role.limits.bytes.filter(|max| is_full(name, max)));
+            .find_map(|(name, role)| role.limits.bytes.filter(|max| is_full(name, *max)));
         full.map_or(Ok(()), |max| Err(Denial::LimitExceeded("bytes".into(), max)))
     }
 

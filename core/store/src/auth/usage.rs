@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::rights::MergedRanges;
 use super::{NameSet, Role, Rule, Verb};
 use crate::ids::{Key, ResourceType};
-use crate::mvcc::record::Record;
+use crate::mvcc::record::{Event, Record};
 use crate::mvcc::{self, KeyMap};
 use crate::testing::work_counter::step;
 use crate::versions;
@@ -87,13 +87,26 @@ impl UsageByRole {
     /// Updates the usage after one key has changed.
     pub fn on_key_changed(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let Some((_, slots)) = self.slots_by_range.range::<Key, _>(..=key).next_back() else { return };
-        let size =
-            |record: Option<&Record>| record.map_or(0, |record| mvcc::quota_size(key, record.value.len()));
         for slot in slots {
             let bytes = &mut self.bytes[*slot];
-            *bytes = *bytes + size(record) - size(previous);
+            *bytes = *bytes + size(key, record) - size(key, previous);
         }
     }
+
+    /// Returns whether the events, taken together, have raised a role's usage.
+    pub fn has_grown(&self, role: &str, events: &[Event]) -> bool {
+        let Some(usage) = self.by_role.get(role) else { return false };
+        let counted = events.iter().filter(|event| {
+            let range = self.slots_by_range.range::<Key, _>(..=&event.key).next_back();
+            range.is_some_and(|(_, slots)| slots.contains(&usage.slot))
+        });
+        let before: u64 = counted.clone().map(|it| size(&it.key, it.previous.as_deref())).sum();
+        counted.map(|it| size(&it.key, it.record.as_deref())).sum::<u64>() > before
+    }
+}
+
+fn size(key: &Key, record: Option<&Record>) -> u64 {
+    record.map_or(0, |record| mvcc::quota_size(key, record.value.len()))
 }
 
 /// Maps object names to the keys that store them. A recipe's keys start with the object's name and a zero byte. Its

@@ -61,6 +61,8 @@ pub(crate) struct HeadRow {
     pub write_debts: Option<WriteDebts>,
     #[n(17)]
     pub compacted_by_client: Option<Revision>,
+    #[n(18)]
+    pub reserve_used: Option<u64>,
 }
 
 impl HeadRow {
@@ -90,6 +92,7 @@ impl State {
             evicted: Some(self.history.start()).filter(|start| *start > self.compacted),
             write_debts: self.write_rates.unpaid(self.now),
             compacted_by_client: self.compacted_by_client,
+            reserve_used: Some(self.reserve_used).filter(|used| *used > 0),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

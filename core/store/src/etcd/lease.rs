@@ -13,6 +13,7 @@ use crate::ids::{Key, Millis, Revision, SessionId};
 use crate::limits::TTL_MS;
 use crate::mvcc::record::{Cause, ContentType, Event, Record};
 use crate::mvcc::{self, KeyMap};
+use crate::quota::Purpose;
 use crate::session::{self, Session};
 use crate::testing::injected_bug::InjectedBug;
 use crate::txn::Txn;
@@ -38,7 +39,10 @@ pub(super) fn grant(
     // Clients choose lease IDs and can reuse them. Start the generation at the current time, so that a pending expiry
     // of an earlier lease with this ID does not match.
     let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
-    txn.check_quota(usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX))?;
+    txn.check_quota(
+        Purpose::Coordination,
+        usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX),
+    )?;
     let (none, content_type) = (Revision(0), ContentType::Binary);
     let row =
         Record { value, content_type, create_revision: none, mod_revision: none, version: 1, session: None };

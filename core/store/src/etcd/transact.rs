@@ -11,6 +11,7 @@ use crate::command::reply::Rejection;
 use crate::ids::{Key, ResourceType};
 use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType, Record};
+use crate::quota::Purpose;
 use crate::store::State;
 use crate::txn::Txn;
 use crate::view::View;
@@ -153,7 +154,10 @@ fn put(
     let session =
         if put.keeps_lease { current.as_ref().and_then(|current| current.session) } else { put.lease };
     let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
+    // Clients of etcd build their locks, elections and registrations from small keys with a lease.
+    let is_claim = session.is_some() && value.len() <= crate::limits::META_BYTES;
     txn.check_quota(
+        if is_claim { Purpose::Coordination } else { Purpose::Keys },
         usize::try_from(mvcc::quota_size(&key, value.len()).saturating_sub(before)).unwrap_or(usize::MAX),
     )?;
     let previous = current

@@ -117,6 +117,12 @@ flaws! {
     WaitingTakeIsFree,
     /// A due time that cannot fire is dropped instead of being tried again.
     BlockedTimeDropped,
+
+    // Progress.
+    /// Nothing can use the reserve while messages fill the quota.
+    BacklogStopsCoordination,
+    /// A full quota rejects a transaction that frees more than it writes.
+    ShrinkingWriteRejected,
 }
 
 impl InjectedBug {

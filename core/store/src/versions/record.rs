@@ -6,7 +6,6 @@
 use super::VersionPolicy;
 use super::layout::{self, VersionRow};
 use super::read::same_contents;
-use crate::command::reply::Rejection;
 use crate::ids::{Key, ResourceType, Revision};
 use crate::mvcc::record::{Cause, Event, Record};
 use crate::testing::injected_bug::InjectedBug;
@@ -34,19 +33,6 @@ impl Txn<'_> {
             self.record_event(&event, &prefix, &policy);
         }
         has_written
-    }
-
-    /// Rejects an entry that has grown the live bytes from `before` to more than the quota or a role's byte limit.
-    /// A put checks only its own growth, but its previous value now stays as a version.
-    pub(crate) fn check_growth(&self, before: u64) -> Result<(), Rejection> {
-        let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
-        if live <= before {
-            return Ok(());
-        }
-        if live > quota {
-            return Err(Rejection::QuotaExceeded { used: before, quota });
-        }
-        Ok(self.state.policy.check_byte_limit(self.principal, 0)?)
     }
 
     fn record_event(&mut self, event: &Event, prefix: &Key, policy: &VersionPolicy) {

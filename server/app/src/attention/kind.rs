@@ -41,6 +41,7 @@ kinds! {
     OverdueHold "overdue_hold" WorkIsStuck;
     ScheduleBlocked "schedule_blocked" WorkIsStuck;
     Stalled "stalled" WorkIsStuck;
+    FillsQuota "fills_quota" Risk;
     UnhealthyInstances "unhealthy_instances" Risk;
     DroppedMessages "dropped_messages" WorkHasFailed;
     DeadLetters "dead_letters" WorkHasFailed;

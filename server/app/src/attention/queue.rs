@@ -22,6 +22,12 @@ pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&
     let waiting = queue.waiting_messages(hung.is_none());
     let problems = [
         queue.full(),
+        rules.fills_quota(
+            queue.subject,
+            2 * queue.length(),
+            queue.statistics.bytes,
+            "Consume or purge it, and set its max_length",
+        ),
         hung,
         waiting,
         queue.dropped_messages(),

@@ -23,7 +23,11 @@ pub(crate) async fn assess(
     slices: &mut usize,
 ) -> Result<Assessment, HistoryError> {
     let subject = Subject::new(topic::NAME, name);
-    let full = reader.read(|view| full(view, subject)).await?;
+    let fills_quota = |view: View<'_>| {
+        let log = topic::read(view, name)?.log?;
+        rules.fills_quota(subject, log.count, log.bytes, "Lower its retention limits")
+    };
+    let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
     let (mut subscriptions, mut dead) = (Vec::<PendingLag>::new(), None);
     loop {
         let after = subscriptions.last().map(|it| &*it.name.name);
@@ -59,7 +63,7 @@ pub(crate) async fn assess(
     let lagging = lags.finish().filter_map(|(name, it, lag)| Some((lag.oldest?, name, it)));
     let oldest = lagging.min_by_key(|(since, _, it)| (*since, it.in_flight));
     let lag = oldest.and_then(|(since, name, it)| lag(rules, subject, &name, &it, since));
-    Ok(Assessment { problems: [full, lag, dead].into_iter().flatten().collect(), is_notable })
+    Ok(Assessment { problems: [full, large, lag, dead].into_iter().flatten().collect(), is_notable })
 }
 
 /// A topic is full if it has no room for another message of its average size.

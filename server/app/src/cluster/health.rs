@@ -58,11 +58,11 @@ pub async fn readiness(app: &App, deadline: Instant) -> HealthChecks {
     ]
 }
 
-/// Whether writes are rejected because a disk or the storage quota is full.
+/// Whether writes of keys are rejected because a disk or the storage quota is full.
 #[must_use]
 pub fn is_full(app: &App) -> bool {
     let status = app.node.status();
-    status.full || status.state_full || is_quota_full(app)
+    status.full || status.state_full || app.node.read(|store| store.is_full() && !store.has_reserve())
 }
 
 /// Whether the storage quota is used up, or still has no room for the last write that it rejected.

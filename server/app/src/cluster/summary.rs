@@ -22,6 +22,7 @@ use crate::attention::rank;
 use crate::auth::{AuthContext, exposure};
 use crate::{AdmissionSlot, ApiError, App, dns};
 pub use counts::Counts;
+pub(crate) use storage::NEARLY_USED_PERCENT;
 
 /// The time between two summaries of a stream, unless the client requests a shorter heartbeat.
 const STREAM_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,7 +61,7 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
         Summary::new(status.revision.0, api_time(survey.time), cluster_id, app.config.name.clone());
     survey.add_to(&mut summary);
     summary.history = Some(super::history(app));
-    storage::add_to(&mut summary, &status, super::health::is_quota_full(app));
+    app.node.read(|store| storage::add_to(&mut summary, &status, store));
     summary.attention.extend(
         exposure::exposed_ports(app)
             .map(|port| AttentionItem::new("exposed_port", Severity::Warning, port.to_string())),
@@ -147,6 +148,6 @@ fn named(mut item: AttentionItem, name: &str) -> AttentionItem {
 }
 
 /// The share of `part` in `whole`, in percent, rounded down.
-fn percent(part: u64, whole: u64) -> u128 {
+pub(crate) fn percent(part: u64, whole: u64) -> u128 {
     u128::from(part) * 100 / u128::from(whole.max(1))
 }

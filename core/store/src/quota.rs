@@ -1,0 +1,176 @@
+//! Enforces the storage quota and the byte limits of roles (ADR 0056).
+//!
+//! An operation asks for space before it writes. If that space is lacking, the entry still runs to its end, where it is
+//! judged by its net growth: another operation may have freed space, or the reserve beyond the quota may cover it.
+
+use crate::command::reply::Rejection;
+use crate::ids::ResourceType;
+use crate::limits::{SMALL_WRITE_BYTES, reserve_bytes};
+use crate::store::{State, Store};
+use crate::testing::injected_bug::InjectedBug;
+use crate::txn::Txn;
+
+/// What space is needed for. The value is the number of quarters up to which that purpose may fill the reserve, so none
+/// can exhaust it for a later one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    Send = 0,
+    /// New queues, topics and subscriptions, and messages that do not build a backlog.
+    Messaging = 1,
+    Keys = 2,
+    Coordination = 3,
+    /// What it takes to shrink a backlog: a session, a receiver's position, or the settings of a queue.
+    Drain = 4,
+}
+
+/// The space that one entry has asked for and not found.
+#[derive(Default)]
+pub(crate) struct Shortage {
+    /// The lowest purpose for which the quota lacked space.
+    purpose: Option<Purpose>,
+    is_role_full: bool,
+    has_acknowledged: bool,
+}
+
+/// The live bytes at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    pub total: u64,
+    without_messages: u64,
+}
+
+impl Txn<'_> {
+    /// Asks for space. Recipes call it before they add a claim or an item, never before a release. `bytes` is the total
+    /// growth, including [`crate::limits::KEY_OVERHEAD`] per new key.
+    ///
+    /// # Errors
+    /// Below feature level 9, the quota or a role's byte limit lacks that space. From level 9, the store rejects the
+    /// entry at its end.
+    pub fn check_quota(&mut self, purpose: Purpose, bytes: usize) -> Result<(), Rejection> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        self.ask(purpose, bytes, 0)?;
+        self.check_role_limit(bytes)
+    }
+
+    /// Like [`Self::check_quota`] for [`Purpose::Drain`], but ignores the byte limits of roles.
+    ///
+    /// # Errors
+    /// As [`Self::check_quota`].
+    pub fn check_drain_quota(&mut self, bytes: usize) -> Result<(), Rejection> {
+        let quota = self.state.settings.quota_bytes;
+        self.ask(Purpose::Drain, bytes, if self.level().drain_reserve() { reserve_bytes(quota) } else { 0 })
+    }
+
+    /// Like [`Self::check_quota`], but for the byte limits of roles alone.
+    ///
+    /// # Errors
+    /// As [`Self::check_quota`].
+    pub fn check_role_limit(&mut self, bytes: usize) -> Result<(), Rejection> {
+        let result = self.state.policy.check_byte_limit(self.principal, bytes as u64);
+        self.shortage.is_role_full |= result.is_err();
+        if self.level().quota_by_net_growth() { Ok(()) } else { Ok(result?) }
+    }
+
+    /// Returns whether there is space for optional data, without the reserve.
+    #[must_use]
+    pub fn has_space_for(&self, bytes: usize) -> bool {
+        let State { keys, settings, policy, .. } = &*self.state;
+        keys.live_bytes.saturating_add(bytes as u64) <= settings.quota_bytes
+            && policy.check_byte_limit(self.principal, bytes as u64).is_ok()
+    }
+
+    /// Records that this entry acknowledges a message. What it sends is then a job's result, which may use the reserve.
+    pub fn mark_acknowledged(&mut self) {
+        self.shortage.has_acknowledged = true;
+    }
+
+    /// Checks an entry that has recorded versions and had `before` live bytes. A put asks only for its own growth, but
+    /// its previous value now stays as a version.
+    pub(crate) fn check_versions(&mut self, before: u64) -> Result<(), Rejection> {
+        if self.state.keys.live_bytes <= before {
+            return Ok(());
+        }
+        self.ask(Purpose::Keys, 0, 0).map_err(|_| self.quota_exceeded(before))?;
+        self.check_role_limit(0)
+    }
+
+    fn ask(&mut self, purpose: Purpose, bytes: usize, allowance: u64) -> Result<(), Rejection> {
+        let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
+        if live.saturating_add(bytes as u64) <= quota.saturating_add(allowance) {
+            return Ok(());
+        }
+        if !self.level().quota_by_net_growth() {
+            return Err(self.quota_exceeded(live));
+        }
+        self.shortage.purpose = Some(self.shortage.purpose.map_or(purpose, |other| other.min(purpose)));
+        Ok(())
+    }
+
+    /// Judges the finished entry. Returns the value that [`State::reserve_used`] has if it commits.
+    pub(crate) fn settle_quota(&self, before: Usage, after: Usage) -> Result<u64, Rejection> {
+        if !self.level().quota_by_net_growth() {
+            return Ok(0);
+        }
+        if self.shortage.is_role_full {
+            self.state.policy.check_growth(self.principal, self.events())?;
+        }
+        let quota = self.state.settings.quota_bytes;
+        let (excess, growth) = (after.total.saturating_sub(quota), after.total.saturating_sub(before.total));
+        let lowest = if self.shortage.has_acknowledged { Purpose::Messaging } else { Purpose::Send };
+        let purpose = self.shortage.purpose.map(|purpose| purpose.max(lowest));
+        // Deliveries and dead letters enlarge a backlog without asking, and that must not use up the reserve.
+        let is_messaging = purpose.is_some_and(|purpose| purpose <= Purpose::Messaging);
+        let most = self.state.reserve_used + growth;
+        let others =
+            (self.state.reserve_used + after.without_messages).saturating_sub(before.without_messages);
+        let used = excess.min(if is_messaging { most } else { others.min(most) });
+        let is_accepted = match purpose {
+            None => true,
+            Some(_) if excess == 0 => true,
+            // A job that sends itself again could otherwise keep the bytes of each of its deliveries, without a bound.
+            Some(_) if is_messaging && excess > quota.saturating_add(reserve_bytes(quota)) => false,
+            Some(_) if growth == 0 => !InjectedBug::ShrinkingWriteRejected.is_on(),
+            Some(Purpose::Keys) if growth > SMALL_WRITE_BYTES => false,
+            Some(purpose) => self.state.reserve_covers(purpose, used, after.without_messages),
+        };
+        if is_accepted { Ok(used) } else { Err(self.quota_exceeded(before.total)) }
+    }
+
+    fn quota_exceeded(&self, used: u64) -> Rejection {
+        Rejection::QuotaExceeded { used, quota: self.state.settings.quota_bytes }
+    }
+}
+
+impl State {
+    pub(crate) fn usage(&self, message_types: &[ResourceType]) -> Usage {
+        let messages: u64 = message_types.iter().map(|it| self.keys.bytes_of(*it)).sum();
+        Usage { total: self.keys.live_bytes, without_messages: self.keys.live_bytes - messages }
+    }
+
+    /// The reserve only makes up for a backlog, so all other data must fit into the quota itself.
+    fn reserve_covers(&self, purpose: Purpose, used: u64, without_messages: u64) -> bool {
+        let quota = self.settings.quota_bytes;
+        let share = reserve_bytes(quota) / 4 * purpose as u64;
+        let most = if purpose == Purpose::Drain { quota.saturating_add(share) } else { quota };
+        used <= share && without_messages <= most && !InjectedBug::BacklogStopsCoordination.is_on()
+    }
+}
+
+impl Store {
+    /// Returns whether the quota is used up, or still has no space for the last write that it rejected.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.live_bytes().saturating_add(self.state.rejected_bytes.max(1)) > self.state.settings.quota_bytes
+    }
+
+    /// Returns whether messages are what fills the quota, and the reserve still has space for small writes of keys.
+    #[must_use]
+    pub fn has_reserve(&self) -> bool {
+        let (state, bytes) = (&self.state, self.state.rejected_bytes.max(1));
+        let others = state.usage(self.program.message_types()).without_messages;
+        state.level.quota_by_net_growth()
+            && state.reserve_covers(Purpose::Keys, state.reserve_used + SMALL_WRITE_BYTES, others + bytes)
+    }
+}
