@@ -123,6 +123,8 @@ flaws! {
     BacklogStopsCoordination,
     /// A full quota rejects a transaction that frees more than it writes.
     ShrinkingWriteRejected,
+    /// A request that loses its private session during a wait gets a permanent error.
+    UnnamedSessionEndsCaller,
 }
 
 impl InjectedBug {

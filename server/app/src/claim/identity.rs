@@ -12,6 +12,8 @@ use coracle_store::{
 
 use crate::error::claim::claim_ended;
 use crate::request::undo::{Undo, UndoGuard};
+use crate::stream::hold::session_end_reason;
+use crate::wait::renewals::SESSION_EXPIRED;
 use crate::{ApiError, App, AppReply, Caller};
 
 /// How long a claim is kept after its connection breaks, if the client sent an idempotency key or a claim name and is
@@ -131,6 +133,14 @@ impl App {
     pub(crate) async fn was_abandoned(&self, caller: &Caller) -> Result<bool, ApiError> {
         self.read_barrier(self.deadline()).await.map_err(ApiError::with_unknown_effect)?;
         Ok(self.has_idempotency_key(&caller.for_undo()))
+    }
+
+    /// Whether the session in a replayed reply has expired. If the request opened it, the client never learned its ID
+    /// and could not renew it, so the retry starts over. A session that was closed or released is different: its client
+    /// did get the response, and this request is a stray duplicate.
+    pub(crate) async fn has_expired(&self, session: SessionId) -> Result<bool, ApiError> {
+        self.read_barrier(self.deadline()).await.map_err(ApiError::with_unknown_effect)?;
+        Ok(session_end_reason(self, session).await == Some(SESSION_EXPIRED))
     }
 
     /// Verifies that a session still holds a resource, before a replayed response says that it does.

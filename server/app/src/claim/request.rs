@@ -128,7 +128,9 @@ impl ClaimRequest {
                 if !app.node.read(|store| claim.is_still_held(store, grant))
                     || !self.join(app, claim, holder).await?
                 {
-                    return if app.was_abandoned(&self.caller).await? {
+                    return if app.was_abandoned(&self.caller).await?
+                        || (self.is_private && app.has_expired(holder).await?)
+                    {
                         Ok(None)
                     } else {
                         Err(app.grant_ended_error(holder))

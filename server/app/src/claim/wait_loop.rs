@@ -6,8 +6,8 @@ use coracle_store::SessionId;
 use tokio::time::Instant;
 
 use super::WaitOptions;
-use crate::error::rejection::session_expired;
-use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
+use crate::error::rejection::{private_session_lost, session_expired};
+use crate::wait::renewals::{RenewalAttempt, SESSION_EXPIRED, SessionRenewer};
 use crate::wait::wakeup::{WaiterWatches, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, UndoGuard};
 
@@ -47,12 +47,21 @@ impl WaitLoop {
                 WakeReason::Timeout => {}
             }
             if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
-                && let RenewalAttempt::Lost(_) = Box::pin(renewal.renew(app)).await
+                && let RenewalAttempt::Lost(reason) = Box::pin(renewal.renew(app)).await
             {
-                return Err(session_expired(renewal.session));
+                // The leader is ahead of this node. After catching up, the waiter sees what became of its position.
+                let has_ended = reason == SESSION_EXPIRED
+                    && Box::pin(app.read_barrier(app.deadline())).await.is_ok()
+                    && app.node.read(|store| store.session(renewal.session).is_none());
+                return if has_ended { Ok(true) } else { Err(private_session_lost(renewal.session)) };
             }
         }
         Ok(false)
+    }
+
+    /// The error for a wait that has ended with its session. It is permanent only if the client named that session.
+    pub fn session_ended_error(&self, session: SessionId) -> ApiError {
+        if self.renewal.is_some() { private_session_lost(session) } else { session_expired(session) }
     }
 
     /// Continues with the session that a repeated proposal returned.
@@ -70,7 +79,7 @@ impl WaitLoop {
     pub async fn ttl_at_grant(&mut self, app: &App, holder: SessionId) -> Result<Span, ApiError> {
         let Some(renewal) = &mut self.renewal else { return Ok(app.remaining_ttl(holder).await) };
         match renewal.renew(app).await {
-            RenewalAttempt::Lost(_) => Err(session_expired(holder)),
+            RenewalAttempt::Lost(_) => Err(private_session_lost(holder)),
             RenewalAttempt::Renewed | RenewalAttempt::RetryLater => Ok(renewal.valid_for().into()),
         }
     }

@@ -10,7 +10,6 @@ use super::{
     leave_before_reporting,
 };
 use crate::error::claim::{ClaimConflict, claim_ended};
-use crate::error::rejection::session_expired;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App};
@@ -172,7 +171,7 @@ impl<C: Claim> ClaimWaiter<C> {
     fn ended_error(&mut self) -> ApiError {
         let ClaimWatch { claim, session, .. } = &self.claim_watch;
         if *session != NO_SESSION && self.app.node.read(|store| store.session(*session).is_none()) {
-            return session_expired(*session);
+            return self.wait_loop.session_ended_error(*session);
         }
         self.request.undo_guard.disarm();
         claim.not_granted_error(&self.app, ClaimConflict::default()).at_revision(self.app.revision())
@@ -221,7 +220,7 @@ impl<C: Claim> ClaimWaiter<C> {
         }
         if self.is_session_lost(revision).await? {
             // The claim may have been granted before the session ended, and a barrier has then counted the party.
-            return Err(session_expired(self.claim_watch.session));
+            return Err(self.wait_loop.session_ended_error(self.claim_watch.session));
         }
         let conflict = ClaimConflict {
             position: Some(wait_position.position),

@@ -163,6 +163,19 @@ pub fn session_expired(session: SessionId) -> ApiError {
     .with("session", session)
 }
 
+/// The error for a request that has lost the private session with which it waited. Its client never saw that session,
+/// and a retry opens another.
+pub(crate) fn private_session_lost(session: SessionId) -> ApiError {
+    if coracle_store::InjectedBug::UnnamedSessionEndsCaller.is_on() {
+        return session_expired(session);
+    }
+    ApiError::new(
+        Code::NotReady,
+        "the request lost its place while it waited on this node; retry on another node",
+    )
+    .with("reason", "wait_interrupted")
+}
+
 /// The `too_large` error for the limit named `limit`.
 #[must_use]
 pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {

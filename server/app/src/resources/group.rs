@@ -188,11 +188,15 @@ pub async fn join(
     } else {
         None
     };
-    let (done, undo_guard) = app.claim_immediately(caller, resource, Operation::Join(join)).await?;
+    let (done, undo_guard) =
+        app.claim_immediately(caller.clone(), resource, Operation::Join(join.clone())).await?;
     let Outcome::Joined { group, session, is_new } = done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     if done.replayed {
+        if matches!(join.attach, Attach::Private(_)) && app.has_expired(session).await? {
+            return Box::pin(self::join(app, caller.part(1), join)).await;
+        }
         app.ensure_still_held(session, &group::claimed_resource(&name, &id, session)).await?;
     }
     Ok((done.map(|_| GroupJoined { group, session, is_new }), undo_guard))

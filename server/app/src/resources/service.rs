@@ -105,11 +105,14 @@ pub async fn register(
         Attach::None | Attach::Keep | Attach::Private(_) => None,
     };
     let (done, undo_guard) =
-        app.claim_immediately(caller, shared, Operation::Register(register.into())).await?;
+        app.claim_immediately(caller.clone(), shared, Operation::Register(register.clone().into())).await?;
     let AppReply { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
     if replayed && let Some(session) = instance.session() {
+        if matches!(register.attach, Attach::Private(_)) && app.has_expired(session).await? {
+            return Box::pin(self::register(app, caller.part(1), register)).await;
+        }
         app.ensure_still_held(session, &resource(session)).await?;
     }
     // This registration opened the session, unless it kept an existing one or is a replay.

@@ -71,18 +71,24 @@ pub struct RenewedSession {
 /// Opens a session. Returns its ID and remaining TTL.
 ///
 /// # Errors
-/// An earlier request with this idempotency key opened the session and it has ended, or the write fails.
+/// An earlier request with this idempotency key opened the session and it was closed, or the write fails.
 pub async fn open(
     app: &App,
     caller: Caller,
     open: OpenSession,
 ) -> Result<AppReply<(SessionId, Span)>, ApiError> {
     let (received, drawn) = (caller.received, (open.id, Span::from_millis_saturating(open.ttl.0)));
-    let done = app.write(caller, Operation::OpenSession(open)).await?.and_then(|outcome| match outcome {
-        Outcome::Session(id) => Ok(id),
-        other => Err(ApiError::unexpected_outcome(&other)),
-    })?;
+    let done =
+        app.write(caller.clone(), Operation::OpenSession(open.clone())).await?.and_then(|outcome| {
+            match outcome {
+                Outcome::Session(id) => Ok(id),
+                other => Err(ApiError::unexpected_outcome(&other)),
+            }
+        })?;
     if done.replayed {
+        if app.has_expired(done.outcome).await? {
+            return Box::pin(self::open(app, caller.part(1), open)).await;
+        }
         app.ensure_still_held(done.outcome, &ClaimedResource::session(done.outcome)).await?;
     }
     let valid_for = app.initial_ttl(Some(drawn), done.outcome, received).await;

@@ -18,7 +18,8 @@ use coracle_store::{Attach, Revision, SessionId, View};
 use tokio::time::Instant;
 
 use crate::app::generate_session_id;
-use crate::error::rejection::session_expired;
+use crate::claim::claiming_session;
+use crate::error::rejection::private_session_lost;
 use crate::request::delivery::DeliveryReply;
 use crate::request::undo::{Undo, UndoGuard};
 use crate::request::write::AppReply;
@@ -150,6 +151,9 @@ impl SubscriptionReceiver {
         let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
             match self.app.deliver(caller, &operation, undo).await {
                 Err(error) if error.code == Code::SubscriptionBusy => return Ok(ReceiveAttempt::Busy(error)),
+                Err(error) if error.code == Code::SessionExpired && self.private.is_some() => {
+                    return Err(private_session_lost(claiming_session(&self.receive.attach)));
+                }
                 handed => handed?,
             };
         // A rejection is not stored, so its idempotency key is still unused and only a success advances the part.
@@ -291,7 +295,7 @@ impl SubscriptionReceiver {
         }
         match own.renew(&self.app).await {
             RenewalAttempt::Renewed | RenewalAttempt::RetryLater => Ok(()),
-            RenewalAttempt::Lost(_) => Err(session_expired(session)),
+            RenewalAttempt::Lost(_) => Err(private_session_lost(session)),
         }
     }
 
