@@ -340,7 +340,7 @@ impl TypeAuthorizer<'_> {
 
     /// A schedule's messages are authorized once, with the permissions of the principal that configures it.
     fn schedule(self, operation: &schedule::Operation) -> AuthResult {
-        use crate::schedule::Operation::{Delete, DeleteByPrefix, Pause, Put, Resume, Step, Trigger};
+        use crate::schedule::Operation::{Delete, DeleteByPrefix, Pause, Put, Resume, Rewind, Step, Trigger};
         match operation {
             Put { name, definition, .. } => {
                 self.require_with_read(Verb::Configure, name)?;
@@ -351,7 +351,7 @@ impl TypeAuthorizer<'_> {
             }
             Pause(name) | Resume { name, .. } => self.require_with_read(Verb::Configure, name),
             Trigger { name, .. } => self.require_with_read(Verb::Write, name),
-            Step(_) => self.authorizer.require(RequiredPermission::admin()),
+            Step(_) | Rewind { .. } => self.authorizer.require(RequiredPermission::admin()),
             Delete(name) => self.require_with_read(Verb::Purge, name),
             DeleteByPrefix(named) => self.require_purge(named),
         }

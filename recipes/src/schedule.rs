@@ -3,7 +3,8 @@
 //! The state machine never evaluates a cron expression or a time zone, because nodes could disagree about them. The
 //! leader does, and proposes each [`Step`] together with the times that follow it. A step names the due time that it is
 //! for, and applies only while that is the schedule's next one. It sends the message and moves on in the same entry, so
-//! no time fires twice or is lost, whichever leader proposes it and however often. The keys are:
+//! no time fires twice or is lost, whichever leader proposes it and however often. All of a schedule's times are
+//! [calendar times](coracle_store::Calendar). The keys are:
 //!
 //! | Key | Value |
 //! |---|---|
@@ -12,6 +13,7 @@
 //! | empty name, `d`, time, name | None. One for each schedule that has a next time, sorted by when the leader must act |
 
 mod admin;
+mod fired;
 mod operation;
 mod runs;
 mod state;
@@ -62,6 +64,7 @@ pub(crate) fn apply(
         Operation::Resume { name, timing, times } => admin::resume(txn, &name, &timing, times),
         Operation::Trigger { name, time } => step::trigger(txn, principal, &name, &time),
         Operation::Step(step) => step::apply(txn, principal, step),
+        Operation::Rewind { name, defined, times } => step::rewind(txn, &name, defined, times),
         Operation::Delete(name) if admin::delete(txn, &name) => Ok(Outcome::Done),
         Operation::Delete(_) => Err(Rejection::NotFound.into()),
         Operation::DeleteByPrefix(mut named) => {

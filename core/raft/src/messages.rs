@@ -75,6 +75,9 @@ pub enum PeerQuery {
     /// Gets the time on the peer's wall clock.
     #[n(11)]
     WallClock,
+    /// Gets the leader's log time, as [`PeerResponse::WallClock`].
+    #[n(18)]
+    LogTime,
     /// Gets the cluster settings that the peer's flags set. With a change, asks the leader to make that change.
     #[n(12)]
     Settings(#[n(0)] Option<Box<SettingsChange>>),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Calendar, Command, Program, Reply, Revision, Selection, SessionId, Store, Timestamp};
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::futures::OwnedNotified;
@@ -106,6 +106,18 @@ impl Node {
     #[must_use]
     pub fn log_time(&self) -> Timestamp {
         self.0.shared.clock.stamp()
+    }
+
+    /// Returns [`Self::log_time`] as the clocks of a majority show it.
+    #[must_use]
+    pub fn calendar_time(&self) -> Timestamp {
+        self.0.shared.calendar.borrow().time_at(self.log_time())
+    }
+
+    /// Follows the corrections of the clocks.
+    #[must_use]
+    pub fn calendar(&self) -> tokio::sync::watch::Receiver<Calendar> {
+        self.0.shared.calendar.subscribe()
     }
 
     /// Returns the cluster ID and the current term, without building a whole [`NodeStatus`].

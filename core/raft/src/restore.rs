@@ -133,7 +133,7 @@ async fn write_restored_member(
     options: RestoreOptions,
     amend: &mut impl RestoreAmendment,
 ) -> Result<RestoreReport, StartError> {
-    let (revision, time) = (store.revision(), store.now());
+    let (revision, time) = (store.revision(), store.view().calendar_time());
     let now = runtime::wall_clock();
     let nominal = epoch::choose(options.epoch, now, time, store.next_epoch()).map_err(StartError::Refused)?;
     let epoch = nominal.min(epoch::next_second(now)).max(store.next_epoch());

@@ -102,7 +102,13 @@ impl Store {
         }
         let reply = Reply { revision: state.revision, replayed: false, result };
         if let Some(idempotency_key) = &idempotency {
-            state.replies.insert(level, state.now, &principal, idempotency_key, &reply);
+            state.replies.insert(
+                level,
+                state.calendar.time_at(state.now),
+                &principal,
+                idempotency_key,
+                &reply,
+            );
         }
         reply
     }
@@ -283,11 +289,16 @@ impl EntryContext<'_> {
             Action::Versions(command) if self.txn.state.level.keeps_versions() => {
                 self.txn.apply_version_command(*command)
             }
+            Action::CorrectClocks(offset) if self.txn.state.level.corrects_clocks() => {
+                self.txn.state.calendar.correct(self.txn.state.now, offset);
+                Ok(Outcome::None)
+            }
             // Below the action's feature level, reject it exactly as a version that does not know it would.
             Action::Claim(_)
             | Action::Etcd(_)
             | Action::Auth(_)
             | Action::SetIncarnation(_)
+            | Action::CorrectClocks(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
             | Action::Versions(_)

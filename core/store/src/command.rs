@@ -135,6 +135,9 @@ pub enum Action {
     /// [`Self::WithCredential`]. Requires feature level 8.
     #[n(17)]
     WithComment(#[n(0)] Box<str>, #[n(1)] Box<Action>),
+    /// Proposed by the leader: the clocks are now this many milliseconds ahead of log time. Requires feature level 9.
+    #[n(18)]
+    CorrectClocks(#[n(0)] i64),
 }
 
 impl Action {

@@ -250,10 +250,10 @@ impl EntryContext<'_> {
                     state.compacted_by_client = state.compacted_by_client.max(Some(floor));
                 }
             }
-            EtcdCommand::BumpRevision(to) if to > max_bump_revision(self.txn.now()) => {
+            EtcdCommand::BumpRevision(to) if to > max_bump_revision(self.txn.view().calendar_time()) => {
                 return Err(Rejection::OutOfBounds {
                     what: "revision".into(),
-                    limit: max_bump_revision(self.txn.now()).0,
+                    limit: max_bump_revision(self.txn.view().calendar_time()).0,
                     actual: to.0,
                 });
             }

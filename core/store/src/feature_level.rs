@@ -275,5 +275,8 @@ rules! {
         /// An entry is judged by its net growth, and can use a reserve while messages fill the quota. Below, the first
         /// operation that lacks space rejects it.
         quota_by_net_growth,
+        /// Clocks that are set change only calendar time, which schedules follow. Below, log time catches up with them
+        /// if they are ahead, and ignores them if they are behind.
+        corrects_clocks,
     }
 }

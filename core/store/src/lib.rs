@@ -11,6 +11,7 @@
 
 mod apply;
 pub mod auth;
+mod calendar;
 pub mod checkpoint;
 pub mod command;
 mod entry_context;
@@ -34,6 +35,7 @@ pub mod versions;
 mod view;
 pub mod watch;
 
+pub use calendar::Calendar;
 pub use checkpoint::load::{LoadError, Loader, RowVerifier};
 pub use checkpoint::{Delta, Row, RowCursor, RowSource, Table};
 pub use command::reply::{Outcome, Rejection, Reply};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::auth::{CredentialId, Policy, WaiterIndex, WriteRates};
+use crate::calendar::Calendar;
 use crate::checkpoint::unsaved::UnsavedHistory;
 use crate::checkpoint::{Delta, Row};
 use crate::command::{Action, IdempotencyKey, Principal, Settings};
@@ -34,6 +35,7 @@ const SCRATCH_EVENTS: usize = 1_024;
 pub struct State {
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
+    pub(crate) calendar: Calendar,
     pub(crate) epoch: Epoch,
     /// For each restore, the revision that it restored and the epoch that it began. The revisions in between are lost.
     pub(crate) restores: Vec<(Revision, Epoch)>,

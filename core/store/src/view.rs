@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::auth::RequiredPermission;
+use crate::calendar::Calendar;
 use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::feature_level::FeatureLevel;
@@ -103,6 +104,15 @@ impl<'a> View<'a> {
             return Ok(());
         }
         Err(Rejection::EpochChanged(self.epoch()))
+    }
+    #[must_use]
+    pub fn calendar(self) -> &'a Calendar {
+        &self.state.calendar
+    }
+    /// Returns [`Self::now`] as the clocks show it.
+    #[must_use]
+    pub fn calendar_time(self) -> Timestamp {
+        self.state.calendar.time_at(self.now())
     }
     /// Returns the log time. In a past view it is that of the view's revision, or of the next if that is compacted.
     #[must_use]

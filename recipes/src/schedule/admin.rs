@@ -7,7 +7,7 @@ use super::state::{self, DEFINITION, STATE, Schedule, State};
 use super::{Definition, MAX_VALUE_BYTES, Outcome, Rejection, Target, Timing, UPCOMING};
 use crate::{check_bounds, encode_value, queue, topic};
 
-/// An upper bound on the size of a [`State`] that is not blocked. Steps do not check the quota for it.
+/// The usual size of a [`State`] that is not blocked. Steps do not check the quota for it.
 const STATE_BYTES: usize = 700;
 
 pub(super) fn put(
@@ -44,7 +44,7 @@ pub(super) fn put(
         Some(_) if state.paused => Vec::new(),
         Some(first) => {
             state.timing_starts = Timestamp(first.0.saturating_sub(1));
-            after_overdue(&state, times, txn.now())
+            after_overdue(&state, times, txn.view().calendar_time())
         }
     };
     txn.put(key, value, ContentType::Binary, None);
@@ -84,7 +84,8 @@ pub(super) fn resume(
         if schedule.definition.timing != *timing {
             return Err(Rejection::TimingChanged.into());
         }
-        schedule.state.timing_starts = Timestamp(0);
+        let first = times.first().filter(|_| txn.level().corrects_clocks());
+        schedule.state.timing_starts = Timestamp(first.map_or(0, |first| first.0.saturating_sub(1)));
         state::plan(txn, name, schedule, times);
     }
     Ok(Outcome::Done)

@@ -45,6 +45,16 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     #[n(6)]
     DeleteByPrefix(#[n(0)] NamePrefix),
+    /// Replaces the next times by earlier ones of the definition with this revision. Only the leader proposes this.
+    #[n(7)]
+    Rewind {
+        #[n(0)]
+        name: Box<str>,
+        #[n(1)]
+        defined: Revision,
+        #[n(2)]
+        times: Vec<Timestamp>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

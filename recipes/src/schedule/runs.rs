@@ -139,7 +139,7 @@ pub(crate) fn on_message_removed(txn: &mut Txn<'_>, name: &str, id: MessageId, c
     };
     *state.totals.of(result) += 1;
     if let Some(run) = state.runs.iter_mut().find(|run| run.message == Some(id)) {
-        (run.state, run.ended) = (result, Some(txn.now()));
+        (run.state, run.ended) = (result, Some(txn.view().calendar_time()));
     }
     state::write(txn, name, &state);
 }

@@ -39,7 +39,7 @@ pub struct State {
     pub runs: Vec<Run>,
     #[n(5)]
     pub totals: Totals,
-    /// The latest due time that was fired, skipped or missed. No time up to it is ever due again.
+    /// The due time that was last fired, skipped or missed.
     #[n(6)]
     pub(super) passed: Timestamp,
     /// When the latest message was sent.
@@ -48,6 +48,9 @@ pub struct State {
     /// The timing applies only after this time. An earlier due time is left from the previous timing.
     #[n(8)]
     pub timing_starts: Timestamp,
+    /// The first and last times of each unbroken series of runs, sorted. `None` stands for all times up to `passed`.
+    #[n(9)]
+    pub(super) fired: Option<Vec<(Timestamp, Timestamp)>>,
 }
 
 impl State {
@@ -115,7 +118,8 @@ pub fn due_selection() -> Selection {
 /// Replaces a schedule's next times, and writes its state.
 pub(super) fn plan(txn: &mut Txn<'_>, name: &str, schedule: Schedule, mut times: Vec<Timestamp>) {
     let Schedule { definition, mut state, .. } = schedule;
-    times.retain(|time| *time > state.passed);
+    let is_set_back = state.passed > txn.view().calendar_time();
+    times.retain(|time| (is_set_back || *time > state.passed) && state.fired_until(*time).is_none());
     let acts_at = times.first().map(|due| definition.fires_at(name, *due));
     (state.upcoming, state.blocked) = (times, None);
     reindex(txn, name, &mut state, acts_at);

@@ -1,6 +1,6 @@
 //! Applies the leader's steps, and sends a schedule's message.
 
-use coracle_store::{InjectedBug, Millis, Principal, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{InjectedBug, Millis, Principal, Rejection as StoreRejection, Revision, Timestamp, Txn};
 
 use super::state::{self, Schedule};
 use super::{Action, Outcome, Overlap, Rejection, Run, RunState, Step, Target, admin, run_id};
@@ -11,7 +11,7 @@ const RETRY_MIN: u64 = 1_000;
 const RETRY_MAX: u64 = 30_000;
 
 pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Result<Outcome, StoreRejection> {
-    let (Step { name, defined, due, action }, now) = (step, txn.now());
+    let (Step { name, defined, due, action }, now) = (step, txn.view().calendar_time());
     let is_next = |it: &Schedule| {
         it.defined == defined && it.state.upcoming.first() == Some(&due) && it.state.acts_at <= Some(now)
     };
@@ -45,9 +45,30 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
         }
     };
     admin::check_times(&following)?;
+    if txn.level().corrects_clocks() {
+        schedule.state.remember(&run);
+    }
     schedule.state.passed = run.time;
     schedule.state.record(run);
     state::plan(txn, &name, schedule, following);
+    Ok(Outcome::Done)
+}
+
+/// Gives a schedule earlier next times, after the clocks were set back.
+pub(super) fn rewind(
+    txn: &mut Txn<'_>,
+    name: &str,
+    defined: Revision,
+    times: Vec<Timestamp>,
+) -> Result<Outcome, StoreRejection> {
+    admin::check_times(&times)?;
+    let first = *times.first().filter(|_| txn.level().corrects_clocks()).ok_or(StoreRejection::Malformed)?;
+    let is_later = |it: &Schedule| it.defined == defined && it.state.would_omit(first);
+    let Some(mut schedule) = state::read(txn.view(), name).filter(is_later) else {
+        return Ok(Outcome::Stale);
+    };
+    schedule.state.timing_starts = Timestamp(first.0.saturating_sub(1));
+    state::plan(txn, name, schedule, times);
     Ok(Outcome::Done)
 }
 
@@ -59,7 +80,7 @@ pub(super) fn trigger(
     time: &str,
 ) -> Result<Outcome, StoreRejection> {
     let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
-    let (id, now) = (run_id(name, time, Some(txn.revision())), txn.now());
+    let (id, now) = (run_id(name, time, Some(txn.revision())), txn.view().calendar_time());
     let run = send(txn, principal, name, &mut schedule, Labels { id: &id, time }, now)?;
     let run = Run { trigger: Some(txn.revision()), ..run };
     schedule.state.record(run);
@@ -72,7 +93,7 @@ pub(super) fn trigger(
 fn is_overlapping(txn: &mut Txn<'_>, name: &str, schedule: &Schedule, fires_at: Timestamp) -> bool {
     let Target::Queue(queue) = &schedule.definition.target else { return false };
     schedule.definition.overlap == Overlap::Skip
-        && schedule.state.last_sent < fires_at
+        && !(fires_at..=txn.view().calendar_time()).contains(&schedule.state.last_sent)
         && queue::has_scheduled_message(txn, queue, name)
 }
 
@@ -127,6 +148,6 @@ fn send(
             Run::new(time, RunState::Published)
         }
     };
-    state.last_sent = txn.now();
+    state.last_sent = txn.view().calendar_time();
     Ok(run)
 }

@@ -14,11 +14,11 @@ pub(crate) mod topic;
 use coracle_api::{self as api, AttentionItem};
 use coracle_recipes::survey::SurveyedObject;
 use coracle_recipes::{self as recipes, election, lock, semaphore};
-use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};
 
 use crate::App;
 use crate::auth::ReadFilter;
+use crate::calendar::instant;
 use crate::cluster::summary::{NEARLY_USED_PERCENT, percent};
 pub use kind::Kind;
 pub(crate) use kind::{is_critical, rank};
@@ -37,8 +37,6 @@ pub const FAMILIES: [&str; 8] = [
 
 /// Work that is being consumed may wait this many times as long as work that is not.
 const BACKLOG_FACTOR: u64 = 3;
-/// Roughly what a message's ID and attributes add to each of its keys.
-const MESSAGE_ID_BYTES: usize = 24;
 
 /// What the rules found out about one object.
 #[derive(Debug, Default)]
@@ -86,17 +84,9 @@ impl Rules {
         Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await, used_bytes, quota_bytes }
     }
 
-    /// Reports a queue or topic that takes half of the quota, or a twentieth of one that is nearly used. It has this
-    /// many `keys`, with `bytes` in their values.
-    fn fills_quota(
-        &self,
-        subject: Subject<'_>,
-        keys: u64,
-        bytes: u64,
-        remedy: &str,
-    ) -> Option<AttentionItem> {
-        let key_bytes = (KEY_OVERHEAD + subject.name.len() + MESSAGE_ID_BYTES) as u64;
-        let share = percent(bytes + keys * key_bytes, self.quota_bytes);
+    /// Reports a queue or topic that takes half of the quota, or a twentieth of one that is nearly used.
+    fn fills_quota(&self, subject: Subject<'_>, bytes: u64, remedy: &str) -> Option<AttentionItem> {
+        let share = percent(bytes, self.quota_bytes);
         let least = if percent(self.used_bytes, self.quota_bytes) >= NEARLY_USED_PERCENT { 5 } else { 50 };
         (share >= least).then(|| {
             let text = format!(
@@ -161,7 +151,7 @@ impl<'a> Subject<'a> {
     fn problem(self, kind: Kind, since: Option<Timestamp>, text: &str) -> AttentionItem {
         let mut item = kind.item(format!("The {} `{}` {text}", noun(self.family), self.name));
         (item.family, item.name) = (Some(self.family.to_owned()), Some(self.name.to_owned()));
-        item.since = since.map(|since| api::Instant::from_unix_ms(since.0));
+        item.since = since.map(instant);
         item
     }
 

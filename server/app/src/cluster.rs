@@ -10,6 +10,7 @@ use coracle_api::{ByteSize, CodeV2 as Code, HistoryStatus, Limit, Span};
 use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
 use coracle_store::{Action, FeatureLevel, HistoryError, Outcome, Revision, Settings, Store};
 
+use crate::calendar::instant;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -25,7 +26,7 @@ pub fn status(app: &App) -> NodeStatus {
 pub fn history(app: &App) -> HistoryStatus {
     let status = app.node.history_status();
     let mut history = HistoryStatus::default();
-    history.oldest_at = status.oldest.map(|time| coracle_api::Instant::from_unix_ms(time.0));
+    history.oldest_at = status.oldest.map(instant);
     history.changes = status.changes;
     history.bytes = status.bytes;
     history.memory_bytes = status.memory_bytes;

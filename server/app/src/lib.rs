@@ -5,6 +5,7 @@
 
 mod app;
 mod cache;
+pub mod calendar;
 pub mod error;
 pub mod metrics;
 pub mod request;

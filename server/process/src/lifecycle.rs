@@ -73,6 +73,7 @@ pub(crate) async fn run_with(
         never = systemd.starting() => match never {},
         server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
     };
+    coracle_app::calendar::follow(&server.node);
     started(&server);
     let node = server.node.clone();
     tokio::select! {

@@ -73,7 +73,8 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
     let SnapshotSummary { position, level, head, resource_types: families, bytes } = contents;
     let file = file.display().to_string();
     let (cluster, hash) = (format!("{:032x}", position.cluster), format!("{:032x}", head.hash()));
-    let written = Instant::from_unix_ms(head.time.0).to_string();
+    let time = head.calendar.as_ref().map_or(head.time, |calendar| calendar.time_at(head.time));
+    let written = Instant::from_unix_ms(time.0).to_string();
     let mut settings = ClusterSettingsV2::default();
     settings.quota_bytes = head.settings.quota_bytes;
     settings.history_age = Span::from_millis_saturating(head.settings.history_age.0);

@@ -1,4 +1,7 @@
-//! Polls the voters' wall clocks, and adjusts log time to the time that a majority of them has reached.
+//! Polls the voters' wall clocks, and keeps calendar time with a majority of them (ADR 0057).
+//!
+//! Log time absorbs drift and the downtime of the whole cluster. Any other difference means that the clocks were set,
+//! and is committed as a correction, which moves no timer.
 //!
 //! Older versions do not report their clocks, and are left out.
 
@@ -6,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{InjectedBug, Millis, Timestamp};
+use coracle_store::{Action, Command, InjectedBug, Millis, Principal, Timestamp};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
@@ -16,7 +19,7 @@ use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::wall_clock;
 use crate::state::inner::NodeInner;
 use crate::state::log_clock::reached_by_majority;
-use crate::types::{NodeId, StoredMembership};
+use crate::types::{NodeId, Payload, StoredMembership};
 
 /// How often the leader polls the clocks.
 const TICK: Duration = Duration::from_secs(1);
@@ -24,23 +27,59 @@ const TICK: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// If the first majority of the clocks disagrees, a new leader waits this long for the remaining clocks.
 const DISAGREEMENT_WAIT: Duration = Duration::from_millis(250);
-/// A clock that differs from log time by more than this is logged.
+/// How often a node that has just started asks for the log time.
+const LEARN_INTERVAL: Duration = Duration::from_millis(100);
+/// A clock that differs from calendar time by more than this is reported.
 const MAX_SKEW_MILLIS: u64 = 5_000;
+/// A greater difference between calendar time and most clocks is not drift.
+const MAX_DRIFT_MILLIS: i64 = 1_000;
+/// The number of polls for which most clocks must stay ahead. A due time that has fired cannot be taken back.
+const POLLS_BEFORE_ADVANCING: u32 = 5;
+
+/// The result of one poll. All differences are in milliseconds.
+struct Poll {
+    /// By how much calendar time is ahead of log time.
+    offset: i64,
+    /// By how much each clock is ahead of calendar time.
+    clocks: BTreeMap<NodeId, i64>,
+    /// A majority of the clocks is at least this much ahead.
+    ahead: i64,
+    /// A majority of the clocks has been set back by at least this much.
+    behind: Option<i64>,
+}
 
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut polls_ahead = 0_u32;
     while !node.shared.stopping() {
         tick.tick().await;
         node.shared.clock.account_for_suspend();
-        if node.is_leader() {
-            let membership = membership(&node);
-            let clocks = poll_clocks(&node, &membership, false).await.unwrap_or_default();
-            let before = std::mem::replace(&mut *node.clocks(), clocks.clone());
-            log_skew_changes(&membership, &before, &clocks);
-        } else {
+        let membership = membership(&node);
+        let poll = if node.is_leader() { poll_clocks(&node, &membership, false).await } else { None };
+        let Some(poll) = poll else {
+            polls_ahead = 0;
             node.clocks().clear();
+            continue;
+        };
+        polls_ahead = if poll.ahead > MAX_DRIFT_MILLIS { polls_ahead.saturating_add(1) } else { 0 };
+        let before = std::mem::replace(&mut *node.clocks(), poll.clocks.clone());
+        log_skew_changes(&membership, &before, &poll.clocks);
+        follow(&node, &poll, polls_ahead >= POLLS_BEFORE_ADVANCING).await;
+    }
+}
+
+/// Sets the log clock of a node that has just started. As the next leader, it then cannot mistake clocks that were set
+/// forward for a downtime.
+pub async fn learn_log_time(node: Arc<NodeInner>) {
+    let query = PeerRequest::Query(PeerQuery::LogTime);
+    while !node.shared.stopping() && !node.shared.clock.is_set() {
+        if let Some(leader) = node.leader().filter(|leader| *leader != node.id && can_correct(&node))
+            && let Ok(PeerResponse::WallClock(now)) = node.call_peer(leader, &query, deadline(&node)).await
+        {
+            node.shared.clock.set(now);
         }
+        tokio::time::sleep(LEARN_INTERVAL).await;
     }
 }
 
@@ -48,7 +87,15 @@ pub async fn run(node: Arc<NodeInner>) {
 /// availability, because nothing could be committed without a majority.
 pub async fn on_elected(node: &NodeInner) {
     node.shared.clock.begin_leading();
-    while poll_clocks(node, &membership(node), true).await.is_none() {
+    if !node.shared.clock.is_set() {
+        // The length of the downtime depends on the corrections that are not applied yet.
+        let last = node.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        let _ = node.shared.index.wait(last, deadline(node)).await;
+    }
+    loop {
+        if let Some(poll) = poll_clocks(node, &membership(node), true).await {
+            return follow(node, &poll, false).await;
+        }
         tokio::time::sleep(RETRY_INTERVAL).await;
         if !node.raft.is_leader() || node.shared.stopping() {
             return;
@@ -56,26 +103,55 @@ pub async fn on_elected(node: &NodeInner) {
     }
 }
 
+/// Adjusts log time, or corrects calendar time, after a poll.
+async fn follow(node: &NodeInner, poll: &Poll, may_advance: bool) {
+    let (clock, can_correct) = (&node.shared.clock, can_correct(node));
+    let is_set_forward = can_correct && clock.is_set() && poll.ahead > MAX_DRIFT_MILLIS;
+    clock.adjust(if is_set_forward { 0 } else { poll.ahead });
+    let by = match poll.behind {
+        Some(behind) if can_correct && !InjectedBug::ClocksOnlyGoForward.is_on() => -behind,
+        _ if is_set_forward && may_advance => poll.ahead,
+        _ => return,
+    };
+    let action = Action::CorrectClocks(poll.offset.saturating_add(by));
+    let command = Command { principal: Principal::cluster(), idempotency: None, guards: Vec::new(), action };
+    let payload = Payload { time: clock.stamp(), command: command.encode().into() };
+    if let Ok(Ok(_)) = tokio::time::timeout_at(deadline(node), node.raft.client_write(payload)).await {
+        tracing::warn!(
+            by_seconds = by / 1000,
+            "most clocks were set; schedules and reported times follow them"
+        );
+    }
+}
+
+fn can_correct(node: &NodeInner) -> bool {
+    !node.shared.is_epoch_pending() && node.shared.read().store.level().corrects_clocks()
+}
+
+fn deadline(node: &NodeInner) -> Instant {
+    Instant::now() + node.timing.with_round_trips(TICK, 4)
+}
+
+/// Returns whether a clock that is this many milliseconds ahead of calendar time needs attention.
+pub fn is_off(ahead: i64) -> bool {
+    ahead.unsigned_abs() > MAX_SKEW_MILLIS
+}
+
 /// The time that a majority of the voters' wall clocks has reached; `None` if no majority answers. Unlike log time, it
 /// does not depend on the entries before.
 pub async fn wall_of_majority(node: &NodeInner) -> Option<Timestamp> {
-    let clocks = poll_clocks(node, &membership(node), true).await?;
+    let Poll { offset, clocks, .. } = poll_clocks(node, &membership(node), true).await?;
     let ahead = reached_by_majority(clocks.into_values().collect())?;
-    Some(Timestamp(node.shared.clock.stamp().0.saturating_add_signed(ahead)))
+    Some(Timestamp(node.shared.clock.stamp().0.saturating_add_signed(offset.saturating_add(ahead))))
 }
 
 fn membership(node: &NodeInner) -> Arc<StoredMembership> {
     node.raft.server_metrics().borrow_watched().membership_config.clone()
 }
 
-/// Polls all voters, or with `in_haste` only until a majority agrees, and adjusts log time. Returns how many
-/// milliseconds each clock is ahead of log time, or `None` if no majority responded.
-async fn poll_clocks(
-    node: &NodeInner,
-    membership: &StoredMembership,
-    in_haste: bool,
-) -> Option<BTreeMap<NodeId, i64>> {
-    let deadline = Instant::now() + node.timing.with_round_trips(TICK, 4);
+/// Polls all voters, or with `in_haste` only until a majority agrees. Returns `None` if no majority responded.
+async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: bool) -> Option<Poll> {
+    let (began, deadline) = (Instant::now(), deadline(node));
     let mut responses: FuturesUnordered<_> = membership
         .voter_ids()
         .filter(|voter| *voter == node.id || !InjectedBug::LeaderClockAlone.is_on())
@@ -99,18 +175,23 @@ async fn poll_clocks(
         return None;
     }
     // Compare with log time only now, because an entry that was applied in the meantime may have advanced it.
+    let offset = node.shared.calendar.borrow().offset();
     let ahead = |(voter, (wall, read)): (NodeId, (Timestamp, Instant))| {
         let since = Millis(u64::try_from(read.elapsed().as_millis()).unwrap_or_default());
-        (voter, node.shared.clock.ahead(wall.after(since)))
+        (voter, node.shared.clock.ahead(wall.after(since)).saturating_sub(offset))
     };
     let clocks: BTreeMap<_, _> = walls.into_iter().map(ahead).collect();
-    // A majority of the responses need not be a majority of the voters, so count each silent voter as the earliest
-    // clock.
-    let unknown = clocks.values().min().into_iter().cycle().take(silent);
-    if let Some(ahead) = reached_by_majority(clocks.values().chain(unknown).copied().collect()) {
-        node.shared.clock.adjust(ahead);
-    }
-    Some(clocks)
+    // A majority of the responses need not be a majority of the voters, so count each silent voter as the clock that
+    // is the least far in that direction.
+    let of_majority = |direction: i64| {
+        let known = clocks.values().map(move |ahead| ahead.saturating_mul(direction));
+        let unknown = known.clone().min().into_iter().cycle().take(silent);
+        reached_by_majority(known.chain(unknown).collect()).unwrap_or(0)
+    };
+    // A slow response makes a clock seem behind.
+    let delay = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
+    let behind = Some(of_majority(-1)).filter(|behind| behind.saturating_sub(delay) > MAX_DRIFT_MILLIS);
+    Some(Poll { offset, ahead: of_majority(1), behind, clocks })
 }
 
 /// Reads a voter's wall clock. Returns `Ok(None)` if the voter responds but does not support the query.
@@ -125,15 +206,13 @@ async fn read_clock(node: &NodeInner, voter: NodeId, deadline: Instant) -> Resul
     }
 }
 
-/// Logs the clocks that have started or stopped differing from log time.
+/// Logs the clocks that have started or stopped differing from calendar time.
 fn log_skew_changes(
     membership: &StoredMembership,
     before: &BTreeMap<NodeId, i64>,
     now: &BTreeMap<NodeId, i64>,
 ) {
-    let off = |clocks: &BTreeMap<NodeId, i64>, id| {
-        clocks.get(id).is_some_and(|ahead| ahead.unsigned_abs() > MAX_SKEW_MILLIS)
-    };
+    let off = |clocks: &BTreeMap<NodeId, i64>, id| clocks.get(id).is_some_and(|ahead| is_off(*ahead));
     for (id, ahead) in now {
         let member = membership.get_node(id).map_or("?", |member| &member.name);
         let ahead_seconds = ahead / 1000;
@@ -141,9 +220,9 @@ fn log_skew_changes(
             (false, true) => tracing::warn!(
                 member,
                 ahead_seconds,
-                "a member's clock differs from log time by more than 5 seconds; log time slowly follows a majority of the clocks. Check that member's time synchronization"
+                "a member's clock differs from the cluster's time by more than 5 seconds; the cluster follows a majority of the clocks. Check that member's time synchronization"
             ),
-            (true, false) => tracing::info!(member, "a member's clock agrees with log time again"),
+            (true, false) => tracing::info!(member, "a member's clock agrees with the cluster's time again"),
             _ => {}
         }
     }

@@ -29,6 +29,7 @@ pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture
         Box::pin(settings::run(node.clone())),
         Box::pin(timers::run(node.clone())),
         Box::pin(clocks::run(node.clone())),
+        Box::pin(clocks::learn_log_time(node.clone())),
         Box::pin(handover::run(node.clone())),
     ]
 }

@@ -40,6 +40,9 @@ pub struct HealthReport {
     /// The requests that the member has just rejected. `None` from versions that do not report them.
     #[n(10)]
     pub rejections: Option<Vec<RejectionStreak>>,
+    /// The voters whose clocks are off, and by how many milliseconds they are ahead. Only the leader knows them.
+    #[n(11)]
+    pub wrong_clocks: Option<Vec<(NodeId, i64)>>,
 }
 
 /// Requests that were rejected with one error code, without a long pause between them or since the last one.

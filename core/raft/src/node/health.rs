@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
 use crate::errors::Unavailable;
+use crate::leader::clocks::is_off;
 use crate::messages::health::HealthReport;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::files::DiskSpace;
@@ -31,7 +32,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// The outcome of querying one member for its health.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberHealth {
-    Reported(HealthReport),
+    Reported(Box<HealthReport>),
     /// The member responded, but runs a version without health reports.
     OlderVersion,
     /// The member did not respond, for this reason.
@@ -54,10 +55,10 @@ impl NodeInner {
 
     async fn health_of(&self, member: NodeId, deadline: Instant) -> MemberHealth {
         if member == self.id {
-            return MemberHealth::Reported(self.health_report().await);
+            return MemberHealth::Reported(self.health_report().await.into());
         }
         match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
-            Ok(PeerResponse::Health(report)) => MemberHealth::Reported(*report),
+            Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
             // This is how every version responds to a query that it does not know.
             Ok(PeerResponse::Failed(PeerFailure::Unknown)) => MemberHealth::OlderVersion,
             _ => MemberHealth::Unreachable(
@@ -109,6 +110,9 @@ impl NodeInner {
             fsync_micros: self.wal.stats().last_sync_micros(),
             certificate_expires,
             rejections: Some(self.host.rejections(wall_clock())),
+            wrong_clocks: Some(
+                self.clocks().clone().into_iter().filter(|(_, ahead)| is_off(*ahead)).collect(),
+            ),
         }
     }
 

@@ -240,6 +240,7 @@ impl NodeInner {
             return PeerResponse::Failed(PeerFailure::NotLeader);
         }
         match query {
+            PeerQuery::LogTime => PeerResponse::WallClock(self.shared.clock.stamp()),
             PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_) => match self.barrier.join().await {
                 Some(Ok(index)) => PeerResponse::ReadIndex(index),
                 Some(Err(cause)) => PeerResponse::Failed(PeerFailure::from(&cause)),

@@ -15,13 +15,9 @@ const MIN_SUSPEND_MILLIS: i64 = 1000;
 
 /// The clock from which a leader takes the timestamps of log entries.
 ///
-/// Log time advances at the rate of monotonic time, starting from the newest entry that the node has seen. The wall
-/// clocks only supply a target, which is the time that a majority of them has reached. A new leader jumps to that
-/// target, because the whole cluster may have been down for days. After that, log time runs at most 10% fast to catch
-/// up with the target, whatever the wall clocks show, and it never goes back.
-///
-/// So neither a clock jump nor a leader whose clock is hours off makes delays, visibility timeouts or retention end
-/// early or late.
+/// Log time advances at the rate of monotonic time, starting from the newest entry that the node has seen, and never
+/// goes back. The wall clocks only supply a target, which `leader/clocks.rs` chooses. A new leader can jump to that
+/// target, because the whole cluster may have been down for days. After that, log time runs at most 10% fast to catch up.
 pub struct LogClock {
     started: Instant,
     /// Log time minus the time since `started`, in milliseconds.
@@ -33,6 +29,8 @@ pub struct LogClock {
     /// The clock has not been adjusted since this node became the leader.
     is_new_leader: AtomicBool,
     last_adjusted: AtomicI64,
+    /// This process has been the leader or has learned the time from one, so no downtime is missing from the clock.
+    is_set: AtomicBool,
 }
 
 impl LogClock {
@@ -46,12 +44,25 @@ impl LogClock {
             uptime_at_start: uptime(),
             is_new_leader: AtomicBool::new(true),
             last_adjusted: AtomicI64::new(0),
+            is_set: AtomicBool::new(false),
         }
     }
 
     /// Advances the clock to at least the timestamp of an applied entry.
     pub fn observe(&self, stamp: Timestamp) {
         self.observe_at(stamp, self.elapsed());
+    }
+
+    /// Advances the clock to at least the current time of a leader.
+    pub fn set(&self, now: Timestamp) {
+        self.observe(now);
+        self.is_set.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the clock has been set or adjusted since this process started.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Relaxed)
     }
 
     fn observe_at(&self, stamp: Timestamp, elapsed: i64) {
@@ -78,6 +89,7 @@ impl LogClock {
     /// may call this at a time.
     pub fn adjust(&self, ahead: i64) {
         self.adjust_at(ahead, self.elapsed());
+        self.is_set.store(true, Ordering::Relaxed);
     }
 
     fn adjust_at(&self, ahead: i64, elapsed: i64) {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use coracle_store::{Revision, Store};
+use coracle_store::{Calendar, Revision, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -55,6 +55,8 @@ pub struct NodeShared {
     pub hub: Arc<WatchHub>,
     /// The source of the timestamps of new log entries.
     pub clock: LogClock,
+    /// A copy of the applied calendar, which can be read while the state is locked.
+    pub calendar: watch::Sender<Calendar>,
     hashes: Mutex<VecDeque<RevisionHash>>,
     /// When the newest batch of entries began to be applied.
     applying: Mutex<Instant>,
@@ -88,6 +90,7 @@ impl NodeShared {
         let (revision, now) = (applied.store.revision().0, applied.store.now());
         Self {
             is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
+            calendar: watch::Sender::new(applied.store.view().calendar().clone()),
             applied: RwLock::new(applied),
             archive,
             read_costs: ReadCosts::default(),

@@ -180,6 +180,10 @@ impl StateMachine {
     fn wake_waiters(&self, changes: Option<&AppliedChanges>) {
         let (index, revision) = {
             let applied = self.shared.read();
+            let calendar = applied.store.view().calendar();
+            if *self.shared.calendar.borrow() != *calendar {
+                self.shared.calendar.send_replace(calendar.clone());
+            }
             (applied.position.map_or(0, |id| id.index), applied.store.revision())
         };
         match changes {

@@ -193,6 +193,7 @@ impl Authorizer<'_> {
             | Action::Advance
             | Action::RaiseLevel(_)
             | Action::SetIncarnation(_)
+            | Action::CorrectClocks(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
             | Action::WithComment(..)

@@ -4,6 +4,7 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::auth::WriteDebts;
+use crate::calendar::Calendar;
 use crate::command::Settings;
 use crate::ids::{Incarnation, Revision, Timestamp};
 use crate::mvcc::hash;
@@ -63,6 +64,8 @@ pub(crate) struct HeadRow {
     pub compacted_by_client: Option<Revision>,
     #[n(18)]
     pub reserve_used: Option<u64>,
+    #[n(19)]
+    pub calendar: Option<Calendar>,
 }
 
 impl HeadRow {
@@ -93,6 +96,7 @@ impl State {
             write_debts: self.write_rates.unpaid(self.now),
             compacted_by_client: self.compacted_by_client,
             reserve_used: Some(self.reserve_used).filter(|used| *used > 0),
+            calendar: Some(self.calendar.clone()).filter(Calendar::is_corrected),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

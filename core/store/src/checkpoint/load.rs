@@ -146,6 +146,7 @@ impl Loader {
         let mut state = State {
             revision: head.revision,
             now: head.now,
+            calendar: head.calendar.clone().unwrap_or_default(),
             epoch: head.epoch,
             restores: head.restores.unwrap_or_default(),
             incarnation: head.incarnation,

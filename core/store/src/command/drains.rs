@@ -24,6 +24,7 @@ impl Action {
             | Self::Expire(_)
             | Self::Compact(_)
             | Self::Advance
+            | Self::CorrectClocks(_)
             | Self::Cleanup(_)
             | Self::Auth(_) => true,
             Self::MarkSuspect(..)

@@ -125,6 +125,10 @@ flaws! {
     ShrinkingWriteRejected,
     /// A request that loses its private session during a wait gets a permanent error.
     UnnamedSessionEndsCaller,
+    /// Calendar time does not follow clocks that are set back.
+    ClocksOnlyGoForward,
+    /// A due time fires again after the clocks were set back.
+    FiredTimesForgotten,
 }
 
 impl InjectedBug {

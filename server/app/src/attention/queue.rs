@@ -2,6 +2,7 @@
 
 use coracle_api::AttentionItem;
 use coracle_recipes::queue::{self, DEAD_LETTER_SUFFIX, Overflow, Statistics, Throttle};
+use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{Timestamp, View};
 
 use super::{Assessment, Cutoff, Kind, Rules, Subject, quantity};
@@ -22,12 +23,7 @@ pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str, filter: Option<&
     let waiting = queue.waiting_messages(hung.is_none());
     let problems = [
         queue.full(),
-        rules.fills_quota(
-            queue.subject,
-            2 * queue.length(),
-            queue.statistics.bytes,
-            "Consume or purge it, and set its max_length",
-        ),
+        queue.fills_quota(),
         hung,
         waiting,
         queue.dropped_messages(),
@@ -54,6 +50,13 @@ impl Queue<'_> {
         let text =
             format!("is full, and rejects new messages. {remedy}, or raise its max_length of {max_length}.");
         Some(self.subject.problem(Kind::Full, None, &text))
+    }
+
+    fn fills_quota(&self) -> Option<AttentionItem> {
+        // A message has two keys, each with the queue's name and about 24 bytes of its ID and attributes.
+        let overhead = 2 * (KEY_OVERHEAD + self.subject.name.len() + 24) as u64;
+        let bytes = self.statistics.bytes + self.length() * overhead;
+        self.rules.fills_quota(self.subject, bytes, "Consume or purge it, and set its max_length")
     }
 
     fn hung_delivery(&self) -> Option<AttentionItem> {

@@ -25,7 +25,7 @@ pub(crate) async fn assess(
     let subject = Subject::new(topic::NAME, name);
     let fills_quota = |view: View<'_>| {
         let log = topic::read(view, name)?.log?;
-        rules.fills_quota(subject, log.count, log.bytes, "Lower its retention limits")
+        rules.fills_quota(subject, log.bytes, "Lower its retention limits")
     };
     let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
     let (mut subscriptions, mut dead) = (Vec::<PendingLag>::new(), None);

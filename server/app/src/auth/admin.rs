@@ -13,6 +13,7 @@ use coracle_store::{Action, FeatureLevel, Millis, Principal, Rejection, Revision
 use tokio::time::Instant;
 
 use super::{AuthContext, ClientIdentity, authenticate, denial_error};
+use crate::calendar::local_log_time;
 use crate::error::rejection::too_large;
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -149,7 +150,7 @@ pub fn all<T: AuthRecord>(view: View<'_>, kind: AuthKeyKind, prefix: &str) -> Ve
 #[must_use]
 pub fn logins(app: &App, user: &str) -> Vec<AccessToken> {
     let all = read_policy(app, |view, _| all::<AccessToken>(view, AuthKeyKind::Login, &format!("{user}\0")));
-    all.into_iter().map(|(_, login)| login).filter(|it| it.expires > Some(runtime::wall_clock())).collect()
+    all.into_iter().map(|(_, login)| login).filter(|it| it.expires > Some(local_log_time())).collect()
 }
 
 /// The principals that have a role.
@@ -180,12 +181,12 @@ pub fn missing_permissions(
         }
         AuthKeyKind::User => find::<User>(app, name).map(|_| Principal::user(name))?,
         _ => match find::<AccessToken>(app, name)?.0 {
-            AccessToken { expires: Some(end), .. } if end <= runtime::wall_clock() => return Ok(None),
+            AccessToken { expires: Some(end), .. } if end <= local_log_time() => return Ok(None),
             token => token.user.as_deref().map_or_else(|| Principal::token(name), Principal::user),
         },
     };
     Ok(read_policy(app, |_, policy| {
-        policy.configured_rights(&who, runtime::wall_clock()).map(|it| it.missing(rule))
+        policy.configured_rights(&who, local_log_time()).map(|it| it.missing(rule))
     }))
 }
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::dry_run::DryRunRequest;
 use super::role_limits::UsageGuard;
 use super::{ReadFilter, denial_error, unauthenticated_error};
+use crate::calendar::local_log_time;
 use crate::error::rejection::{rejection_to_error, session_not_found};
 use crate::{ApiError, App, Caller};
 
@@ -109,7 +110,7 @@ impl CachedPermissions {
 
     fn is_current(&self, store: &Store) -> bool {
         self.edition == *store.policy().version()
-            && self.expires.is_none_or(|end| runtime::wall_clock().max(store.now()) < end)
+            && self.expires.is_none_or(|end| local_log_time().max(store.now()) < end)
     }
 }
 
@@ -160,7 +161,7 @@ impl AuthContext {
     #[must_use]
     pub fn expires_soon(&self) -> Option<Timestamp> {
         let granted = self.authenticated.as_ref()?.grants();
-        granted.cached.warn_from.filter(|from| *from <= runtime::wall_clock()).and(granted.cached.expires)
+        granted.cached.warn_from.filter(|from| *from <= local_log_time()).and(granted.cached.expires)
     }
 
     pub(super) fn used_permissions(&self) -> Vec<AuthRequirement> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{PoisonError, RwLock};
 
+use coracle_api::Instant;
 use coracle_raft::runtime;
-use coracle_store::Timestamp;
 use coracle_store::auth::{AccessToken, Digest, Policy};
 
 use crate::App;
@@ -41,9 +41,13 @@ impl LastUse {
 impl App {
     /// When this node last accepted either secret of the token, to the second.
     #[must_use]
-    pub fn last_use(&self, token: &AccessToken) -> Option<Timestamp> {
+    pub fn last_use(&self, token: &AccessToken) -> Option<Instant> {
         let table = self.auth.last_use.0.read().unwrap_or_else(PoisonError::into_inner);
         let digests = token.previous.iter().map(|(digest, _)| digest).chain([&token.digest]);
-        digests.filter_map(|it| table.seconds.get(it)).map(|it| Timestamp(it.load(Relaxed) * 1000)).max()
+        digests
+            .filter_map(|it| table.seconds.get(it))
+            .map(|it| it.load(Relaxed) * 1000)
+            .max()
+            .map(Instant::from_unix_ms)
     }
 }

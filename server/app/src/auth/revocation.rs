@@ -11,6 +11,7 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::time::Sleep;
 
 use super::{AuthContext, UsageKind};
+use crate::calendar::local_log_time;
 use crate::{ApiError, App};
 
 /// The wall clock can be adjusted, so token expiry is checked at least this often.
@@ -44,7 +45,7 @@ impl RevocationWatcher {
         if self.auth.authenticated.is_some() {
             let _ = self.auth.recheck(&self.app);
         }
-        let left = self.auth.expires().map(|end| end.since(runtime::wall_clock()).0);
+        let left = self.auth.expires().map(|end| end.since(local_log_time()).0);
         // The dry run records a request for as long as it stays open.
         let left =
             left.or_else(|| self.app.node.read(|store| store.policy().is_dry_run()).then_some(u64::MAX));

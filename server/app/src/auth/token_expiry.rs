@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::admin;
 use crate::App;
+use crate::calendar::{instant, local_log_time};
 
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 const REPEAT_AFTER: Duration = Duration::from_hours(24);
@@ -27,7 +28,7 @@ impl TokenExpiries {
     #[must_use]
     pub fn of(app: &App) -> Self {
         Self::at(
-            runtime::wall_clock(),
+            local_log_time(),
             admin::read_policy(app, |view, _| admin::all(view, AuthKeyKind::Token, "")),
         )
     }
@@ -61,7 +62,7 @@ pub async fn warn_periodically(app: App) {
             let names: Vec<_> = expiring.iter().take(NAMES).map(|(_, name)| name).collect();
             tracing::warn!(
                 count = expiring.len(),
-                earliest = %coracle_api::Instant::from_unix_ms(first.0),
+                earliest = %instant(first),
                 ?names,
                 "access tokens expire within a week; rotate them, or revoke those that are no longer used"
             );

@@ -7,6 +7,7 @@ use coracle_recipes::{self as recipes, ClaimTerms, lock::Mode};
 use coracle_store::{Revision, SessionId, Timestamp};
 
 use crate::ApiError;
+use crate::calendar::instant;
 
 /// A holder or an earlier waiter that blocks a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,8 +73,8 @@ impl ClaimConflict {
         if let Some(position) = position {
             error = error.with("position", position);
         }
-        if let Some(Timestamp(at)) = closed_until {
-            error = error.with("closed_until", Instant::from_unix_ms(at));
+        if let Some(at) = closed_until {
+            error = error.with("closed_until", instant(at));
         }
         error
     }

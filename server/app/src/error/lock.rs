@@ -5,6 +5,7 @@ use coracle_recipes::lock::{self, ClosureRule, Hold, LockClosure, Mode, Rejectio
 use coracle_store::Timestamp;
 
 use super::claim::{Blocker, ClaimConflict, blocker_name, stale_token, wait_queue_full};
+use crate::calendar::instant;
 use crate::{ApiError, DeadlockEdge};
 
 /// Converts a lock rejection into an API error.
@@ -82,7 +83,7 @@ pub fn closed_error(
             ClosureRule::LockDelay => format!("lock_delay after the session of {who} expired"),
         }
     });
-    let (until, waiting) = (Instant::from_unix_ms(until.0), conflict.waiting);
+    let (until, waiting) = (instant(until), conflict.waiting);
     let advice = "wait, or reopen it with `coracle lock break` or a DELETE request for the lock";
     let detail = format!("{what} is closed by {why}: {advice} closed_until={until} waiting={waiting}");
     conflict.into_error_with(Code::LockHeld, detail)

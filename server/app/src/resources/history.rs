@@ -13,6 +13,7 @@ use coracle_store::{
 
 use self::attribution::Attribution;
 use crate::auth::ReadFilter;
+use crate::calendar::instant;
 use crate::stream::watch::ResourceFilter;
 use crate::{ApiError, App};
 
@@ -106,10 +107,10 @@ async fn revision_until(app: &App, until: Timestamp) -> Result<Revision, ApiErro
     if revision > oldest || oldest == Revision(0) {
         return Ok(revision);
     }
-    let since = app.node.oldest_time().map(|it| format!(" since={}", Instant::from_unix_ms(it.0)));
+    let since = app.node.oldest_time().map(|it| format!(" since={}", instant(it)));
     let detail = format!(
         "the events up to that time are no longer retained until={}{} compact_revision={oldest}",
-        Instant::from_unix_ms(until.0),
+        instant(until),
         since.unwrap_or_default()
     );
     Err(ApiError::new(Code::Compacted, detail).with("compact_revision", oldest))

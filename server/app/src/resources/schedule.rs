@@ -3,6 +3,7 @@
 mod cron;
 mod firing;
 mod plan;
+mod rewind;
 mod timetable;
 
 use coracle_api::{CodeV2 as Code, Instant, Span};
@@ -157,13 +158,13 @@ async fn require_level(app: &App, caller: &Caller) -> Result<(), ApiError> {
     app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await
 }
 
-/// Returns the cluster's log time, and brings this node's state up to date. That takes a log entry, because a follower
+/// Returns the cluster's calendar time, and brings this node's state up to date. That takes a log entry, because a follower
 /// that has restarted in an idle cluster knows only the time of the last one.
 async fn current_time(app: &App, caller: &Caller) -> Result<Timestamp, ApiError> {
     require_level(app, caller).await?;
     AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     app.read_barrier(caller.deadline).await?;
-    Ok(app.node.log_time())
+    Ok(app.node.calendar_time())
 }
 
 fn read(app: &App, name: &str) -> Result<Schedule, ApiError> {

@@ -42,7 +42,9 @@ fn member_json(to: &EtcdCaller, member: MemberStatus) -> Value {
 pub fn self_stats(app: &App, with_counts: bool) -> Value {
     let (figures, leader) = (health::figures(app), app.leader());
     let began = |ago: Duration| {
-        Instant::from_unix_ms(figures.now.0.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)))
+        Instant::from_unix_ms(
+            app.node.calendar_time().0.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
+        )
     };
     let sum = |count: fn(&PeerTraffic) -> u64| {
         replication_traffic(&figures).filter(|_| with_counts).map(|(_, it)| count(it)).sum::<u64>()

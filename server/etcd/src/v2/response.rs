@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use coracle_api::Instant;
 use coracle_app::App;
+use coracle_app::calendar::instant;
 use coracle_app::request::body_budget::Packer;
 use coracle_recipes::etcd_v2::{Event, Node, Path, Tree};
 use coracle_store::Timestamp;
@@ -77,7 +78,7 @@ impl<'a> V2NodeJson<'a> {
             key: path.as_str(),
             value: node.value.as_deref().map(text),
             dir: node.value.is_none(),
-            expiration: node.expires.map(|at| Instant::from_unix_ms(at.0)),
+            expiration: node.expires.map(instant),
             ttl: node.expires.map_or(0, |at| at.since(now()).0.div_ceil(1_000)),
             nodes: Vec::new(),
             modified_index: node.modified,

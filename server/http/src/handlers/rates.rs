@@ -3,8 +3,8 @@
 use coracle_api::{self as api, Instant, Span};
 use coracle_app::AppReply;
 use coracle_app::auth::UsageKind;
+use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::resources::rate::{self as app, RATES, RateSnapshot};
-use coracle_raft::runtime::wall_clock;
 use coracle_recipes::rate::{MAX_PERIOD, MAX_TOKENS, Rate, Take, Taken};
 use coracle_store::Millis;
 use http::StatusCode;
@@ -81,7 +81,7 @@ fn taken(done: &AppReply<Taken>) -> Response {
 fn rate_limit(name: &str, RateSnapshot { rate, bucket, now }: RateSnapshot) -> api::RateLimit {
     let mut body = api::RateLimit::new(name.to_owned(), wire_rate(rate), rate.burst);
     // The state's time stands still between log entries, but the bucket refills.
-    body.remaining = bucket.remaining(rate, now.max(wall_clock()));
-    body.full_at = Instant::from_unix_ms(bucket.full_at(rate, now).0);
+    body.remaining = bucket.remaining(rate, now.max(local_log_time()));
+    body.full_at = instant(bucket.full_at(rate, now));
     body
 }

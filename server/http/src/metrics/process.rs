@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use coracle_app::App;
 use coracle_app::auth::exposure;
+use coracle_app::calendar::instant;
 use coracle_app::cluster::health;
 use coracle_host::{logging, memory};
 use coracle_raft::node::{NodeMetrics, NodeStatus};
@@ -113,7 +114,7 @@ pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         dry_run,
     )?;
     let tokens = coracle_app::auth::token_expiry::TokenExpiries::of(app);
-    let earliest = tokens.earliest.map(|(end, _)| end.0 / 1000);
+    let earliest = tokens.earliest.map(|(end, _)| instant(end).unix_ms() / 1000);
     page.optional_gauge("token_expiry_timestamp_seconds", "When the next access token expires", earliest)?;
     page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len())?;
     page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped())

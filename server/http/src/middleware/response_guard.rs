@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coracle_app::ApiError;
 use coracle_app::auth::pipeline::{AuditDetail, GuardedRequest, ResponseGuard};
 use coracle_app::auth::{AuthContext, UsageKind};
+use coracle_app::calendar::instant;
 use coracle_store::Revision;
 use futures::StreamExt;
 use http::{HeaderValue, header};
@@ -78,7 +79,7 @@ fn interrupted(route: &MethodRoute, error: ApiError) -> HttpError {
 
 /// Adds the token expiry header, and writes an audit log entry if the response calls for one.
 pub fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) -> Response {
-    let expires = guard.request.auth.expires_soon().map(|end| coracle_api::Instant::from_unix_ms(end.0));
+    let expires = guard.request.auth.expires_soon().map(instant);
     if let Some(value) = expires.and_then(|end| end.to_string().try_into().ok()) {
         response.headers_mut().insert(coracle_api::auth::TOKEN_EXPIRES, value);
     }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use coracle_api::{Instant, Problem, escape_line_separators};
+use coracle_app::calendar::instant;
 use coracle_app::request::body_budget::{TooSlow, pack};
 use coracle_store::{Change, Event, Revision, Timestamp};
 use futures::{Stream, StreamExt};
@@ -178,7 +179,7 @@ impl FrameBuffer {
 }
 
 pub fn time(out: &mut Vec<u8>, time: Timestamp) {
-    json::to_json(out, &Instant::from_unix_ms(time.0));
+    json::to_json(out, &instant(time));
 }
 
 /// Builds a streaming response.

@@ -2,6 +2,7 @@
 
 use coracle_api as api;
 use coracle_app::DeadlockEdge;
+use coracle_app::calendar::instant;
 use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
@@ -91,7 +92,7 @@ pub fn blocker(by: &Blocker) -> api::Blocker {
         session: session(by.session),
         owner: optional(&by.owner),
         token: by.token.map(|token| token.0),
-        since: api::Instant::from_unix_ms(by.since.0),
+        since: instant(by.since),
         valid_for: by.valid_for.map(Into::into),
         mode: by.mode.map(mode),
         permits: by.permits,

@@ -44,6 +44,8 @@ pub struct SnapshotHeadRow {
     /// The incarnation, and the revision at which it was set. `None` in a snapshot taken below level 7.
     #[n(12)]
     pub incarnation: Option<(Incarnation, Revision)>,
+    #[n(19)]
+    pub calendar: Option<coracle_store::Calendar>,
 }
 
 /// A number of records, and their size in bytes before compression.

@@ -87,6 +87,12 @@ impl Survey {
             attention.extend(
                 member.report.and_then(|report| attention::disk(&member.summary, report, quota_bytes)),
             );
+            let clock = members
+                .iter()
+                .filter_map(|it| it.report?.wrong_clocks.as_ref())
+                .flatten()
+                .find(|(id, _)| *id == member.id);
+            attention.extend(clock.map(|(_, ahead)| attention::clock(&member.summary.name, *ahead)));
             attention.extend(attention::certificate(&member.summary, time));
         }
         let reports = members.iter().filter_map(|it| Some((it.summary.name.as_str(), it.report?)));
@@ -120,7 +126,7 @@ fn assess<'a>(member: &MemberStatus, health: Option<&'a MemberHealth>, lag: Opti
             (MemberState::Up, Some("runs an older version that does not report its health".to_owned()))
         }
         Some(MemberHealth::Reported(reported)) => {
-            report = Some(reported);
+            report = Some(&**reported);
             summary.version = Some(reported.version.clone());
             summary.disk_free_bytes = reported.disk_free_bytes;
             summary.disk_total_bytes = reported.disk_total_bytes;

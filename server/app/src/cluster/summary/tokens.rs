@@ -7,11 +7,12 @@ use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use coracle_store::auth::{PolicyVersion, Privilege};
 
-use super::{api_time, named};
+use super::named;
 use crate::App;
 use crate::attention::quantity;
 use crate::auth::ReadFilter;
 use crate::auth::token_expiry::TokenExpiries;
+use crate::calendar::{instant, local_log_time};
 
 /// The number of tokens that get an attention item of their own.
 const NAMED: usize = 5;
@@ -35,12 +36,12 @@ impl SharedExpiries {
         }
         let expiries = self.current(app);
         summary.token_expiry =
-            expiries.earliest.as_ref().map(|(end, name)| TokenExpiry::new(name.clone(), api_time(*end)));
+            expiries.earliest.as_ref().map(|(end, name)| TokenExpiry::new(name.clone(), instant(*end)));
         let warning = |message| AttentionItem::new("token", Severity::Warning, message);
         for (end, name) in expiries.soon.iter().take(NAMED) {
             let message = format!(
                 "The access token `{name}` expires at {}. Rotate it, or revoke it if it is no longer used.",
-                api_time(*end)
+                instant(*end)
             );
             summary.attention.push(named(warning(message), name));
         }
@@ -52,7 +53,7 @@ impl SharedExpiries {
     }
 
     fn current(&self, app: &App) -> Arc<TokenExpiries> {
-        let (policy, now) = (app.node.read(|store| store.policy().version().clone()), runtime::wall_clock());
+        let (policy, now) = (app.node.read(|store| store.policy().version().clone()), local_log_time());
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(scan) = last.as_ref().filter(|scan| scan.policy == policy && now < scan.valid_until) {
             return scan.expiries.clone();

@@ -57,7 +57,7 @@ impl ObjectCounts {
     pub async fn schedules(&self, app: &App, now: Timestamp) -> Option<FinishedCount<ScheduleTotals>> {
         let add = |sum: &mut ScheduleTotals, view: View<'_>, name: &str| {
             if let Some(schedule) = schedule::read(view, name) {
-                sum.add(name, &schedule, now);
+                sum.add(name, &schedule, view.calendar().time_at(now));
             }
         };
         self.schedules.lock().await.advance(app, schedule::names, add).await

@@ -10,29 +10,33 @@ use coracle_store::{Principal, Timestamp};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan;
+use super::{plan, rewind};
 use crate::{ApiError, App, Caller};
 
 /// The number of schedules whose steps are proposed together.
-const BATCH: usize = 256;
+pub(super) const BATCH: usize = 256;
 /// The pause on a follower, and after steps that achieved nothing.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The longest sleep while there are schedules, because log time can run faster than this node's clock.
+/// The longest sleep while there are schedules, because the clocks can be set forward.
 const MAX_SLEEP: Duration = Duration::from_millis(500);
 
 /// Runs until it is dropped.
 pub async fn fire_due_schedules(app: App) {
+    futures::join!(fire(&app), rewind::run(&app));
+}
+
+async fn fire(app: &App) {
     let mut index = app.node.watch(schedule::due_selection());
     loop {
         let first = app.node.read(|store| schedule::due(store.view()).next().map(|(at, _)| at));
-        let now = app.node.log_time();
+        let now = app.node.calendar_time();
         match first {
             None => drop(index.changed().await),
             Some(_) if app.leader() != Some(app.id()) => sleep(PAUSE).await,
             Some(at) if at > now => {
                 let _ = timeout(Duration::from_millis(at.since(now).0).min(MAX_SLEEP), index.changed()).await;
             }
-            Some(_) if fire_batch(&app, now).await => {}
+            Some(_) if fire_batch(app, now).await => {}
             Some(_) => sleep(PAUSE).await,
         }
     }
@@ -60,7 +64,7 @@ async fn fire_batch(app: &App, now: Timestamp) -> bool {
 
 /// Proposes a step, and postpones its time if the target rejects the message. `blocked` is the reason of the last time.
 async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
-    let postponement = match propose(app, step.clone()).await {
+    let postponement = match propose(app, Operation::Step(step.clone())).await {
         Ok(is_applied) => {
             if let (true, Action::Miss { count, .. }) = (is_applied, &step.action) {
                 tracing::warn!(schedule = &*step.name, count, "a schedule has missed due times");
@@ -79,10 +83,12 @@ async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
             "a schedule cannot fire, and will try again"
         );
     }
-    propose(app, Step { action: Action::Postpone(postponement.into()), ..step }).await.unwrap_or(false)
+    let step = Step { action: Action::Postpone(postponement.into()), ..step };
+    propose(app, Operation::Step(step)).await.unwrap_or(false)
 }
 
-async fn propose(app: &App, step: Step) -> Result<bool, ApiError> {
+/// Returns whether the operation was applied.
+pub(super) async fn propose(app: &App, operation: Operation) -> Result<bool, ApiError> {
     let caller = Caller::new(Principal::cluster(), Instant::now(), app.deadline());
-    Ok(app.run_recipe(caller, Operation::Step(step)).await?.outcome != Outcome::Stale)
+    Ok(app.run_recipe(caller, operation).await?.outcome != Outcome::Stale)
 }

@@ -20,7 +20,7 @@ pub(super) fn next_action(
         // Another node accepted a zone that this node's time zone data lacks.
         Err(reason) => return Action::Postpone(reason.into()),
     };
-    let after = |time: Timestamp| timetable.after(time.max(state.timing_starts));
+    let after = |time: Timestamp| timetable.unfired_after(time.max(state.timing_starts), state);
     let upcoming = |time| after(time).take(UPCOMING).collect();
     let is_late = |time: &Timestamp| now.since(definition.fires_at(name, *time)) > definition.grace;
     let late: Vec<_> =

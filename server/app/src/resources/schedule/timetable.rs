@@ -1,6 +1,6 @@
 //! Computes the due times of a timing.
 
-use coracle_recipes::schedule::{Timing, UPCOMING};
+use coracle_recipes::schedule::{State, Timing, UPCOMING};
 use coracle_store::{Millis, Timestamp};
 use croner::Cron;
 use jiff::tz::TimeZone;
@@ -37,6 +37,19 @@ impl Timetable {
         std::iter::from_fn(move || {
             time = self.next(time).filter(|next| *next > time)?;
             Some(time)
+        })
+    }
+
+    /// Like [`Self::after`], without the times that fired before the clocks were set back.
+    pub fn unfired_after(&self, mut time: Timestamp, state: &State) -> impl Iterator<Item = Timestamp> {
+        std::iter::from_fn(move || {
+            loop {
+                time = self.after(time).next()?;
+                match state.fired_until(time) {
+                    Some(end) => time = end,
+                    None => return Some(time),
+                }
+            }
         })
     }
 

@@ -2,11 +2,12 @@
 
 use coracle_api::{CodeV2 as Code, Page, Problem, auth as api};
 use coracle_app::auth::{admin, rules};
+use coracle_app::calendar::instant;
 use coracle_store::auth::{AccessToken, AuthKeyKind, User};
 use http::StatusCode;
 
 use super::prepare_read;
-use super::resources::{self, instant};
+use super::resources;
 use crate::request::call::HttpCall;
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::respond;
@@ -48,7 +49,7 @@ pub async fn logins(mut call: HttpCall) -> HandlerResult {
     admin::find::<User>(&call.state, &user)?;
     let info = |login: &AccessToken| {
         let mut info = api::LoginInfo::new(instant(login.created_at), instant(login.expires?));
-        info.last_used = call.state.last_use(login).map(instant);
+        info.last_used = call.state.last_use(login);
         Some(info)
     };
     let items = admin::logins(&call.state, &user).iter().filter_map(info).collect();

@@ -5,6 +5,7 @@ use coracle_api::{Deleted, Instant};
 use coracle_app::ApiError;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::rules;
+use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::request::objects::ObjectLister;
 use coracle_raft::runtime;
 use coracle_store::auth::{AccessToken, AuthChange, Role, RoleLimits, User};
@@ -63,20 +64,16 @@ impl AuthResourceJson for AccessToken {
 
     fn into_json(self, call: &HttpCall, name: &str, revision: Revision) -> api::TokenV2 {
         let mut token = api::TokenV2::new(name.to_owned(), instant(self.created_at));
-        token.last_used = call.state.last_use(&self).map(instant);
+        token.last_used = call.state.last_use(&self);
         token.roles = self.roles.into_iter().map(Into::into).collect();
         token.user = self.user.map(Into::into);
         token.expires = self.expires.map(instant);
         token.revision = revision.0;
         token.self_issued = self.issuer.is_some();
         token.previous_expires =
-            self.previous.map(|(_, end)| end).filter(|end| runtime::wall_clock() < *end).map(instant);
+            self.previous.map(|(_, end)| end).filter(|end| local_log_time() < *end).map(instant);
         token
     }
-}
-
-pub fn instant(time: Timestamp) -> Instant {
-    Instant::from_unix_ms(time.0)
 }
 
 pub fn name(call: &HttpCall) -> HandlerResult<Box<str>> {

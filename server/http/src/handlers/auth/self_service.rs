@@ -4,6 +4,7 @@
 use coracle_api::auth as api;
 use coracle_api::{Deleted, Page};
 use coracle_app::auth::{RequestCredentials, admin, denial_index, rules, self_service};
+use coracle_app::calendar::instant;
 use coracle_store::ResourceType;
 use coracle_store::auth::{AccessToken, NameSet, User, Verb};
 use http::StatusCode;
@@ -37,7 +38,7 @@ pub async fn me(mut call: HttpCall) -> HandlerResult {
     me.admin =
         allow.iter().any(|rule| rule.verbs.has(Verb::Admin) && rule.names == NameSet::all(ResourceType::ANY));
     me.token_name = self_service::token_of(&call.state, &call.auth).map(|(name, _)| name);
-    me.expires = call.auth.expires().map(resources::instant);
+    me.expires = call.auth.expires().map(instant);
     Ok(respond::json(StatusCode::OK, revision, &me))
 }
 

@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, BarrierKind, HoldFrame, Span};
 use coracle_app::App;
+use coracle_app::calendar::instant;
 use coracle_app::claim::WaitPosition;
 use coracle_app::resources::barrier::{
     BarrierClaim, BarrierEntered, BarrierSnapshot, BarrierWaiter, missing,
@@ -34,7 +35,7 @@ pub fn barrier(name: &str, snapshot: BarrierSnapshot) -> api::Barrier {
         waiting: it.waiting,
         inside: it.inside,
         leaving: it.leaving,
-        breaks: it.due.map(|due| api::Instant::from_unix_ms(due.0)),
+        breaks: it.due.map(instant),
         present: present.into_iter().map(party).collect(),
         missing,
         ttl: ttl.map(wire::span),
@@ -45,7 +46,7 @@ fn party(party: Party) -> api::Party {
     api::Party {
         id: party.id,
         session: party.session.map(wire::session),
-        since: api::Instant::from_unix_ms(party.since.0),
+        since: instant(party.since),
         inside: party.inside.is_some(),
     }
 }

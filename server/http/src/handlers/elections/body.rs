@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::election::ElectionClaim;
 use coracle_recipes::election::{Candidacy, CandidatePosition, ElectionDetails, Leader};
 use coracle_store::Revision;
@@ -19,7 +20,7 @@ fn leader(leader: &Leader) -> api::Leader {
         session: wire::session(leader.session),
         owner: wire::optional(&leader.owner),
         token: leader.token.0,
-        since: api::Instant::from_unix_ms(leader.since.0),
+        since: instant(leader.since),
         priority: *priority,
         ordinal: leader.ordinal,
         valid_for: None,
@@ -32,7 +33,7 @@ fn candidate(place: &CandidatePosition) -> api::Candidate {
         session: wire::session(place.session),
         owner: wire::optional(&place.owner),
         priority: place.terms.priority,
-        since: api::Instant::from_unix_ms(place.since.0),
+        since: instant(place.since),
         position: place.position,
     }
 }

@@ -1,6 +1,7 @@
 //! Handler for `/v1/history`, which lists past events.
 
 use coracle_api::Instant;
+use coracle_app::calendar::log_time;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
 use coracle_store::Timestamp;
@@ -22,8 +23,7 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     let (item, author) = (nonempty_text(&mut call, "item")?, nonempty_text(&mut call, "principal")?);
     let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
     let until = call.query.text("until")?.map(|text| Instant::parse_input(&text));
-    let until =
-        until.transpose().map_err(|cause| bad_query("until", cause))?.map(|it| Timestamp(it.unix_ms()));
+    let until = until.transpose().map_err(|cause| bad_query("until", cause))?.map(log_time);
     let until_text = until.map(|until| until.0.to_string());
     let (families, op_list) = (params.families.join(","), ops.join(","));
     let optional = [&params.name, &item, &author].map(|it| it.as_deref().unwrap_or_default());

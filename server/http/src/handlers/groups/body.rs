@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::group::{GroupJoined, GroupLeft, GroupMemberInfo, GroupSnapshot};
 use coracle_recipes::group::{self, GroupSummary};
 
@@ -22,7 +23,7 @@ pub fn member(member: GroupMemberInfo) -> api::GroupMember {
     api::GroupMember {
         id,
         session: wire::session(session),
-        since: api::Instant::from_unix_ms(since.0),
+        since: instant(since),
         progress,
         payload: api::Value::new(payload.as_bytes().to_vec(), json::content_type(&content_type)),
         slots,

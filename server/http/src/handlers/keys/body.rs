@@ -2,6 +2,7 @@
 
 use coracle_api::{Instant, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::kv::{KeyHistory, KeyListPage, KeyListRow, cursor_name};
 use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::{Key, Record, Revision};
@@ -142,7 +143,7 @@ pub fn history(key: &Key, history: &KeyHistory, before: impl FnOnce(Revision) ->
         let mut item = b"{\"revision\":".to_vec();
         json::number(&mut item, version.revision.0);
         json::field(&mut item, "time");
-        json::to_json(&mut item, &Instant::from_unix_ms(version.time.0));
+        json::to_json(&mut item, &instant(version.time));
         json::field(&mut item, "entry");
         match &version.record {
             Some(record) => json::entry(&mut item, key, record, true),

@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, Acquired, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::lock::{
     LockBroken, LockClaim, LockConfigured, LockReleased, MultiLockClaim, holder_of,
 };
@@ -22,7 +23,7 @@ fn holder(hold: &Hold) -> api::Holder {
         note: wire::optional(&hold.meta),
         token: hold.token.0,
         mode: wire::mode(hold.terms),
-        since: api::Instant::from_unix_ms(hold.since.0),
+        since: instant(hold.since),
         valid_for: None,
         count: hold.count,
         ordinal: Some(hold.ordinal),
@@ -36,7 +37,7 @@ fn waiter(place: &LockPosition) -> api::Waiter {
         owner: wire::optional(&place.owner),
         note: wire::optional(&place.note),
         mode: wire::mode(place.terms),
-        since: api::Instant::from_unix_ms(place.since.0),
+        since: instant(place.since),
         position: place.position,
     }
 }
@@ -50,7 +51,7 @@ pub fn lock(name: &str, status: LockDetails) -> api::Lock {
         waiters: waiters.iter().map(waiter).collect(),
         waiting: wire::total_if_truncated(waiting, waiters.len()),
         config: configured.as_ref().map(config),
-        closed_until: closed_until.map(|at| api::Instant::from_unix_ms(at.0)),
+        closed_until: closed_until.map(instant),
     }
 }
 

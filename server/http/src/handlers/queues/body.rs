@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use coracle_api::{self as api, Instant, Span, queue as wire};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::queue::{
     GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, Redriven, ReleasedGeneration,
 };
@@ -231,10 +232,6 @@ fn headers(headers: &[Header]) -> BTreeMap<String, String> {
 
 pub fn text(text: Option<&str>) -> Option<String> {
     text.map(str::to_owned)
-}
-
-fn instant(at: Timestamp) -> Instant {
-    Instant::from_unix_ms(at.0)
 }
 
 pub fn span(span: Millis) -> Span {

@@ -2,6 +2,7 @@
 
 use coracle_api::queue::{self as wire, QueueDedup, QueueOrder};
 use coracle_api::{Instant, Limit};
+use coracle_app::calendar::instant;
 use coracle_recipes::queue::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle, WaitingFor};
 use coracle_recipes::rate::MAX_TOKENS;
 
@@ -38,7 +39,7 @@ pub fn add_to(body: &mut wire::QueueV2, flow: Flow, throttle: Option<Throttle>) 
     body.dedup = flow.dedup_while_waiting.then_some(QueueDedup::WhileWaiting);
     body.waiting_for = throttle.map(WaitingFor::Throttle).map(waiting_for);
     if let Some(Throttle::Rate(at)) = throttle {
-        body.next_delivery = Some(Instant::from_unix_ms(at.0));
+        body.next_delivery = Some(instant(at));
     }
 }
 

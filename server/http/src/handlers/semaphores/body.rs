@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, CodeV2 as Code, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::semaphore::{SemaphoreBroken, SemaphoreClaim};
 use coracle_recipes::semaphore::{Hold, SemaphoreDetails, SemaphorePosition};
 use coracle_store::Revision;
@@ -21,7 +22,7 @@ fn holder(hold: &Hold) -> api::PermitHolder {
         note: wire::optional(&hold.meta),
         token: hold.token.0,
         permits: hold.terms.0,
-        since: api::Instant::from_unix_ms(hold.since.0),
+        since: instant(hold.since),
         valid_for: None,
     }
 }
@@ -32,7 +33,7 @@ fn waiter(place: &SemaphorePosition) -> api::PermitWaiter {
         owner: wire::optional(&place.owner),
         note: wire::optional(&place.note),
         permits: place.terms.0,
-        since: api::Instant::from_unix_ms(place.since.0),
+        since: instant(place.since),
         position: place.position,
     }
 }

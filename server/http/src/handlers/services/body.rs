@@ -1,6 +1,7 @@
 //! Serializes services, their instances and their events.
 
 use coracle_api::{self as api, Ratio};
+use coracle_app::calendar::instant;
 use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
@@ -80,7 +81,7 @@ pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::Ins
 pub fn instance(id: &str, instance: &Instance) -> api::InstanceV2 {
     let InstanceDescription { address, port, ports, scheme, version, zone, weight, tags, meta } =
         &instance.description;
-    let time = |at: Option<Timestamp>| at.map(|at| api::Instant::from_unix_ms(at.0));
+    let time = |at: Option<Timestamp>| at.map(instant);
     let text = |text: &str| text.to_owned();
     let mut body = api::InstanceV2::default();
     body.id = text(id);
@@ -102,7 +103,7 @@ pub fn instance(id: &str, instance: &Instance) -> api::InstanceV2 {
         Liveness::Ttl(_, ttl) => (api::Liveness::Ttl, Some(wire::span(ttl))),
     };
     body.session = instance.session().map(wire::session);
-    body.registered = api::Instant::from_unix_ms(instance.registered.0);
+    body.registered = instant(instance.registered);
     body.up_since = time(instance.up_since);
     body.ejected_until = time(instance.ejected);
     body.lost = time(instance.lost);
@@ -117,7 +118,7 @@ pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> a
         valid_for: *valid_for,
         generation: instance.generation.0,
         status: wire::instance_status(instance.status()),
-        leaves: instance.remove_at.map(|at| api::Instant::from_unix_ms(at.0)),
+        leaves: instance.remove_at.map(instant),
     }
 }
 

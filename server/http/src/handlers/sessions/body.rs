@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coracle_api::{self as api, HoldFrame, SessionState, Span};
+use coracle_app::calendar::instant;
 use coracle_app::error::rejection::key_text;
 use coracle_app::request::legacy_aliases::LegacyAliases;
 use coracle_app::resources::session::{
@@ -34,10 +35,10 @@ pub fn session(snapshot: SessionSnapshot) -> api::Session {
         },
         lock_delay: session.lock_delay.map(|delay| Span::from_millis_saturating(delay.0)),
         stall_after: session.stall_after.map(|after| Span::from_millis_saturating(after.0)),
-        stalled_since: session.stalled.map(|since| api::Instant::from_unix_ms(since.0)),
+        stalled_since: session.stalled.map(instant),
         meta: serde_json::from_str(&session.meta).unwrap_or_default(),
         progress: wire::progress(&session),
-        created: Some(api::Instant::from_unix_ms(session.opened.0)),
+        created: Some(instant(session.opened)),
         create_revision: create_revision.0,
         holds: holds.into_iter().map(hold).collect(),
         waits: waits.into_iter().map(wait).collect(),

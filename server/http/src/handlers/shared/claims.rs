@@ -2,6 +2,7 @@
 //! holds.
 
 use coracle_api::{self as api, Span};
+use coracle_app::calendar::instant;
 use coracle_app::claim::{Claim, ClaimResult, WaitOptions, WaitPosition};
 use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
 use coracle_app::stream::hold::HoldOptions;
@@ -42,7 +43,7 @@ pub trait ClaimResponse: Claim {
 fn waiting(wait_position: WaitPosition, valid_for: Span) -> api::Waiting {
     let WaitPosition { session, position, blockers, closed_until } = wait_position;
     let blockers = blockers.iter().map(wire::blocker).collect();
-    let closed_until = closed_until.map(|Timestamp(at)| api::Instant::from_unix_ms(at));
+    let closed_until = closed_until.map(instant);
     api::Waiting { session: wire::session(session), position, valid_for, blockers, closed_until }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coracle_api::{self as api, HoldFrame};
 use coracle_app::AdmissionSlot;
 use coracle_app::auth::{AuthContext, UsageKind};
+use coracle_app::calendar::instant;
 use coracle_app::claim::WaitPosition;
 use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
 use coracle_store::{Revision, SessionId};
@@ -134,9 +135,7 @@ fn write_frame<T>(
             ("acquired", HoldFrame::Acquired(granted))
         }
         HoldStreamFrame::Held { valid_for } => ("held", HoldFrame::Held { valid_for }),
-        HoldStreamFrame::Overdue(since) => {
-            ("overdue", HoldFrame::Overdue { since: api::Instant::from_unix_ms(since.0) })
-        }
+        HoldStreamFrame::Overdue(since) => ("overdue", HoldFrame::Overdue { since: instant(since) }),
         HoldStreamFrame::Lost { reason, detail } => ("lost", HoldFrame::Lost { reason, detail }),
         HoldStreamFrame::Bye(why) => ("bye", HoldFrame::Bye { reason: why.into() }),
     };

@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::topic::{self as app, SubscriptionReceived, TopicMessagePage};
 use coracle_recipes::topic::{
     self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
@@ -18,10 +19,6 @@ const TOPIC: HeaderName = HeaderName::from_static("coracle-topic");
 const SEQ: HeaderName = HeaderName::from_static("coracle-seq");
 const DELIVERIES: HeaderName = HeaderName::from_static("coracle-deliveries");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
-
-fn instant(Timestamp(at): Timestamp) -> api::Instant {
-    api::Instant::from_unix_ms(at)
-}
 
 pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
     let TopicDetails { log, retention, first, subscriptions } = topic;

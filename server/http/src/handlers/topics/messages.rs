@@ -1,6 +1,7 @@
 //! Handlers that read a topic's messages: a single one, or a page from a position, with an optional wait.
 
 use coracle_api::{self as api, Problem};
+use coracle_app::calendar::log_time;
 use coracle_app::resources::topic::TOPICS;
 use coracle_app::resources::topic::{self as app, TopicReadRequest, TopicStart};
 use coracle_recipes::topic;
@@ -49,7 +50,7 @@ pub fn parse_position(name: &str, text: &str, subject: &str) -> Result<TopicStar
                     "{name}: must be new, first, last, a seq, or a timestamp such as 2026-11-22T05:40:11Z"
                 )
             })?;
-            TopicStart::Time(Timestamp(time.unix_ms()))
+            TopicStart::Time(log_time(time))
         }
     })
 }

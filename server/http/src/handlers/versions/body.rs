@@ -2,6 +2,7 @@
 
 use coracle_api::{self as api, Instant, Span};
 use coracle_app::AppReply;
+use coracle_app::calendar::instant;
 use coracle_app::resources::versions::{DiffPage, VersionPage};
 use coracle_store::versions::{KeyVersion, RolledBack, VersionPolicy};
 use coracle_store::{Key, Record, Revision};
@@ -79,7 +80,7 @@ fn version(out: &mut Vec<u8>, version: &KeyVersion, with_value: bool) {
     json::number_field(out, "revision", version.revision.0);
     if let Some(time) = version.time {
         json::field(out, "time");
-        json::to_json(out, &Instant::from_unix_ms(time.0));
+        json::to_json(out, &instant(time));
     }
     let texts = [
         ("principal", version.author.as_ref().map(|author| &*author.0)),

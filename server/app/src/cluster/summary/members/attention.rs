@@ -1,7 +1,7 @@
 //! The attention items about the leader and the members. Their thresholds follow the alert rules in
 //! `deploy/monitoring/alerts.yml`.
 
-use coracle_api::{AttentionItem, MemberState, MemberSummary, Role, Severity};
+use coracle_api::{AttentionItem, MemberState, MemberSummary, Role, Severity, Span};
 use coracle_raft::node::{HealthReport, MAX_LAG_ENTRIES};
 use coracle_store::Timestamp;
 
@@ -68,6 +68,16 @@ pub(super) fn disk(member: &MemberSummary, report: &HealthReport, quota_bytes: u
     };
     let message = format!("The disk of `{name}` {state}. Free some space, or enlarge the disk.");
     Some(named(AttentionItem::new("disk", severity, message), name))
+}
+
+pub(super) fn clock(name: &str, ahead_millis: i64) -> AttentionItem {
+    let offset = Span::from_millis_saturating((ahead_millis.unsigned_abs() + 500) / 1000 * 1000);
+    let direction = if ahead_millis > 0 { "ahead of" } else { "behind" };
+    let message = format!(
+        "The clock of `{name}` is {offset} {direction} the cluster's time, by which schedules fire. Correct the wrong \
+         clocks with NTP, and finish any upgrade. The cluster follows a majority of the clocks within seconds."
+    );
+    named(AttentionItem::new("clock", Severity::Warning, message), name)
 }
 
 pub(super) fn certificate(member: &MemberSummary, now: Timestamp) -> Option<AttentionItem> {
