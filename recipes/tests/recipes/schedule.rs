@@ -1,4 +1,5 @@
 //! Tests of schedules.
 
+mod clocks;
 pub(crate) mod golden_commands;
 mod properties;

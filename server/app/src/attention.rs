@@ -11,7 +11,7 @@ mod schedule;
 mod service;
 pub(crate) mod topic;
 
-use coracle_api::{self as api, AttentionItem};
+use coracle_api::AttentionItem;
 use coracle_recipes::survey::SurveyedObject;
 use coracle_recipes::{self as recipes, election, lock, semaphore};
 use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};

@@ -1,6 +1,7 @@
 //! Tests of the recipes on real clusters, also while nodes crash.
 
 mod barriers;
+mod clocks;
 mod elections_crash;
 mod lock_streams;
 mod locks;
@@ -11,4 +12,5 @@ mod schedules;
 mod services;
 mod sessions;
 mod sessions_faults;
+mod stalled_waits;
 mod topics;

@@ -20,7 +20,7 @@ const JOB: &str = r#"echo "$CORACLE_SCHEDULE_RUN $CORACLE_MESSAGE_ID" >>started
     if rm hang 2>/dev/null; then echo "$WORKER $CORACLE_SCHEDULE_RUN" >hung; exec sleep 120; fi
     echo "$CORACLE_SCHEDULE_RUN" >>ended"#;
 
-fn unix_ms(time: &str) -> u64 {
+pub fn unix_ms(time: &str) -> u64 {
     time.parse::<Instant>().unwrap().unix_ms()
 }
 
@@ -29,7 +29,7 @@ fn assert_every_second(times: &[u64]) {
 }
 
 /// Waits until the schedule satisfies `condition`, and returns it.
-async fn shows(node: &Node, name: &str, condition: impl Fn(&Value) -> bool) -> Value {
+pub async fn shows(node: &Node, name: &str, condition: impl Fn(&Value) -> bool) -> Value {
     until(&format!("the schedule {name} changes"), TIMEOUT, || async {
         let schedule = node.http().get(&format!("/v1/schedules/{name}")).send().await?.json();
         ensure!(condition(&schedule), "{schedule}");
@@ -44,7 +44,7 @@ async fn passes(node: &Node, name: &str, time: u64) -> Value {
 }
 
 /// Returns the due times of the messages in the schedule's default queue.
-async fn sent_times(node: &Node, name: &str) -> Vec<u64> {
+pub async fn sent_times(node: &Node, name: &str) -> Vec<u64> {
     let page =
         node.http().get(&format!("/v1/queues/{name}.runs/messages?limit=1000")).expect(200).await.json();
     let time = |message: &Value| unix_ms(message["headers"]["schedule-time"].as_str().unwrap());

@@ -8,7 +8,7 @@ use std::fmt::{Debug, Display};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_api::{Effect, Retry};
+use coracle_api::{CodeV2 as Code, Effect, Retry};
 use coracle_app::wait::deferred::Deferred;
 use coracle_app::{ApiError, App, Caller};
 use coracle_store::{IdempotencyKey, Principal};
@@ -26,6 +26,8 @@ pub struct Client {
     /// The number of retries that were rejected while an earlier attempt could still arrive. An idempotency key does
     /// not record rejections, so that attempt may still take effect.
     pub stray_requests: Cell<u32>,
+    /// Set once a request succeeds after the last fault. The clients of a workload share it.
+    pub has_progressed: Rc<Cell<bool>>,
     cluster: Rc<Cluster>,
     /// Selects the node to call. It advances after a failure, and sometimes at random.
     turn: Cell<usize>,
@@ -70,6 +72,7 @@ impl Client {
         Self {
             name: name.into(),
             stray_requests: Cell::new(0),
+            has_progressed: Rc::default(),
             turn: Cell::new(rng.draw(0..60)),
             rng,
             cluster,
@@ -219,6 +222,13 @@ impl<T: Debug> Stream<'_, T> {
                 client.trace(subject, format_args!("receives {}: {}", fault.code, fault.detail));
             }
             None => client.trace(subject, "has no connection"),
+        }
+        // A cluster without any write stays on its older build.
+        let is_served = |answer: &Result<T, ApiError>| {
+            answer.as_ref().err().is_none_or(|it| it.code == Code::NotImplemented)
+        };
+        if client.cluster.conditions.is_calm() && answer.as_ref().is_some_and(is_served) {
+            client.has_progressed.set(true);
         }
         if !matches!(answer, Some(Ok(_))) {
             client.switch_node();

@@ -1,5 +1,6 @@
 //! The faults that a run injects. Each fault undoes its own effect, so any of them can be removed from a plan.
 
+mod clocks;
 pub mod directory;
 mod disk;
 mod election;
@@ -59,6 +60,7 @@ pub const ALL: &[FaultKind] = kinds! {
     process::absence,
     process::clock_jump,
     process::upgrade,
+    clocks::corrected_clocks,
     disk::torn_write,
     disk::io_error,
     disk::full_disk,

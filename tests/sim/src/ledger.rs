@@ -16,7 +16,7 @@ use crate::trace::{self, Time};
 use crate::verdict::{Verdict, Violation, ensure};
 use crate::world::START_TIME;
 
-/// How far log time may be ahead of the true time (T1). A majority of wall clocks is always correct.
+/// How far log time may be ahead of the true time (T1).
 const AHEAD: Time = Time::from_millis(100);
 
 /// The store's invariants are checked once in this many entries, because the check reads every key.
@@ -44,8 +44,9 @@ pub struct Entry {
     pub command: Option<Command>,
     pub reply: Reply,
     pub change: Option<Arc<Change>>,
-    /// The log time after the entry. The next four fields also describe the state after the entry.
+    /// The log time after the entry. The next five fields also describe the state after the entry.
     pub time: Timestamp,
+    pub calendar_time: Timestamp,
     pub level: FeatureLevel,
     pub revision: Revision,
     pub compacted: Revision,
@@ -125,7 +126,7 @@ impl Ledger {
         );
         let ahead =
             Time::from_millis(store.now().0.saturating_sub(START_TIME.0)).saturating_sub(trace::now());
-        ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of most clocks at entry {index}");
+        ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of the true time at entry {index}");
         let mut command = None;
         match &entry.payload {
             EntryPayload::Normal(payload) => command = Command::decode(&payload.command).ok(),
@@ -139,6 +140,7 @@ impl Ledger {
             reply: reply.clone(),
             change: new_change(store, self.revision()),
             time: store.now(),
+            calendar_time: store.view().calendar_time(),
             level: store.level(),
             revision: store.revision(),
             compacted: store.compact_revision(),

@@ -3,6 +3,7 @@
 //! A workload runs its clients during the faults and finishes its remaining work afterwards. It then compares all
 //! responses with a simple model and with the ledger. Workloads share a cluster but use distinct names.
 
+mod backlog;
 mod barrier_queues;
 mod barriers;
 mod claims;
@@ -24,6 +25,7 @@ mod semaphores;
 mod services;
 mod sessions;
 mod topics;
+mod unattended;
 mod versions;
 mod wait_queues;
 mod watches;
@@ -75,4 +77,8 @@ pub const ALL: &[Load] = loads! {
     fair_queues,
     rates,
     schedules,
+
+    // Progress.
+    backlog,
+    unattended,
 };

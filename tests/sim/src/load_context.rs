@@ -1,6 +1,6 @@
 //! The interface between a workload and its run: clients, the fault phase, and the ledger.
 
-use std::cell::Ref;
+use std::cell::{Cell, Ref};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
@@ -17,16 +17,19 @@ use crate::verdict::Violation;
 pub struct LoadContext {
     pub rng: SeededRng,
     cluster: Rc<Cluster>,
+    has_progressed: Rc<Cell<bool>>,
 }
 
 impl LoadContext {
     pub fn new(cluster: Rc<Cluster>, load: &str) -> Self {
-        Self { rng: SeededRng::new(cluster.plan.seed).derive(load), cluster }
+        Self { rng: SeededRng::new(cluster.plan.seed).derive(load), cluster, has_progressed: Rc::default() }
     }
 
     /// Creates a client. The name must be unique within the workload.
     pub fn client(&self, name: &str) -> Client {
-        Client::new(self.cluster.clone(), name, self.rng.derive(name))
+        let mut client = Client::new(self.cluster.clone(), name, self.rng.derive(name));
+        client.has_progressed.clone_from(&self.has_progressed);
+        client
     }
 
     /// Picks a machine, for a check that needs more than the service layer offers. It may be down.
@@ -62,9 +65,9 @@ impl LoadContext {
         self.callers(role, count, checked_caller).await.into_iter().collect()
     }
 
-    /// Whether clients should start new work. This is true during the faults and briefly afterwards.
+    /// Whether clients should start new work. This is true during the faults, and afterwards until they have been served.
     pub fn is_running(&self) -> bool {
-        self.cluster.conditions.is_running()
+        self.cluster.conditions.is_running() || !self.has_progressed.get()
     }
 
     /// Waits until all faults have ended and every member has accepted a write.

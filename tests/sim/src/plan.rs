@@ -77,6 +77,7 @@ pub struct Setup {
     history_bytes: Option<u64>,
     history_age: Option<Millis>,
     history_memory: Option<u64>,
+    quota_bytes: Option<u64>,
 }
 
 impl Setup {
@@ -88,6 +89,7 @@ impl Setup {
         options.settings_flags.history_bytes = self.history_bytes;
         options.settings_flags.history_age = self.history_age;
         options.settings_flags.history_memory = self.history_memory;
+        options.settings_flags.quota_bytes = self.quota_bytes;
         options
     }
 }
@@ -123,6 +125,7 @@ impl Plan {
         };
         let mut faults: Vec<PlannedFault> = kinds.map(plan).collect();
         faults.sort_by_key(|fault| fault.at);
+        let loads = some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads);
         Self {
             seed,
             timing_seed: rng.any(),
@@ -138,8 +141,9 @@ impl Plan {
                 history_bytes: rng.chance(0.15).then_some(32 << 10),
                 history_age: rng.chance(0.15).then_some(Millis(5000)),
                 history_memory: rng.pick(&[Some(0), Some(0), Some(2 << 10), Some(16 << 10), None]),
+                quota_bytes: loads.iter().any(|load| load.name == "backlog").then_some(256 << 10),
             },
-            loads: some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads),
+            loads,
             has_few_callers: false,
             faults,
             fork: rng

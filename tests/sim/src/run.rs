@@ -10,17 +10,20 @@ use futures::future::join_all;
 use futures::{FutureExt, TryFutureExt};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until};
 use crate::fault::FaultContext;
 use crate::fork;
+use crate::load::Load;
 use crate::load_context::LoadContext;
 use crate::plan::Plan;
 use crate::rng::SeededRng;
 use crate::trace::{self, Time, Trace, TraceLine};
 use crate::verdict::{Verdict, Violation};
 
-/// The time limit for the faults, including membership changes. The workloads then get the same time to finish.
+/// The time limit for the faults, including membership changes.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The time after the last fault within which each workload must complete.
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time allowed for applying a request that has reached the leader.
 const APPLIED: Duration = Duration::from_millis(250);
 
@@ -77,11 +80,7 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     let leaders = beside(async move { watched.check_one_leader_per_term().await }.boxed_local());
     let watched = cluster.clone();
     let _archives = beside(async move { watched.check_archives().await }.boxed_local());
-    let loads = cluster
-        .plan
-        .loads
-        .iter()
-        .map(|load| beside((load.run)(LoadContext::new(cluster.clone(), load.name))));
+    let loads = cluster.plan.loads.iter().map(|load| beside(complete(cluster.clone(), load).boxed_local()));
     let loads = join_all(loads);
 
     let first_fault = cluster.plan.faults.first().map_or(PHASE_TIMEOUT, |fault| fault.at);
@@ -115,7 +114,7 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     sleep_until(cluster.world.network.last_arrival() + APPLIED).await;
     cluster.recovers().await?;
     cluster.conditions.end_faults();
-    timeout(PHASE_TIMEOUT, loads).await.map_err(|_| cluster.stuck("C14", "the clients did not finish"))?;
+    loads.await;
     cluster.check_retained_history().await?;
     cluster.check_identical_state().await?;
 
@@ -133,6 +132,16 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     match cluster.plan.fork {
         Some(shape) => fork::run(&cluster, shape).await,
         None => Ok(()),
+    }
+}
+
+/// Runs a workload, which must complete by itself soon after the last fault (C15).
+async fn complete(cluster: Rc<Cluster>, load: &'static Load) -> Verdict {
+    let overdue = until(|| cluster.conditions.is_calm()).then(|()| sleep(PROGRESS_TIMEOUT));
+    tokio::select! {
+        biased;
+        verdict = (load.run)(LoadContext::new(cluster.clone(), load.name)) => verdict,
+        () = overdue => Err(cluster.stuck("C15", &format!("the workload {} does not complete", load.name))),
     }
 }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_raft::runtime;
 use coracle_store::auth::{
     CredentialId, Denial, NEVER, PolicyVersion, RequiredPermission, Rights, SessionAccess,
 };

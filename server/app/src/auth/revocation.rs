@@ -5,7 +5,6 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coracle_raft::runtime;
 use futures::FutureExt;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Sleep;

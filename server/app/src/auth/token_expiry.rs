@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use coracle_store::auth::{AccessToken, AuthKeyKind, WEEK};
 use tokio::time::{Instant, sleep};
@@ -62,7 +61,7 @@ pub async fn warn_periodically(app: App) {
             let names: Vec<_> = expiring.iter().take(NAMES).map(|(_, name)| name).collect();
             tracing::warn!(
                 count = expiring.len(),
-                earliest = %instant(first),
+                earliest = %instant(*first),
                 ?names,
                 "access tokens expire within a week; rotate them, or revoke those that are no longer used"
             );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Instant};
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::{self as recipes, ClaimTerms, lock::Mode};
 use coracle_store::{Revision, SessionId, Timestamp};
 

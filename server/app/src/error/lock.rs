@@ -1,6 +1,6 @@
 //! Converts the rejections of lock operations into an [`ApiError`].
 
-use coracle_api::{CodeV2 as Code, Instant};
+use coracle_api::CodeV2 as Code;
 use coracle_recipes::lock::{self, ClosureRule, Hold, LockClosure, Mode, Rejection};
 use coracle_store::Timestamp;
 

@@ -4,7 +4,7 @@ pub mod attribution;
 
 use std::sync::Arc;
 
-use coracle_api::{CodeV2 as Code, Instant};
+use coracle_api::CodeV2 as Code;
 use coracle_recipes as recipes;
 use coracle_store::{
     Cause, Change, Event, HistoryError, Principal, Record, ResourceType, Revision, Selection, Session, Store,

@@ -43,7 +43,9 @@ pub fn self_stats(app: &App, with_counts: bool) -> Value {
     let (figures, leader) = (health::figures(app), app.leader());
     let began = |ago: Duration| {
         Instant::from_unix_ms(
-            app.node.calendar_time().0.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
+            coracle_app::calendar::instant(figures.now)
+                .unix_ms()
+                .saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
         )
     };
     let sum = |count: fn(&PeerTraffic) -> u64| {

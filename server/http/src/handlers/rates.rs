@@ -1,6 +1,6 @@
 //! Handlers for `/v1/rates`: take tokens, and read and reset buckets.
 
-use coracle_api::{self as api, Instant, Span};
+use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::auth::UsageKind;
 use coracle_app::calendar::{instant, local_log_time};

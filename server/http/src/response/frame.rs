@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use coracle_api::{Instant, Problem, escape_line_separators};
+use coracle_api::{Problem, escape_line_separators};
 use coracle_app::calendar::instant;
 use coracle_app::request::body_budget::{TooSlow, pack};
 use coracle_store::{Change, Event, Revision, Timestamp};

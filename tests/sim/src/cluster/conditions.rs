@@ -20,6 +20,8 @@ pub struct Conditions {
     pub faults: Cell<u32>,
     /// The number of faults that have started.
     pub faults_begun: Cell<u32>,
+    /// Whether the fault that sets all clocks has begun. A run has it once.
+    pub sets_clocks: Cell<bool>,
     /// The intervals in which the cluster was healthy. The last one may still be open.
     quiet: RefCell<Vec<(Time, Time)>>,
     calm_since: Cell<Option<Time>>,
@@ -27,8 +29,16 @@ pub struct Conditions {
 
 impl Conditions {
     pub fn new(rng: SeededRng) -> Self {
-        let (faults, faults_begun, quiet, calm_since) = Default::default();
-        Self { rng, slow_clients_until: Cell::new(Instant::now()), faults, faults_begun, quiet, calm_since }
+        let (faults, faults_begun, sets_clocks, quiet, calm_since) = Default::default();
+        Self {
+            rng,
+            slow_clients_until: Cell::new(Instant::now()),
+            faults,
+            faults_begun,
+            sets_clocks,
+            quiet,
+            calm_since,
+        }
     }
 
     /// Generates the transit time of a request, a response or a disconnect.

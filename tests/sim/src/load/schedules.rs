@@ -1,6 +1,7 @@
 //! The schedule workload. Its queue is often full, and its owners keep redefining it. Each due time sends one message,
 //! never early, or is counted as missed if it is past its grace period (J1). The schedule always catches up (J2).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coracle_app::resources::schedule as app;
@@ -9,7 +10,7 @@ use coracle_recipes::queue::Config;
 use coracle_recipes::schedule::{
     Action, CatchUp, Definition, Operation, Outcome, Overlap, Step, Target, Timing,
 };
-use coracle_store::{ContentType, Millis};
+use coracle_store::{ContentType, Millis, Timestamp};
 
 use super::fair_queues::work;
 use super::messaging::Queue;
@@ -70,7 +71,10 @@ pub async fn run(load_context: LoadContext) -> Verdict {
             }
         }
         let end = trace::now();
-        let is_behind = |next: u64| Duration::from_millis(next.saturating_sub(START_TIME.0)) < end;
+        // A next time far in the future is left from clocks that were fast.
+        let is_behind = |next: u64| {
+            !(end..end + STALL).contains(&Duration::from_millis(next.saturating_sub(START_TIME.0)))
+        };
         while check_times(&load_context, &definition)?.is_some_and(is_behind) {
             ensure!(trace::now() < end + STALL, "J2", NAME, "the times up to {end:?} have not fired");
             work(&worker, QUEUE).await;
@@ -97,9 +101,10 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 
 /// Checks J1, and returns the next due time if the schedule was created.
 fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Option<u64>, Violation> {
-    let mut next = None;
+    let (mut next, mut fired, mut is_rewound) = (None, BTreeSet::new(), false);
     for entry in &load_context.ledger().entries {
-        let (now, sent) = (entry.time.0, described(entry, "sent").filter(|it| it.name == QUEUE).count());
+        let (now, sent) =
+            (entry.calendar_time.0, described(entry, "sent").filter(|it| it.name == QUEUE).count());
         let step = match recipe_call(entry) {
             Some((recipes::Operation::Schedule(operation), Some(recipes::Outcome::Schedule(outcome)))) => {
                 Some((operation, outcome))
@@ -108,19 +113,34 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
         };
         let mut expected_sends = 0;
         match step {
-            Some((Operation::Put { times, .. }, Outcome::Put(true))) => next = Some(times[0].0),
-            Some((Operation::Step(Step { due, action, .. }), Outcome::Done)) => {
+            Some((Operation::Put { name, times, .. }, Outcome::Put(true))) if &*name == NAME => {
+                next = Some(times[0].0)
+            }
+            Some((Operation::Rewind { name, times, .. }, Outcome::Done)) if &*name == NAME => {
+                (next, is_rewound) = (Some(times[0].0), true);
+            }
+            Some((Operation::Step(Step { name, due, action, .. }), Outcome::Done)) if &*name == NAME => {
                 let due = due.0;
+                // After a rewind, the schedule passes over the times that it has been through.
+                let passes_over = is_rewound && next < Some(due) && fired.contains(&(due - INTERVAL));
                 ensure!(
-                    next == Some(due) && due <= now,
+                    (next == Some(due) || passes_over) && due <= now,
                     "J1",
                     NAME,
                     "at {now}, a step for {due} applied, but {next:?} is next"
                 );
                 match action {
-                    Action::Fire(..) => (next, expected_sends) = (Some(due + INTERVAL), 1),
-                    Action::Miss { count, .. } => {
-                        let last = due + (count - 1) * INTERVAL;
+                    Action::Fire(..) => {
+                        ensure!(fired.insert(due), "J1", NAME, "at {now}, {due} fires again");
+                        (next, expected_sends) = (Some(due + INTERVAL), 1);
+                    }
+                    Action::Miss { count, last: Timestamp(last), .. } => {
+                        ensure!(
+                            is_rewound || last == due + (count - 1) * INTERVAL,
+                            "J1",
+                            NAME,
+                            "{count} times are missed up to {last}"
+                        );
                         ensure!(
                             last + definition.grace.0 < now,
                             "J1",

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coracle_api::{AttentionItem, Severity, Summary, TokenExpiry};
-use coracle_raft::runtime;
 use coracle_store::Timestamp;
 use coracle_store::auth::{PolicyVersion, Privilege};
 

@@ -1,15 +1,14 @@
 //! Handlers that roles, users and tokens share (list, show and remove), and their JSON representations.
 
+use coracle_api::Deleted;
 use coracle_api::auth as api;
-use coracle_api::{Deleted, Instant};
 use coracle_app::ApiError;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::rules;
 use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::request::objects::ObjectLister;
-use coracle_raft::runtime;
 use coracle_store::auth::{AccessToken, AuthChange, Role, RoleLimits, User};
-use coracle_store::{Revision, Selection, Timestamp, View};
+use coracle_store::{Revision, Selection, View};
 use http::StatusCode;
 use serde::Serialize;
 

@@ -4,7 +4,6 @@ use coracle_api::Instant;
 use coracle_app::calendar::log_time;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
-use coracle_store::Timestamp;
 use http::StatusCode;
 
 use super::{FilterParams, nonempty_text, word_list};

@@ -1,6 +1,6 @@
 //! Serializes keys, lists and histories. These are hot paths, so they use the [`json`] writers instead of serde.
 
-use coracle_api::{Instant, Span};
+use coracle_api::Span;
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::kv::{KeyHistory, KeyListPage, KeyListRow, cursor_name};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use coracle_api::{self as api, Instant, Span, queue as wire};
+use coracle_api::{self as api, Span, queue as wire};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::queue::{

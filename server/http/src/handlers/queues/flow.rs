@@ -1,7 +1,7 @@
 //! Converts a queue's flow control between JSON and its stored form.
 
+use coracle_api::Limit;
 use coracle_api::queue::{self as wire, QueueDedup, QueueOrder};
-use coracle_api::{Instant, Limit};
 use coracle_app::calendar::instant;
 use coracle_recipes::queue::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle, WaitingFor};
 use coracle_recipes::rate::MAX_TOKENS;

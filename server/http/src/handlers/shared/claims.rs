@@ -7,7 +7,7 @@ use coracle_app::claim::{Claim, ClaimResult, WaitOptions, WaitPosition};
 use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
 use coracle_app::stream::hold::HoldOptions;
 use coracle_app::{App, AppReply};
-use coracle_store::{Attach, Revision, SessionId, Timestamp, limits};
+use coracle_store::{Attach, Revision, SessionId, limits};
 use http::StatusCode;
 
 use crate::handlers::shared::holds;

@@ -7,7 +7,7 @@ use coracle_app::resources::topic::{self as app, SubscriptionReceived, TopicMess
 use coracle_recipes::topic::{
     self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
 };
-use coracle_store::{Record, Revision, Timestamp};
+use coracle_store::{Record, Revision};
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use super::receipts;

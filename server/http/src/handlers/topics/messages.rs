@@ -5,7 +5,6 @@ use coracle_app::calendar::log_time;
 use coracle_app::resources::topic::TOPICS;
 use coracle_app::resources::topic::{self as app, TopicReadRequest, TopicStart};
 use coracle_recipes::topic;
-use coracle_store::Timestamp;
 use http::StatusCode;
 
 use super::{body, stream};

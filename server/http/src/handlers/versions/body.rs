@@ -1,6 +1,6 @@
 //! Serializes versions and differences. They contain stored values, so they use the [`json`] writers.
 
-use coracle_api::{self as api, Instant, Span};
+use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::versions::{DiffPage, VersionPage};

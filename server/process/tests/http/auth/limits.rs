@@ -111,6 +111,12 @@ async fn byte_limits_count_the_names_of_the_role() {
     }
     // Also far beyond it, what is there can be worked off.
     admin.expect_ok("PUT /v1/kv/a.more", &value).await;
+    let rename = |to: &str| {
+        json!({ "then": [{ "op": "put", "key": to, "value": value }, { "op": "delete", "key": "a.before" }] })
+            .to_string()
+    };
+    one.expect_error("limit_reached", "POST /v1/txn", &rename("a.much-longer")).await;
+    one.expect_ok("POST /v1/txn", &rename("a.after")).await;
     let received = one.expect_ok("POST /v1/queues/a.q/receive?ttl=1m", "").await;
     one.expect_ok(
         &format!("POST /v1/queues/a.q/ack?receipt={}", received["items"][0]["receipt"].as_str().unwrap()),

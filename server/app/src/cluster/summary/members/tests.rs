@@ -36,7 +36,7 @@ impl Cluster {
             change: None,
         });
         let report = HealthReport { voter_sets: vec![(1..=voters).collect()], ..HealthReport::default() };
-        self.health.insert(id, MemberHealth::Reported(report));
+        self.health.insert(id, MemberHealth::Reported(report.into()));
     }
 
     fn with_report(mut self, id: u64, change: impl FnOnce(&mut HealthReport)) -> Self {

@@ -1,0 +1,135 @@
+//! Tests of what still works when messages fill the quota.
+
+use serde_json::{Value, json};
+
+use crate::support::client::Client;
+use crate::support::server::{TestServer, start};
+
+const QUOTA: u64 = 100_000;
+const RESERVE: u64 = 1 << 20;
+const MESSAGE_BYTES: usize = 2_000;
+
+/// Starts a server, and fills its quota through `path`. Returns the number of messages.
+async fn start_full(path: &str) -> (TestServer, usize) {
+    let running = start(|_| {}).await;
+    set_quota(&running, QUOTA).await;
+    let count = fill(&running, "POST", |_| path.to_owned(), MESSAGE_BYTES).await;
+    running.expect(201, "PUT", "/v1/kv/ballast", vec![b'x'; 5 * MESSAGE_BYTES]).await;
+    (running, count)
+}
+
+async fn set_quota(running: &TestServer, bytes: u64) {
+    running.expect(200, "POST", "/v1/settings", json!({ "quota_bytes": bytes }).to_string()).await;
+}
+
+/// Repeats a request until the quota rejects it, and returns how often it succeeded.
+async fn fill(running: &TestServer, method: &str, path: impl Fn(usize) -> String, bytes: usize) -> usize {
+    let mut client = Client::connect(running.address).await;
+    for n in 0..200 {
+        let response = client.call(method, &path(n), &[], &vec![b'x'; bytes]).await;
+        if response.status >= 300 {
+            assert_eq!(response.code(), "quota_exceeded", "{}", response.text());
+            return n;
+        }
+    }
+    panic!("the quota does not limit {}", path(0));
+}
+
+fn used(running: &TestServer) -> u64 {
+    running.server.node().read(coracle_store::Store::live_bytes)
+}
+
+async fn receive(running: &TestServer) -> Value {
+    running.expect(200, "POST", "/v1/queues/jobs/receive", "").await.json()["items"][0]["receipt"].take()
+}
+
+#[tokio::test]
+async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
+    for (object, limit) in
+        [("/v1/queues/jobs", r#"{"max_length":500}"#), ("/v1/topics/jobs", r#"{"max_messages":500}"#)]
+    {
+        let (running, _) = start_full(&format!("{object}/messages")).await;
+        let mut client = Client::connect(running.address).await;
+        for (method, path, body) in [
+            ("POST", "/v1/locks/a/acquire?ttl=1h", ""),
+            ("POST", "/v1/semaphores/a/acquire?ttl=1h&limit=2", ""),
+            ("POST", "/v1/elections/a/campaign?ttl=1h", "me"),
+            ("PUT", "/v1/services/a/instances/a?ttl=1h", r#"{"address":"10.0.0.7","port":80}"#),
+            ("PUT", "/v1/groups/a/members/a?ttl=1h", "me"),
+            ("PUT", "/v1/barriers/a", r#"{"kind":"cyclic","parties":2}"#),
+            ("PUT", "/v1/latches/a", r#"{"members":["a"]}"#),
+            ("POST", "/v1/counters/a/add", ""),
+            ("POST", "/v1/rates/a/take?rate=1/1h", ""),
+            ("PUT", "/v1/schedules/a", r#"{"cron":"0 0 29 2 *"}"#),
+            ("POST", "/v1/schedules/a/trigger", ""),
+            ("PUT", "/v1/topics/jobs/subscriptions/a", "{}"),
+            ("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#),
+            ("POST", "/v3/kv/put", r#"{"key":"YQ==","lease":7}"#),
+            ("PUT", object, limit),
+        ] {
+            let response = client.call(method, path, &[], body.as_bytes()).await;
+            assert!(response.status < 300, "{method} {path}: {}", response.text());
+        }
+        for path in ["/v1/queues/other/messages", "/v1/topics/other/messages", "/v1/schedules/a/trigger"] {
+            assert_eq!(client.post(path, b"").await.code(), "quota_exceeded", "{path}");
+        }
+        assert!(!running.expect(200, "POST", "/v3/maintenance/alarm", "{}").await.text().contains("NOSPACE"));
+        set_quota(&running, 3 * QUOTA / 2).await;
+        let items = client.get("/v1/summary").await.json()["attention"].take();
+        let is_named = |it: &Value| it["kind"] == "fills_quota" && it["name"] == "jobs";
+        assert!(items.as_array().unwrap().iter().any(is_named), "{items}");
+    }
+}
+
+#[tokio::test]
+async fn workers_that_commit_results_drain_a_full_queue_and_its_dead_letters() {
+    let (running, count) = start_full("/v1/queues/jobs/messages").await;
+    let nack =
+        format!("/v1/queues/jobs/nack?fatal=true&receipt={}", receive(&running).await.as_str().unwrap());
+    running.expect(200, "POST", &nack, "").await;
+    running.expect(200, "POST", "/v1/queues/jobs/redrive", "").await;
+    for n in 0..count {
+        let ack = json!({ "op": "ack", "queue": "jobs", "receipt": receive(&running).await });
+        let put = json!({ "op": "put", "key": format!("done/{n}"), "value": "yes" });
+        let then = match n % 3 {
+            0 => [json!({ "op": "send", "queue": "next", "value": "x".repeat(2 * MESSAGE_BYTES) }), ack],
+            1 => [put, ack],
+            _ => [ack, put],
+        };
+        running.expect(200, "POST", "/v1/txn", json!({ "then": then }).to_string()).await;
+    }
+    assert!(receive(&running).await.is_null());
+}
+
+#[tokio::test]
+async fn a_transaction_that_does_not_grow_succeeds_when_keys_fill_the_quota() {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/kv/ballast", vec![b'x'; 200_000]).await;
+    running.expect(201, "PUT", "/v1/kv/a", "1").await;
+    set_quota(&running, QUOTA).await;
+    for (status, value) in [(507, "12"), (200, "1")] {
+        let then = json!([{ "op": "put", "key": "b", "value": value }, { "op": "delete", "key": "a" }]);
+        running.expect(status, "POST", "/v1/txn", json!({ "then": then }).to_string()).await;
+    }
+    let rename = r#"{"success":[{"request_put":{"key":"Yw=="}},{"request_delete_range":{"key":"Yg=="}}]}"#;
+    running.expect(200, "POST", "/v3/kv/txn", rename).await;
+}
+
+#[tokio::test]
+async fn the_reserve_is_bounded_and_independent_of_how_far_the_backlog_exceeds_the_quota() {
+    let running = start(|_| {}).await;
+    for _ in 0..4 {
+        running.expect(201, "POST", "/v1/queues/jobs/messages", vec![b'x'; 1_000_000]).await;
+    }
+    set_quota(&running, 2 * RESERVE).await;
+    let before = used(&running);
+    running.expect(507, "PUT", "/v1/kv/large", vec![b'x'; 70_000]).await;
+    for _ in 0..2 {
+        running.expect(200, "DELETE", "/v1/kv?prefix=k", "").await;
+        assert_eq!(fill(&running, "PUT", |n| format!("/v1/kv/k{n}"), 50_000).await, 10);
+    }
+    assert!(fill(&running, "POST", |n| format!("/v1/elections/e{n}/campaign?ttl=1h"), 4_000).await > 20);
+    running.session().await;
+    running.expect(201, "PUT", "/v1/queues/jobs", r#"{"max_length":5}"#).await;
+    assert!(used(&running) - before < RESERVE);
+}
