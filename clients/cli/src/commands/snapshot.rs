@@ -45,7 +45,7 @@ pub async fn run(connection: &Connection, snapshot: SnapshotCommand) -> Result<(
     match snapshot {
         SnapshotCommand::Save(save) => save::run(connection, save).await,
         SnapshotCommand::Verify { file } => verify(connection, &file),
-        SnapshotCommand::Restore(restore) => restore::restore(connection, restore).await,
+        SnapshotCommand::Restore(restore) => Box::pin(restore::restore(connection, restore)).await,
     }
 }
 

@@ -84,7 +84,7 @@ pub fn members(page: &mut Samples<'_>, figures: &NodeMetrics) -> fmt::Result {
         let by = Duration::from_millis(ahead.unsigned_abs()).as_secs_f64();
         ([("member", *member)], if *ahead < 0 { -by } else { by })
     });
-    let help = "How far a voter's clock is ahead of log time, reported by the leader";
+    let help = "How far a voter's clock is ahead of calendar time, reported by the leader";
     page.gauges("clock_ahead_seconds", help, clocks)?;
     let trips = figures.traffic.iter().map(|(peer, class, traffic)| {
         let class = format!("{class:?}").to_ascii_lowercase();

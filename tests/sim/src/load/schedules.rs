@@ -114,7 +114,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
         let mut expected_sends = 0;
         match step {
             Some((Operation::Put { name, times, .. }, Outcome::Put(true))) if &*name == NAME => {
-                next = Some(times[0].0)
+                next = Some(times[0].0);
             }
             Some((Operation::Rewind { name, times, .. }, Outcome::Done)) if &*name == NAME => {
                 (next, is_rewound) = (Some(times[0].0), true);
