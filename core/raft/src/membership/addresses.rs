@@ -32,6 +32,11 @@ impl NodeInner {
         let Options { start, member: own, is_advertised, .. } = options;
         let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
         let membership = membership.map_err(|error| StartError::Data(error.to_string()))?;
+        // So far, the transport has the identity file's members and addresses. It would ignore a listed address that
+        // equals one of those, or that belongs to a later member.
+        for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != self.id) {
+            self.peers.set_member(*id, member);
+        }
         for (id, address) in data_dir::moved_members(identity, start, own, membership.membership())? {
             tracing::info!(
                 member = id,

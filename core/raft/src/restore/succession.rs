@@ -30,12 +30,6 @@ const SERVING_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clears the node for consensus, then decides about each successor that it meets.
 pub async fn run(node: Arc<NodeInner>) {
     let succession = &node.peer_tracker.succession;
-    // So far, the transport knows only the members listed in the identity file.
-    let membership = node.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
-    let Ok(membership) = membership else { return };
-    for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != node.id) {
-        node.peers.set_member(*id, member);
-    }
     let has_leader = exchange_gossip(&node, true).await;
     if let Some(successor) = succession.found().filter(|found| found.is_declared || !has_leader) {
         return stop(&node, &successor).await;
