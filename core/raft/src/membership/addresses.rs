@@ -45,6 +45,7 @@ impl NodeInner {
             );
             self.peers.add_address(id, &address);
         }
+        self.load_hints(&options.data);
         let known = membership.membership().get_node(&self.id).cloned().unwrap_or_default();
         self.announce_addresses(membership.membership(), &known, own, *is_advertised);
         Ok(())

@@ -25,6 +25,10 @@ const UNREACHED_TIMEOUT: Duration = Duration::from_millis(2500);
 impl NodeInner {
     /// Processes a peer's gossip and returns this node's.
     pub fn exchange_gossip(&self, gossip: Gossip) -> Gossip {
+        if gossip.reached_at.is_none() && gossip.hints.iter().flatten().any(|(id, _)| *id == self.id) {
+            // The sender is connected, but this node's host name no longer leads here.
+            self.notices.found().remove(&gossip.from);
+        }
         self.receive_gossip(gossip);
         self.build_gossip()
     }
@@ -47,6 +51,7 @@ impl NodeInner {
         if let Some(at) = gossip.reached_at {
             self.notices.record_reached_at(gossip.from, at);
         }
+        self.add_hints(gossip.hints.unwrap_or_default());
         for (id, index) in gossip.acknowledged {
             self.peer_tracker.acknowledged(id, index);
         }
@@ -92,6 +97,7 @@ impl NodeInner {
             from: self.id,
             reached_at: None,
             successor: self.peer_tracker.succession.found(),
+            hints: Some(self.current_hints()),
         }
     }
 }
@@ -113,7 +119,7 @@ pub async fn run(node: Arc<NodeInner>) {
         let unconnected: Vec<_> =
             peers.iter().filter(|peer| node.peers.connected_address(**peer).is_none()).collect();
         let query = |peer| {
-            let gossip = Gossip { reached_at: node.peers.connected_address(peer), ..gossip.clone() };
+            let gossip = Gossip { reached_at: node.peers.working_address(peer), ..gossip.clone() };
             let node = &node;
             async move {
                 let request = PeerRequest::Query(PeerQuery::Gossip(gossip));

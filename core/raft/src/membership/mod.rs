@@ -4,6 +4,7 @@ pub mod addresses;
 mod change;
 mod event_log;
 pub mod gossip;
+pub mod hints;
 pub mod no_leader;
 mod promotion;
 pub mod rejoin;

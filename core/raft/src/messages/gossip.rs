@@ -30,6 +30,9 @@ pub struct Gossip {
     /// A cluster that replaces this one, while the sender decides about it or stops for it.
     #[n(6)]
     pub successor: Option<Successor>,
+    /// The IP addresses of the sender and of the members that it is connected to, for when DNS is out of date.
+    #[n(7)]
+    pub hints: Option<Vec<(NodeId, String)>>,
 }
 
 /// A cluster that was created from the data of this one.

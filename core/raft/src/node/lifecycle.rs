@@ -126,7 +126,7 @@ impl NodeInner {
         node.serve_peers(listener);
         node.check_no_cluster_expects_this_address(&identity, &options, has_tried).await?;
         node.announce_initial_addresses(&identity, &options).await?;
-        node.spawn_tasks(identity.votes);
+        node.spawn_tasks(identity.votes, &options.data);
         node.bootstrap(identity).await?;
         Ok(node)
     }
@@ -145,7 +145,7 @@ impl NodeInner {
         *self.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
     }
 
-    fn spawn_tasks(self: &Arc<Self>, votes: bool) {
+    fn spawn_tasks(self: &Arc<Self>, votes: bool, data: &std::path::Path) {
         let mut tasks = leader::background_tasks(self);
         tasks.extend(maintenance::background_tasks(self));
         tasks.push(housekeeping::mirror_raft_state(self.clone()).boxed());
@@ -153,6 +153,7 @@ impl NodeInner {
         tasks.push(housekeeping::sweep(self.clone()).boxed());
         tasks.push(membership::round_trip::run(self.clone()).boxed());
         tasks.push(membership::gossip::run(self.clone()).boxed());
+        tasks.push(membership::hints::save(self.clone(), data.to_owned()).boxed());
         tasks.push(membership::finish_joint_consensus(self.clone()).boxed());
         tasks.push(membership::no_leader::run(self.clone()).boxed());
         if votes {

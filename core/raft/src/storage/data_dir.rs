@@ -10,6 +10,8 @@ pub const LOG: &str = "log";
 pub const HIGH_WATER: &str = "HIGH-WATER";
 /// The folder of the checkpoint.
 pub const STATE: &str = "state";
+/// The ID and the last known IP address of each member that has a host name, one per line.
+pub const ADDRESSES: &str = "ADDRESSES";
 
 /// A node does not start on a directory that has this file. The file contains the reason.
 pub const REPLACED: &str = "REPLACED";
@@ -19,7 +21,8 @@ pub const TRIALS: &str = "TRIALS";
 /// Marks a directory that a restore or recovery has not finished writing.
 pub const RESTORING: &str = "RESTORING";
 /// The files that a node keeps in its data directory, except for its key.
-const NODE_FILES: [&str; 6] = ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", REPLACED, TRIALS];
+const NODE_FILES: [&str; 8] =
+    ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", ADDRESSES, "ADDRESSES.new", REPLACED, TRIALS];
 const NODE_FOLDERS: [&str; 4] = [LOG, STATE, "snapshots", super::archive::FOLDER];
 
 /// Returns whether [`remove_node_files`] removes the file or folder with this name.

@@ -5,7 +5,7 @@
 //! is safe because the peer has to identify itself in the handshake.
 
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ use super::dial::HEAD_START;
 /// because the DNS server may have recovered and the resolver retries only after seconds.
 const DNS_TIMEOUT: Duration = Duration::from_millis(1500);
 const MAX_DNS_LOOKUPS: u8 = 4;
+/// How long DNS caches may lag behind a member that has moved.
+const DNS_CACHE_TIME: Duration = Duration::from_mins(5);
 
 /// A member's `host:port`, with the cached result of resolving it.
 pub struct PeerAddress {
@@ -29,8 +31,8 @@ pub struct PeerAddress {
 struct DnsState {
     /// The result of the last successful lookup. Empty if the name has never resolved.
     resolved: Vec<SocketAddr>,
-    /// The resolved address that worked last.
-    last_working: Option<SocketAddr>,
+    /// The address that worked last, and when it first did.
+    last_working: Option<(SocketAddr, Instant)>,
     /// The number of lookups in progress. `began` is the start of the latest one.
     running: u8,
     began: Option<Instant>,
@@ -41,6 +43,28 @@ struct DnsState {
 impl PeerAddress {
     pub fn new(address: &str) -> Arc<Self> {
         Arc::new(Self { address: address.into(), name: watch::Sender::default() })
+    }
+
+    /// Returns where the member would be if its host name resolved to `ip`. `None` if it already does, or if this
+    /// address has no host name.
+    pub fn hinted(&self, ip: IpAddr) -> Option<SocketAddr> {
+        let address = SocketAddr::new(ip, self.address.rsplit_once(':')?.1.parse().ok()?);
+        (self.is_name() && !self.name.borrow().resolved.contains(&address)).then_some(address)
+    }
+
+    pub fn is_name(&self) -> bool {
+        self.address.parse::<SocketAddr>().is_err()
+    }
+
+    /// Returns whether the host name has led elsewhere than to the member for longer than a DNS cache explains. It looks
+    /// the name up again while the two differ.
+    pub fn is_outdated(self: &Arc<Self>) -> bool {
+        let working = self.name.borrow().last_working;
+        let Some((_, since)) = working.filter(|(address, _)| self.hinted(address.ip()).is_some()) else {
+            return false;
+        };
+        self.start_lookup();
+        since.elapsed() > DNS_CACHE_TIME
     }
 
     /// Returns the socket addresses to try, starting with the one that worked last.
@@ -58,13 +82,14 @@ impl PeerAddress {
             return Err(io::Error::other(name.error.clone().unwrap_or_else(silent)));
         }
         let mut found = name.resolved.clone();
-        found.sort_by_key(|address| Some(*address) != name.last_working);
+        found.sort_by_key(|address| name.last_working.is_none_or(|(working, _)| working != *address));
         Ok(found)
     }
 
     pub fn mark_working(&self, address: SocketAddr) {
         self.name.send_if_modified(|name| {
-            name.last_working = Some(address);
+            name.last_working.take_if(|(known, _)| *known != address);
+            name.last_working.get_or_insert_with(|| (address, Instant::now()));
             false
         });
     }
@@ -120,6 +145,19 @@ impl PeerAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_is_outdated_if_dns_never_follows_the_member() {
+        let (name, moved) = (PeerAddress::new("name.invalid:1"), "127.0.0.2:1".parse().unwrap());
+        name.name.send_modify(|name| name.running = MAX_DNS_LOOKUPS);
+        name.mark_working(moved);
+        assert!(!name.is_outdated());
+        tokio::time::advance(2 * DNS_CACHE_TIME).await;
+        name.mark_working(moved);
+        assert!(name.is_outdated());
+        name.finish_lookup(Ok(vec![moved]), Duration::ZERO);
+        assert!(!name.is_outdated());
+    }
 
     #[tokio::test]
     async fn cached_addresses_are_used_while_dns_is_unresponsive() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll};
@@ -12,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::address::PeerAddress;
 use super::counters::{ConnectionCounters, PeerTraffic};
 use super::dial::{DialError, PeerDialer};
 use super::handshake::hello::{ConnectionClass, Hello};
@@ -125,9 +127,33 @@ impl PeerClient {
         }
     }
 
+    /// Adds an IP address at which a member was seen. Later dials try it as if the member's host name resolved to it.
+    pub fn add_hint(&self, id: NodeId, ip: IpAddr) {
+        if let Some(peer) = read(&self.0.known).members.get(&id)
+            && peer.addresses.add_hint(ip)
+        {
+            peer.redirect();
+        }
+    }
+
+    /// Returns the IP address at which each member that has a host name was last seen.
+    pub(crate) fn hints(&self) -> Vec<(NodeId, IpAddr)> {
+        let known = read(&self.0.known);
+        known.members.iter().filter_map(|(id, peer)| Some((*id, *peer.addresses.hints().first()?))).collect()
+    }
+
     /// Returns the address of the open forwarding connection to a member, or `None` if there is none.
     #[must_use]
     pub fn connected_address(&self, id: NodeId) -> Option<String> {
+        self.forwarding_address(id).map(|it| it.address.to_string())
+    }
+
+    /// Like [`Self::connected_address`], but `None` for a host name that has long ceased to resolve to the member.
+    pub(crate) fn working_address(&self, id: NodeId) -> Option<String> {
+        self.forwarding_address(id).filter(|it| !it.is_outdated()).map(|it| it.address.to_string())
+    }
+
+    fn forwarding_address(&self, id: NodeId) -> Option<Arc<PeerAddress>> {
         read(&self.0.known).members.get(&id)?.link(ConnectionClass::Forward).connected_address()
     }
 

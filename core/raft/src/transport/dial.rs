@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use futures::{FutureExt, TryFutureExt};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
@@ -69,15 +70,8 @@ impl PeerDialer {
         class: ConnectionClass,
     ) -> Result<PeerConnection, DialError> {
         let places = member.candidates();
-        match first_success(places.iter().map(|peer_address| self.dial_address(peer_address, member, class)))
-            .await
-        {
-            Ok(reached) => {
-                member.mark_reached(&reached.address);
-                Ok(reached)
-            }
-            Err(failures) => Err(self.report_failures(member.id, failures)),
-        }
+        let attempts = places.iter().map(|peer_address| self.dial_address(peer_address, member, class));
+        first_success(attempts).await.map_err(|failures| self.report_failures(member.id, failures))
     }
 
     /// Called when all addresses have failed, because only then does a rejection count. Reports the rejections to the
@@ -100,17 +94,14 @@ impl PeerDialer {
         member: &PeerAddresses,
         class: ConnectionClass,
     ) -> Result<PeerConnection, Vec<DialError>> {
-        let addresses = peer_address.resolve().await.map_err(|e| vec![e.into()])?;
-        let attempts = addresses.into_iter().map(|address| async move {
-            let greeted = async {
-                let mut reader = self.connect(peer_address, address).await?;
-                let theirs = self.handshake(&mut reader, peer_address, member, class).await?;
-                peer_address.mark_working(address);
-                Ok(PeerConnection { reader, address: peer_address.clone(), process: theirs.process })
-            };
-            greeted.await.map_err(|e| vec![e])
-        });
-        first_success(attempts).await
+        let greet = |address| async move {
+            let mut reader = self.connect(peer_address, address).await?;
+            let theirs = self.handshake(&mut reader, peer_address, member, class).await?;
+            peer_address.mark_working(address);
+            member.mark_reached(peer_address, address.ip());
+            Ok(PeerConnection { reader, address: peer_address.clone(), process: theirs.process })
+        };
+        try_sockets(peer_address, member, greet).await
     }
 
     /// Connects with the first authentication method that the peer supports. Falls back to plain TCP only if that is
@@ -242,9 +233,27 @@ impl PeerDialer {
     }
 }
 
+/// Runs `attempt` on what `peer_address` resolves to, and on the member's hints, until one succeeds.
+pub async fn try_sockets<T, F: Future<Output = Result<T, DialError>>>(
+    peer_address: &Arc<PeerAddress>,
+    member: &PeerAddresses,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, Vec<DialError>> {
+    let resolved = async {
+        let addresses = peer_address.resolve().await.map_err(|e| vec![e.into()])?;
+        first_success(addresses.into_iter().map(|address| attempt(address).map_err(|e| vec![e]))).await
+    };
+    let hinted = async {
+        let addresses: Vec<_> = member.hints().into_iter().filter_map(|ip| peer_address.hinted(ip)).collect();
+        // Any node may listen at a hint, so its rejection must not stop this node or be reported as the member's.
+        first_success(addresses.into_iter().map(|address| attempt(address).map_err(|_| Vec::new()))).await
+    };
+    first_success([resolved.left_future(), hinted.right_future()].into_iter()).await
+}
+
 /// Returns the first attempt that succeeds, or all failures. The next attempt starts when one fails or when the head
 /// start of the previous one is over.
-pub async fn first_success<T>(
+async fn first_success<T>(
     mut attempts: impl ExactSizeIterator<Item = impl Future<Output = Result<T, Vec<DialError>>>>,
 ) -> Result<T, Vec<DialError>> {
     let (mut trying, mut failures) = (FuturesUnordered::new(), Vec::new());

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use super::address::PeerAddress;
 use super::client::CallError;
 use super::counters::ConnectionCounters;
 use super::dial::{DialError, PeerConnection, PeerDialer};
@@ -121,9 +122,9 @@ impl Link {
     }
 
     /// Returns the address of the open connection, if there is one.
-    pub fn connected_address(&self) -> Option<String> {
+    pub fn connected_address(&self) -> Option<Arc<PeerAddress>> {
         match &lock(&self.state).phase {
-            LinkPhase::Open(_, peer_address) => Some(peer_address.address.to_string()),
+            LinkPhase::Open(_, peer_address) => Some(peer_address.clone()),
             _ => None,
         }
     }

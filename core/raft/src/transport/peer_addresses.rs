@@ -1,5 +1,9 @@
 //! Tracks the known addresses of one member, and the ID of its current process.
+//!
+//! A *hint* is an IP address at which the member was seen, and which DNS may not have yet. It is dialed as if the member's
+//! host name resolved to it. So TLS still verifies that name, and a wrong hint costs only a failed attempt.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
@@ -22,6 +26,8 @@ struct AddressList {
     /// The address from the membership, followed by the additional ones, newest first. Never empty.
     addresses: Vec<Arc<PeerAddress>>,
     reached: Option<Arc<PeerAddress>>,
+    /// Newest first.
+    hints: Vec<IpAddr>,
     /// The process that responded to the last dial reported no process ID.
     is_legacy_version: bool,
 }
@@ -31,6 +37,7 @@ impl PeerAddresses {
         let known = AddressList {
             addresses: vec![PeerAddress::new(address)],
             reached: None,
+            hints: Vec::new(),
             is_legacy_version: false,
         };
         Arc::new(Self { id, known: Mutex::new(known), process: watch::Sender::default() })
@@ -79,8 +86,26 @@ impl PeerAddresses {
         self.known().addresses.iter().any(|known| Arc::ptr_eq(known, peer_address))
     }
 
-    pub fn mark_reached(&self, peer_address: &Arc<PeerAddress>) {
-        self.known().reached = Some(peer_address.clone());
+    /// Records a successful dial, which outdates all other hints.
+    pub fn mark_reached(&self, peer_address: &Arc<PeerAddress>, ip: IpAddr) {
+        let mut known = self.known();
+        known.reached = Some(peer_address.clone());
+        known.hints = Vec::from_iter(peer_address.is_name().then_some(ip));
+    }
+
+    /// Adds a hint. Returns whether there is a new address to dial.
+    pub fn add_hint(&self, ip: IpAddr) -> bool {
+        let mut known = self.known();
+        let is_new = !known.hints.contains(&ip) && known.addresses.iter().any(|it| it.hinted(ip).is_some());
+        if is_new {
+            known.hints.insert(0, ip);
+            known.hints.truncate(MAX_EXTRA_ADDRESSES);
+        }
+        is_new
+    }
+
+    pub fn hints(&self) -> Vec<IpAddr> {
+        self.known().hints.clone()
     }
 
     pub fn process(&self) -> u64 {
@@ -136,7 +161,7 @@ mod tests {
             assert!(member.add_alternative(known_index));
         }
         assert_eq!(list(), ["a:1", "f:1", "e:1", "d:1", "b:1"]);
-        member.mark_reached(&member.candidates()[2]);
+        member.mark_reached(&member.candidates()[2], [127, 0, 0, 1].into());
         assert_eq!(list()[0], "e:1");
         let before = member.candidates();
         assert!(member.set_primary("e:1") && !member.set_primary("e:1"));

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::hello::{ConnectionClass, Hello};
 use crate::transport::address::PeerAddress;
-use crate::transport::dial::{PeerDialer, first_success};
+use crate::transport::dial::{PeerDialer, try_sockets};
 use crate::transport::peer_addresses::PeerAddresses;
 use crate::types::NodeId;
 
@@ -59,7 +59,7 @@ impl PeerDialer {
         let places = member.candidates().into_iter().filter(elsewhere);
         let mut responses: FuturesUnordered<_> = places
             .map(|peer_address| async move {
-                let process = self.probe_process(&peer_address, member.id).await?;
+                let process = self.probe_process(&peer_address, member).await?;
                 (process != 0 && process != theirs.process).then(|| peer_address.address.clone())
             })
             .collect();
@@ -77,20 +77,17 @@ impl PeerDialer {
 
     /// Returns the ID of the process that runs as `member` at an address. The probe's own process ID is 0, so that the
     /// peer does not probe back.
-    async fn probe_process(&self, peer_address: &Arc<PeerAddress>, member: NodeId) -> Option<u64> {
-        let ways = peer_address.resolve().await.ok()?.into_iter().map(|address| async move {
-            let query = async {
-                let mut reader = self.connect(peer_address, address).await?;
-                let anonymous = || Hello {
-                    process: 0,
-                    ..Hello::new(self.local.local_info(), member, ConnectionClass::Control)
-                };
-                self.exchange_hellos(&mut reader, anonymous).await
+    async fn probe_process(&self, peer_address: &Arc<PeerAddress>, member: &PeerAddresses) -> Option<u64> {
+        let query = |address| async move {
+            let mut reader = self.connect(peer_address, address).await?;
+            let anonymous = || Hello {
+                process: 0,
+                ..Hello::new(self.local.local_info(), member.id, ConnectionClass::Control)
             };
-            query.await.map_err(|e| vec![e])
-        });
-        let theirs = first_success(ways).await.ok()?;
-        let is_member = theirs.from == member && theirs.cluster == self.local.local_info().cluster;
+            self.exchange_hellos(&mut reader, anonymous).await
+        };
+        let theirs = try_sockets(peer_address, member, query).await.ok()?;
+        let is_member = theirs.from == member.id && theirs.cluster == self.local.local_info().cluster;
         is_member.then_some(theirs.process)
     }
 }

@@ -111,6 +111,12 @@ impl InboundHandshake {
             Err(reject) => Err(reject),
         };
         if let (Ok(hello), Some(member)) = (&verdict, &member) {
+            let is_lost =
+                member.process() != hello.process || self.peers.connected_address(hello.from).is_none();
+            // A probe may come from a copy of the member.
+            if is_lost && hello.process != 0 {
+                self.peers.add_hint(hello.from, address.ip().to_canonical());
+            }
             member.set_process(hello.process);
         }
         Ok(verdict)
