@@ -1,4 +1,7 @@
-//! Lowers the priority of background threads, so that they do not delay requests.
+//! Makes background threads pause frequently, so that they do not delay requests.
+//!
+//! They keep their nice value. A thread cannot lower it again, and would starve on a busy machine just when a backup, a
+//! shutdown or a joining member waits for its work.
 
 use std::cell::Cell;
 use std::io;
@@ -7,9 +10,6 @@ use std::time::{Duration, Instant};
 
 use super::simulated;
 
-/// With this nice increment, a thread gets a tenth of a contended core, and all of an idle one.
-#[cfg(target_os = "linux")]
-const NICE_INCREMENT: i32 = 10;
 /// A background thread runs for this long and then pauses for as long. A thread that wakes up must wait until the
 /// running thread's scheduler slice ends, whatever its nice value, and a request passes through a dozen such threads
 /// across all nodes.
@@ -23,16 +23,12 @@ thread_local! {
     static RUNNING_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Makes the calling thread yield to those on the request path: the log thread and the async runtime. Undoing this
-/// needs privileges, so never call it on a shared thread.
+/// Makes the calling thread yield to those on the request path: the log thread and the async runtime. This lasts
+/// until the thread ends, so never call it on a shared thread.
 pub fn lower_priority() {
     if simulated().is_some() {
         return;
     }
-    // On Linux the priority is per thread, and `None` means the calling one. A failure is harmless.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::getpriority_process(None)
-        .and_then(|nice| rustix::process::setpriority_process(None, nice + NICE_INCREMENT));
     RUNNING_SINCE.set(Some(Instant::now()));
 }
 
@@ -40,6 +36,15 @@ pub fn lower_priority() {
 /// it for background work that a client is waiting for.
 pub fn shorten_pauses() {
     PAUSE.set(SHORT_PAUSE);
+}
+
+/// Runs `work` on the calling thread, which pauses briefly and only until `work` returns.
+pub fn with_short_pauses<T>(work: impl FnOnce() -> T) -> T {
+    lower_priority();
+    shorten_pauses();
+    let result = work();
+    RUNNING_SINCE.set(None);
+    result
 }
 
 /// Pauses a background thread if its time slice is over. Call it frequently during long-running work.
@@ -72,12 +77,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_background_thread_is_niced() {
+    fn a_background_thread_keeps_its_share_of_a_busy_machine() {
         let nice = || rustix::process::getpriority_process(None).unwrap();
-        let before = nice();
-        let inside = in_background("test", nice).unwrap();
-        // 19 is the highest nice value.
-        assert_eq!((inside, nice()), ((before + NICE_INCREMENT).min(19), before));
+        assert_eq!(in_background("test", nice).unwrap(), nice());
     }
 
     #[test]
