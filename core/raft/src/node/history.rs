@@ -168,7 +168,7 @@ impl Node {
         &self.0.shared.archive
     }
 
-    fn compaction_error(&self, at: Revision) -> Option<HistoryError> {
+    pub(super) fn compaction_error(&self, at: Revision) -> Option<HistoryError> {
         self.read(|store| store.changes_after(at).err().filter(|_| at < store.compact_revision()))
     }
 

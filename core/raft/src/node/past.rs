@@ -8,7 +8,7 @@ use std::ops::Bound;
 use coracle_store::window::{AttachedLoad, Attempt, Load, Window};
 use coracle_store::{HistoryError, Key, Revision, Selection, View};
 
-use crate::node::Node;
+use crate::node::{KeyCount, Node};
 
 /// The maximum size of the archived rows that one call of [`PinnedReader::read`] may hold in memory.
 const MAX_WINDOW_BYTES: usize = 256 << 20;
@@ -49,7 +49,16 @@ impl Node {
     ///
     /// # Errors
     /// The revision is compacted, or this node cannot read the history since then.
-    pub async fn count_archived(&self, at: Revision, mut start: Key, end: &Key) -> Result<u64, HistoryError> {
+    pub async fn count_archived(&self, at: Revision, start: Key, end: &Key) -> Result<u64, HistoryError> {
+        let keys = match self.archive().nearest_count(at, &start, end) {
+            Some(known) => known.keys - self.count_in_indexes(at, known.start, &start).await?,
+            None => self.count_in_indexes(at, start.clone(), end).await?,
+        };
+        self.archive().remember_count(KeyCount { at, start, end: end.clone(), keys });
+        self.compaction_error(at).map_or(Ok(keys), Err)
+    }
+
+    async fn count_in_indexes(&self, at: Revision, mut start: Key, end: &Key) -> Result<u64, HistoryError> {
         let mut count = 0;
         while start < *end {
             // The keys at the start of the tail are corrected by those that changed between `at` and then.
@@ -73,6 +82,15 @@ impl Node {
 }
 
 impl PinnedReader {
+    /// Announces that about `rows` consecutive rows will be read, so that one pass over the archive loads them.
+    #[must_use]
+    pub fn expecting(mut self, rows: usize) -> Self {
+        if let Some(window) = &mut self.window {
+            window.expect_rows(rows);
+        }
+        self
+    }
+
     /// Returns the revision, or `None` if the first read has yet to determine it.
     #[must_use]
     pub fn revision(&self) -> Option<Revision> {

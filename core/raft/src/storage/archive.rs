@@ -2,7 +2,7 @@
 //!
 //! The state machine queues evicted changes ([`Archive::advance`]), and a thread appends them to segment files in
 //! compressed blocks. A complete segment is sealed with an index file, sorted by key. Memory holds the queue, the index
-//! of the one open segment, and a few numbers per sealed segment. Files are open only while they are used.
+//! of the one open segment, a few numbers per sealed segment, and a few block lists. Files are open only while used.
 //!
 //! Invariants: the archive is synced up to a checkpoint's tail start before that checkpoint is written; a revision
 //! that is in neither a segment nor the queue is a hole; a read that depends on a hole or on a damaged block fails
@@ -17,6 +17,7 @@ mod frame;
 mod index;
 mod lookup;
 mod reader;
+mod recent;
 mod recovery;
 mod scan;
 mod seek;
@@ -36,8 +37,9 @@ use tokio::time::Instant;
 
 use self::catalog::{Catalog, Location, Source};
 use self::frame::{Directory, FileKind};
-pub use self::lookup::{KeySpan, PriorRecords};
-use self::reader::Reader;
+pub use self::lookup::{KeyCount, KeySpan, PriorRecords};
+use self::reader::{BlockList, Reader};
+use self::recent::Recent;
 pub use self::scan::ChangeRun;
 pub use self::seek::Excess;
 use self::stats::Counters;
@@ -86,9 +88,11 @@ type Fill = (Vec<Arc<Change>>, oneshot::Sender<io::Result<()>>);
 struct Shared {
     directory: Directory,
     segment_bytes: u64,
-    block_bytes: usize,
+    batch_bytes: usize,
     /// Never held during I/O.
     catalog: Mutex<Catalog>,
+    block_lists: Recent<BlockList, 16>,
+    counts: Recent<KeyCount, 256>,
     fills: Mutex<VecDeque<Fill>>,
     /// These two mirror the catalog's fields, for proposals and for applying.
     queued_bytes: AtomicU64,
@@ -158,9 +162,11 @@ impl Archive {
         let shared = Shared {
             directory,
             segment_bytes,
-            block_bytes: usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(block::BLOCK_BYTES),
+            batch_bytes: usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(block::BATCH_BYTES),
             status: watch::Sender::new(WriterStatus { synced: catalog.end, ..WriterStatus::default() }),
             catalog: Mutex::new(catalog),
+            block_lists: Recent::new(),
+            counts: Recent::new(),
             fills: Mutex::default(),
             queued_bytes: AtomicU64::new(0),
             backlog_bytes: AtomicU64::new(0),

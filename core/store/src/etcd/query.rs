@@ -156,7 +156,17 @@ impl<'a> RangeCollector<'a> {
     /// Returns whether no further key can be part of the result, so that the rest of the range can be [skipped](Self::skip).
     #[must_use]
     pub fn only_counts(&self) -> bool {
-        self.limit == 0 || (self.result.items.len() == self.limit && self.query.is_plain())
+        self.wanted() == 0
+    }
+
+    /// Returns how many further keys can be part of the result.
+    #[must_use]
+    pub fn wanted(&self) -> usize {
+        if self.limit == 0 || self.query.is_plain() {
+            self.limit - self.result.items.len()
+        } else {
+            usize::MAX
+        }
     }
 
     /// Counts keys that are not part of the result.

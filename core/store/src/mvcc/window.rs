@@ -41,6 +41,8 @@ pub struct Window {
     /// The number of row loads so far. Each reads further ahead than the one before.
     loads: u32,
     max_load_rows: usize,
+    /// How many of the rows that the reader has announced are not loaded yet.
+    expected_rows: usize,
 }
 
 /// The result of one attempt to read through a window.
@@ -95,7 +97,21 @@ impl Window {
     #[must_use]
     pub fn with_max_load_rows(at: Revision, rows: usize) -> Self {
         let (attached, max_load_rows) = (BTreeMap::new(), rows.max(1));
-        Self { at, rows: Rows::default(), attached, attached_bytes: 0, time: None, loads: 0, max_load_rows }
+        Self {
+            at,
+            rows: Rows::default(),
+            attached,
+            attached_bytes: 0,
+            time: None,
+            loads: 0,
+            max_load_rows,
+            expected_rows: 0,
+        }
+    }
+
+    /// Makes the next loads of a range fetch this many rows, instead of starting with a few.
+    pub fn expect_rows(&mut self, rows: usize) {
+        self.expected_rows = rows;
     }
 
     #[must_use]

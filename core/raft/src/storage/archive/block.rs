@@ -9,8 +9,11 @@ use minicbor::{Decode, Encode};
 
 use super::frame::{FrameFile, damaged};
 
-/// The size of a block's changes, as [`Change::bytes`] counts, unless segments are too small for it.
-pub(super) const BLOCK_BYTES: usize = 64 * 1024;
+/// The size of a block's changes, as [`Change::bytes`] counts, unless segments are too small for it. Reading one
+/// event costs its whole block. Releases up to 0.1.3 wrote blocks of 64 KiB.
+pub(super) const BLOCK_BYTES: usize = 4 * 1024;
+/// The size of the changes that are written at once, unless segments are too small for it.
+pub(super) const BATCH_BYTES: usize = 64 * 1024;
 const TRAILER_BYTES: usize = 16;
 /// A stored size above this is invalid, so that sums of sizes cannot overflow.
 pub(super) const MAX_STORED_SIZE: u64 = 1 << 44;
@@ -108,15 +111,15 @@ impl Block {
     }
 }
 
-/// Returns the leading changes that form one block, or a single change that must be split.
+/// Returns the leading changes that fit into `max_bytes`, or a single larger change.
 pub(super) fn next_batch<'a>(
     changes: impl Iterator<Item = &'a Arc<Change>>,
-    block_bytes: usize,
+    max_bytes: usize,
 ) -> Vec<Arc<Change>> {
     let (mut batch, mut bytes) = (Vec::<Arc<Change>>::new(), 0);
     for change in changes {
         bytes += change.bytes();
-        if batch.last().is_some_and(|last| bytes > block_bytes || last.revision.next() != change.revision) {
+        if batch.last().is_some_and(|last| bytes > max_bytes || last.revision.next() != change.revision) {
             break;
         }
         batch.push(change.clone());

@@ -16,8 +16,8 @@ use super::catalog::Catalog;
 use super::{Archive, Shared, lock};
 use crate::runtime::{files, priority};
 
-/// The writer is woken when the queue reaches this many blocks.
-const WAKE_BLOCKS: u64 = 4;
+/// The writer is woken when the queue reaches this many batches.
+const WAKE_BATCHES: u64 = 4;
 /// Above this size of the queue, the writer does not pause.
 const HURRY_BYTES: u64 = 4 << 20;
 /// Above this size of the backlog, applying waits for the writer.
@@ -45,7 +45,7 @@ impl Archive {
             }
         }
         skip_to(&mut catalog, tail_start);
-        let wake_bytes = WAKE_BLOCKS * shared.block_bytes as u64;
+        let wake_bytes = WAKE_BATCHES * shared.batch_bytes as u64;
         let mut wakes = before < wake_bytes && catalog.queued_bytes >= wake_bytes;
         if compacted > catalog.compacted {
             catalog.compacted = compacted;

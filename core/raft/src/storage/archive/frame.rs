@@ -81,15 +81,26 @@ pub(super) struct FrameFile {
 }
 
 impl FrameFile {
-    /// Compresses `payload` into `packed`, and writes it as a frame at `offset`. Returns the offset after the frame.
+    /// Writes `payload` as a frame at `offset`, through the buffer `packed`. Returns the offset after the frame.
     pub fn write(&self, offset: u64, payload: &[u8], packed: &mut Vec<u8>) -> io::Result<u64> {
-        packed.resize(lz4_flex::block::get_maximum_output_size(payload.len()), 0);
+        packed.clear();
+        let end = self.encode(offset, payload, packed)?;
+        self.file.write_at(&[packed], offset)?;
+        Ok(end)
+    }
+
+    /// Appends to `out` the frame that holds `payload` at `offset`. Returns the offset after the frame.
+    pub fn encode(&self, offset: u64, payload: &[u8], out: &mut Vec<u8>) -> io::Result<u64> {
+        let start = out.len();
+        out.resize(start + HEADER_BYTES + lz4_flex::block::get_maximum_output_size(payload.len()), 0);
+        let (header, packed) = out[start..].split_at_mut(HEADER_BYTES);
         let stored = lz4_flex::block::compress_into(payload, packed).map_err(io::Error::other)?;
-        let packed = &packed[..stored];
         let size = |bytes: usize| u32::try_from(bytes).map(u32::to_le_bytes).map_err(io::Error::other);
-        let checksum = crc32c::crc32c(packed).to_le_bytes();
-        let fields = [MAGIC, size(payload.len())?, size(stored)?, checksum].concat();
-        self.file.write_at(&[&fields, &self.checksum(&fields, offset), packed], offset)?;
+        let checksum = crc32c::crc32c(&packed[..stored]).to_le_bytes();
+        let (fields, header_checksum) = header.split_at_mut(16);
+        fields.copy_from_slice([MAGIC, size(payload.len())?, size(stored)?, checksum].as_flattened());
+        header_checksum.copy_from_slice(&self.checksum(fields, offset));
+        out.truncate(start + HEADER_BYTES + stored);
         Ok(offset + (HEADER_BYTES + stored) as u64)
     }
 

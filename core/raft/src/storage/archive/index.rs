@@ -143,7 +143,7 @@ pub(super) enum Visit {
 }
 
 /// The last frame of an index file, and the only one that is read at startup.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Summary {
     /// The revisions that the segment holds, oldest first.
     #[n(0)]

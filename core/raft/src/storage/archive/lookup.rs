@@ -1,6 +1,6 @@
 //! Looks up keys in the indexes: a key's newest event, and the records that keys had at a past revision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,6 +25,15 @@ pub struct PriorRecords {
     pub records: Vec<(Key, Option<Arc<Record>>)>,
     /// Whether changed keys follow the last one of `records`. Otherwise the whole range is covered.
     pub more: bool,
+}
+
+/// The number of keys that `start..end` had at revision `at`.
+#[derive(Debug, Clone)]
+pub struct KeyCount {
+    pub at: Revision,
+    pub start: Key,
+    pub end: Key,
+    pub keys: u64,
 }
 
 /// The first event of a key after the revision that is read.
@@ -123,18 +132,23 @@ fn previous_records(
         Changes::Memory(changes) => take_from(changes),
         Changes::Segment(segment) => {
             let blocks = segment.blocks()?;
-            let mut positions = std::collections::BTreeSet::new();
+            let (mut positions, mut split) = (BTreeSet::new(), BTreeMap::new());
             for (revision, key) in wanted {
                 let first = blocks.partition_point(|block| block.run.last < *revision);
                 if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
                     positions.insert(first);
-                    continue;
+                } else {
+                    split.insert(key.as_bytes(), *revision);
                 }
-                // The change is split, and only the index knows which piece has the key.
-                segment.visit(&KeyRange::single(key.as_bytes()), Order::Ascending, |entry| {
-                    let is_wanted = entry.revision == *revision && entry.previous != Entry::ATTACHED;
+            }
+            // Only the index knows which piece of a split change has a key.
+            if let Some((first, last)) = split.keys().next().zip(split.keys().next_back()) {
+                let range = KeyRange { start: first.to_vec(), end: Some(KeyRange::successor(last)) };
+                segment.visit(&range, Order::Ascending, |entry| {
+                    let revision = split.get(entry.key).copied();
+                    let is_wanted = revision == Some(entry.revision) && entry.previous != Entry::ATTACHED;
                     positions.extend(is_wanted.then_some(entry.block as usize));
-                    if is_wanted { Visit::Stop } else { Visit::NextEntry }
+                    if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
                 })?;
             }
             for block in positions.into_iter().filter_map(|position| blocks.get(position)) {
@@ -252,6 +266,17 @@ impl Archive {
             Ok((Key::from_bytes(&key).ok_or(HistoryError::Missing)?, event.previous != Entry::CREATED))
         };
         keys.found.into_iter().take(limit).map(existed).collect()
+    }
+
+    /// Remembers a count for the next page of a listing, which counts the rest of the same range.
+    pub fn remember_count(&self, count: KeyCount) {
+        self.shared.counts.add(count);
+    }
+
+    /// Returns the remembered count that ends at `end` and starts nearest before or at `start`.
+    pub(crate) fn nearest_count(&self, at: Revision, start: &Key, end: &Key) -> Option<KeyCount> {
+        let covers = |it: &&KeyCount| it.at == at && it.end == *end && it.start <= *start && start <= end;
+        self.shared.counts.find(|all| all.iter().filter(covers).max_by_key(|it| &it.start))
     }
 
     async fn changed_keys(

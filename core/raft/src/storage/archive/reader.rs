@@ -11,7 +11,7 @@ use super::Shared;
 use super::block::{self, Block, BlockInfo};
 use super::catalog::{Location, Source};
 use super::frame::{FileKind, FrameFile, damaged, is_damage};
-use super::index::{Entry, IndexFile, KeyRange, OpenIndex, Visit};
+use super::index::{Entry, IndexFile, KeyRange, OpenIndex, Summary, Visit};
 use crate::runtime::files::OpenMode;
 use crate::runtime::priority::pause_if_due;
 
@@ -37,6 +37,14 @@ pub(super) struct SegmentReader<'a> {
     last: Revision,
     index: Index<'a>,
     file: Option<FrameFile>,
+}
+
+/// The decoded block list of a sealed segment. It takes about 250 kB.
+#[derive(Clone)]
+pub(super) struct BlockList {
+    segment: u64,
+    summary: Summary,
+    blocks: Arc<[BlockInfo]>,
 }
 
 enum Index<'a> {
@@ -100,11 +108,19 @@ impl Shared {
 
 impl SegmentReader<'_> {
     /// Returns all blocks of the segment.
-    pub fn blocks(&self) -> io::Result<Vec<BlockInfo>> {
-        match &self.index {
-            Index::Open(blocks) => Ok(blocks.iter().map(|block| block.info).collect()),
-            Index::Sealed(index) => index.blocks(),
+    pub fn blocks(&self) -> io::Result<Arc<[BlockInfo]>> {
+        let index = match &self.index {
+            Index::Open(blocks) => return Ok(blocks.iter().map(|block| block.info).collect()),
+            Index::Sealed(index) => index,
+        };
+        // A repair that loses blocks changes the summary.
+        let is_current = |it: &&BlockList| it.segment == self.number && it.summary == index.summary;
+        if let Some(known) = self.shared.block_lists.find(|all| all.iter().find(is_current)) {
+            return Ok(known.blocks);
         }
+        let (summary, blocks) = (index.summary.clone(), Arc::<[_]>::from(index.blocks()?));
+        self.shared.block_lists.add(BlockList { segment: self.number, summary, blocks: blocks.clone() });
+        Ok(blocks)
     }
 
     /// Returns the changes of a block that this reader covers.
@@ -186,6 +202,6 @@ impl SegmentReader<'_> {
         let (after, last) = (self.after, self.last);
         let covered =
             blocks.iter().filter(move |block| block.info.run.last > after && block.info.run.after < last);
-        covered.inspect(|_| pause_if_due()).flat_map(|block| block.entries())
+        covered.flat_map(|block| block.entries())
     }
 }

@@ -14,8 +14,8 @@ use super::reader::{Changes, Reader, SegmentReader};
 
 /// One call ends when it has examined this many events.
 const MAX_EVENTS: usize = 8192;
-/// One call ends when it has read this many blocks.
-const MAX_BLOCKS: usize = 64;
+/// One call ends when it has read blocks with this many bytes of changes.
+const MAX_READ_BYTES: u64 = 4 << 20;
 
 /// The selected changes among consecutive revisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub struct ChangeRun {
 struct Scan {
     /// `None` selects every change, in full even if it is larger than [`CHANGE_BYTES`].
     selections: Option<Vec<Selection>>,
+    /// A change may lack events that are not selected.
+    only_selected: bool,
     order: Order,
     max_bytes: usize,
     changes: Vec<Arc<Change>>,
@@ -42,6 +44,20 @@ struct Scan {
 }
 
 impl Scan {
+    fn new(order: Order, selections: Option<&[Selection]>, max_bytes: usize) -> Self {
+        Self {
+            selections: selections.map(<[_]>::to_vec),
+            only_selected: false,
+            order,
+            max_bytes,
+            changes: Vec::new(),
+            bytes: 0,
+            events: 0,
+            border: Revision(0),
+            too_large: None,
+        }
+    }
+
     fn is_done(&self) -> bool {
         let is_full = !self.changes.is_empty() && self.bytes >= self.max_bytes;
         is_full || self.events >= MAX_EVENTS || self.too_large.is_some()
@@ -113,21 +129,39 @@ impl Scan {
             return Ok(true);
         }
         let is_candidate = |position: &usize| candidates.as_ref().is_none_or(|it| it.contains(position));
-        let mut blocks: Vec<_> = segment.blocks()?.into_iter().enumerate().collect();
-        blocks.retain(|(_, block)| block.run.last > after && block.run.after < last);
+        let blocks = segment.blocks()?;
+        let mut unread = blocks.partition_point(|it| it.run.last <= after)
+            ..blocks.partition_point(|it| it.run.after < last);
+        let positions: Vec<usize> = match &candidates {
+            Some(candidates) => candidates.iter().copied().collect(),
+            None => unread.clone().collect(),
+        };
         let mut read = 0;
-        // The pieces of one change form a group.
-        for group in in_order(blocks.chunk_by(|(_, one), (_, next)| one.run == next.run), self.order) {
-            if !group.iter().any(|(position, _)| is_candidate(position)) {
+        for position in in_order(positions.into_iter(), self.order) {
+            if !unread.contains(&position) {
                 continue;
             }
-            if read >= MAX_BLOCKS || self.is_done() {
+            if read >= MAX_READ_BYTES || self.is_done() {
                 return Ok(false);
             }
-            read += group.len();
-            let changes = match group {
-                [(_, block)] => segment.read_block(block)?,
-                _ => self.read_pieces(segment, group, &is_candidate)?.into_iter().collect(),
+            // The pieces of one change form a group.
+            let run = blocks[position].run;
+            let is_piece = |block: &&BlockInfo| block.run == run;
+            let group = position - blocks[..position].iter().rev().take_while(is_piece).count()
+                ..position + blocks[position..].iter().take_while(is_piece).count();
+            unread = if self.order == Order::Ascending {
+                group.end..unread.end
+            } else {
+                unread.start..group.start
+            };
+            let is_trimmed = self.only_selected || self.is_oversized(run.bytes);
+            let wanted: Vec<_> =
+                group.clone().filter(|it| !is_trimmed || is_candidate(it)).map(|it| blocks[it]).collect();
+            read += run.bytes / group.len() as u64 * wanted.len() as u64;
+            let changes = if group.len() == 1 {
+                segment.read_block(&blocks[position])?
+            } else {
+                self.read_pieces(segment, &wanted, is_trimmed)?.into_iter().collect()
             };
             if self.too_large.is_some() || !self.examine(&changes) {
                 return Ok(false);
@@ -136,26 +170,24 @@ impl Scan {
         Ok(true)
     }
 
-    /// Joins the pieces of a change. Of an oversized change, it keeps only the selected events.
+    /// Joins the pieces of a change. With `is_trimmed`, it keeps only the selected events.
     fn read_pieces(
         &mut self,
         segment: &mut SegmentReader<'_>,
-        blocks: &[(usize, BlockInfo)],
-        is_candidate: &dyn Fn(&usize) -> bool,
+        blocks: &[BlockInfo],
+        is_trimmed: bool,
     ) -> io::Result<Option<Arc<Change>>> {
-        let run = blocks[0].1.run;
-        let is_oversized = self.is_oversized(run.bytes);
         let (mut pieces, mut bytes) = (Vec::new(), 0);
-        for (_, block) in blocks.iter().filter(|(position, _)| !is_oversized || is_candidate(position)) {
+        for block in blocks {
             for piece in segment.read_block(block)? {
                 let piece =
-                    if is_oversized { self.selected_events(&piece) } else { Arc::unwrap_or_clone(piece) };
+                    if is_trimmed { self.selected_events(&piece) } else { Arc::unwrap_or_clone(piece) };
                 // Without the author, whom every piece repeats.
                 bytes += (piece.bytes() - piece.piece([]).bytes()) as u64;
                 pieces.push(piece);
             }
             if self.is_oversized(bytes) {
-                self.too_large = Some(run.last);
+                self.too_large = Some(block.run.last);
                 return Ok(None);
             }
         }
@@ -177,7 +209,23 @@ impl Archive {
         selections: &[Selection],
         max_bytes: usize,
     ) -> Result<ChangeRun, HistoryError> {
-        let scan = self.scan((after, upto), Order::Ascending, Some(selections.to_vec()), max_bytes).await?;
+        let scan = self.scan((after, upto), Scan::new(Order::Ascending, Some(selections), max_bytes)).await?;
+        Ok(ChangeRun { changes: scan.changes, scanned_to: scan.border })
+    }
+
+    /// Like [`Self::changes_after`], but a change may lack events that are not selected, which saves reading them.
+    ///
+    /// # Errors
+    /// As [`Self::changes_after`].
+    pub async fn events_after(
+        &self,
+        after: Revision,
+        upto: Revision,
+        selections: &[Selection],
+        max_bytes: usize,
+    ) -> Result<ChangeRun, HistoryError> {
+        let scan = Scan { only_selected: true, ..Scan::new(Order::Ascending, Some(selections), max_bytes) };
+        let scan = self.scan((after, upto), scan).await?;
         Ok(ChangeRun { changes: scan.changes, scanned_to: scan.border })
     }
 
@@ -193,7 +241,7 @@ impl Archive {
         max_bytes: usize,
     ) -> Result<HistorySlice, HistoryError> {
         let scan =
-            self.scan((after, newest), Order::Descending, Some(selections.to_vec()), max_bytes).await?;
+            self.scan((after, newest), Scan::new(Order::Descending, Some(selections), max_bytes)).await?;
         let older = (scan.border > after).then_some(scan.border);
         // An index lookup that finds nothing still counts as work.
         Ok(HistorySlice { changes: scan.changes, events: scan.events.max(1), older })
@@ -211,32 +259,16 @@ impl Archive {
         max_bytes: usize,
     ) -> Result<Vec<Arc<Change>>, HistoryError> {
         let range = (after, newest);
-        match self.scan(range, Order::Descending, None, max_bytes).await {
+        match self.scan(range, Scan::new(Order::Descending, None, max_bytes)).await {
             // The damage may be in an older block, and must not hide the intact changes after it.
-            Err(_) => Ok(self.scan(range, Order::Descending, None, 0).await?.changes),
+            Err(_) => Ok(self.scan(range, Scan::new(Order::Descending, None, 0)).await?.changes),
             Ok(scan) => Ok(scan.changes),
         }
     }
 
-    async fn scan(
-        &self,
-        (after, upto): (Revision, Revision),
-        order: Order,
-        selections: Option<Vec<Selection>>,
-        max_bytes: usize,
-    ) -> Result<Scan, HistoryError> {
-        let start = if order == Order::Ascending { after } else { upto };
-        let changes = Vec::new();
-        let mut scan = Scan {
-            selections,
-            order,
-            max_bytes,
-            changes,
-            bytes: 0,
-            events: 0,
-            border: start,
-            too_large: None,
-        };
+    async fn scan(&self, (after, upto): (Revision, Revision), mut scan: Scan) -> Result<Scan, HistoryError> {
+        let order = scan.order;
+        scan.border = if order == Order::Ascending { after } else { upto };
         if after >= upto {
             return Ok(scan);
         }

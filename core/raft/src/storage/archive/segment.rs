@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use coracle_store::{Change, InjectedBug, Revision};
 
 use super::Shared;
-use super::block::{BLOCK_BYTES, Block, BlockInfo, Piece, Run};
+use super::block::{BATCH_BYTES, BLOCK_BYTES, Block, BlockInfo, Piece, Run, next_batch};
 use super::frame::{Directory, FileKind, FrameFile, MAGIC, is_damage};
 use super::index::OpenBlock;
 use crate::runtime::files::OpenMode;
@@ -15,8 +15,8 @@ use crate::runtime::priority::pause_if_due;
 
 /// How many bytes may be written between syncs. More would be queued ahead of the log's next fsync.
 const UNSYNCED_BYTES: u64 = 512 * 1024;
-/// A segment ends at this many blocks, however small they are.
-const MAX_BLOCKS: usize = 1024;
+/// A segment ends at this many batches, however small they are.
+const MAX_BATCHES: usize = 1024;
 /// The bytes that are searched at once for the next frame after a damaged one.
 const SEARCH_BYTES: usize = 4096;
 
@@ -29,9 +29,11 @@ pub(super) struct SegmentWriter {
     file: FrameFile,
     /// The sum of [`Change::bytes`].
     bytes: u64,
+    batches: usize,
     unsynced: u64,
     is_name_synced: bool,
     payload: Vec<u8>,
+    /// The last blocks of the current batch, which are not written yet.
     packed: Vec<u8>,
 }
 
@@ -46,6 +48,7 @@ impl SegmentWriter {
             length: 0,
             file,
             bytes: 0,
+            batches: 0,
             unsynced: 0,
             is_name_synced: false,
             payload,
@@ -54,35 +57,47 @@ impl SegmentWriter {
     }
 
     pub fn is_complete(&self, segment_bytes: u64) -> bool {
-        self.bytes >= segment_bytes || self.blocks.len() >= MAX_BLOCKS
+        self.bytes >= segment_bytes || self.batches >= MAX_BATCHES
     }
 
     /// Appends a [batch](super::block::next_batch) of changes. After an error, the next call overwrites what was written.
     pub fn append(&mut self, shared: &Shared, batch: &[Arc<Change>]) -> io::Result<()> {
         let Some(run) = Run::of(batch) else { return Ok(()) };
         let before = (self.length, self.blocks.len());
-        let written = match batch {
-            [change] if run.bytes > shared.block_bytes as u64 && change.events.len() > 1 => {
-                self.append_pieces(shared, change, run)
-            }
-            _ => self.append_block(shared, batch, Piece::default(), run),
-        };
+        let written = self.append_blocks(shared, batch);
         if written.is_ok() {
             self.bytes += run.bytes;
+            self.batches += 1;
         } else {
             self.length = before.0;
             self.blocks.truncate(before.1);
+            self.packed.clear();
         }
-        if self.packed.capacity() > 4 * BLOCK_BYTES {
+        if self.packed.capacity() > 4 * BATCH_BYTES {
             (self.payload, self.packed) = Default::default();
         }
         written
     }
 
-    fn append_pieces(&mut self, shared: &Shared, change: &Change, run: Run) -> io::Result<()> {
+    fn append_blocks(&mut self, shared: &Shared, mut rest: &[Arc<Change>]) -> io::Result<()> {
+        let block_bytes = shared.batch_bytes.min(BLOCK_BYTES);
+        loop {
+            let changes = next_batch(rest.iter(), block_bytes);
+            let Some(run) = Run::of(&changes) else { return self.flush(shared) };
+            match &changes[..] {
+                [change] if run.bytes > block_bytes as u64 && change.events.len() > 1 => {
+                    self.append_pieces(shared, change, run, block_bytes)?;
+                }
+                _ => self.append_block(shared, &changes, Piece::default(), run)?,
+            }
+            rest = &rest[changes.len()..];
+        }
+    }
+
+    fn append_pieces(&mut self, shared: &Shared, change: &Change, run: Run, bytes: usize) -> io::Result<()> {
         let count = |change: &Change| u32::try_from(change.events.len()).map_err(io::Error::other);
         let mut piece = Piece { events_before: 0, events_after: count(change)?, change_bytes: run.bytes };
-        for part in change.split(shared.block_bytes) {
+        for part in change.split(bytes) {
             let events = count(&part)?;
             piece.events_after -= events;
             self.append_block(shared, &[Arc::new(part)], piece, run)?;
@@ -98,17 +113,25 @@ impl SegmentWriter {
         piece: Piece,
         run: Run,
     ) -> io::Result<()> {
+        if self.packed.len() >= BATCH_BYTES {
+            self.flush(shared)?;
+        }
+        Block::encode(changes, piece, &mut self.payload);
+        self.blocks.push(OpenBlock::new(BlockInfo { offset: self.length, run }, self.blocks.len(), changes));
+        self.length = self.file.encode(self.length, &self.payload, &mut self.packed)?;
+        shared.pause_unless_behind();
+        Ok(())
+    }
+
+    fn flush(&mut self, shared: &Shared) -> io::Result<()> {
         if self.unsynced >= UNSYNCED_BYTES {
             self.sync(shared)?;
         }
-        Block::encode(changes, piece, &mut self.payload);
-        shared.pause_unless_behind();
-        let end = self.file.write(self.length, &self.payload, &mut self.packed)?;
-        self.blocks.push(OpenBlock::new(BlockInfo { offset: self.length, run }, self.blocks.len(), changes));
-        self.unsynced += end - self.length;
-        shared.counters.written_bytes.fetch_add(end - self.length, Ordering::Relaxed);
-        self.length = end;
-        shared.pause_unless_behind();
+        let bytes = self.packed.len() as u64;
+        self.file.file.write_at(&[&self.packed], self.length - bytes)?;
+        self.packed.clear();
+        self.unsynced += bytes;
+        shared.counters.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }
 

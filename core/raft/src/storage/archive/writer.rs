@@ -218,13 +218,13 @@ impl ArchiveWriter {
         Ok(true)
     }
 
-    /// Writes a block of queued changes. It waits for a full block unless a checkpoint needs them.
+    /// Writes a batch of queued changes. It waits for a full batch unless a checkpoint needs them.
     fn append(&mut self) -> io::Result<bool> {
         let batch = {
             let catalog = self.shared.catalog();
-            let is_due = catalog.queued_bytes > self.shared.block_bytes as u64
+            let is_due = catalog.queued_bytes > self.shared.batch_bytes as u64
                 || catalog.queue_start() < catalog.sync_wanted;
-            if is_due { block::next_batch(catalog.queue.iter(), self.shared.block_bytes) } else { Vec::new() }
+            if is_due { block::next_batch(catalog.queue.iter(), self.shared.batch_bytes) } else { Vec::new() }
         };
         let Some(last) = batch.last().map(|change| change.revision) else { return Ok(false) };
         let active = match self.active.take() {
@@ -271,7 +271,7 @@ impl ArchiveWriter {
         let mut segment = self.create_segment()?;
         let mut rest = &changes[..];
         while !rest.is_empty() {
-            let batch = block::next_batch(rest.iter(), self.shared.block_bytes);
+            let batch = block::next_batch(rest.iter(), self.shared.batch_bytes);
             segment.append(&self.shared, &batch)?;
             rest = &rest[batch.len()..];
         }

@@ -81,7 +81,7 @@ impl AttachedLoad {
 impl Window {
     pub(super) fn begin_load(&self, store: &Store, lacking: Lacking) -> Result<Load, HistoryError> {
         let base = store.view_at(store.tail_start())?;
-        let ahead = (FIRST_ROWS << self.loads.min(16)).min(self.max_load_rows);
+        let ahead = (FIRST_ROWS << self.loads.min(16)).max(self.expected_rows).min(self.max_load_rows);
         // Rows that are read ahead may never be used, so a large window loads only what was asked for.
         let is_large = self.bytes() > RETAINED_BYTES;
         Ok(match lacking {
@@ -135,12 +135,14 @@ impl Window {
         for (key, record) in rows {
             if span.contains(&key) && !is_changed.contains(&key) {
                 self.rows.insert(key, record, 0);
+                self.expected_rows = self.expected_rows.saturating_sub(1);
             }
         }
         for (key, record) in changed {
             if let Some(record) = record {
                 let bytes = record.value.len();
                 self.rows.insert(key, record, bytes);
+                self.expected_rows = self.expected_rows.saturating_sub(1);
             }
         }
         self.rows.cover(span);

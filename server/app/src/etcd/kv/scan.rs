@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use coracle_raft::node::KeyCount;
 use coracle_store::etcd::{EtcdKeyRange, RangeCollector, RangeQuery, RangeResult};
 use coracle_store::{HistoryError, Key, Record, Revision, Selection, Store, View};
 
@@ -20,9 +21,9 @@ const ARCHIVE_BATCH_BYTES: usize = 1024 * 1024;
 trait Visitor {
     fn visit(&mut self, key: &Key, record: &Arc<Record>);
 
-    /// Returns whether the number of the remaining keys is enough. That saves reading their values from the archive.
-    fn only_counts(&self) -> bool {
-        false
+    /// Returns how many more keys to visit. The others are only counted, which saves reading their archived values.
+    fn wanted(&self) -> usize {
+        usize::MAX
     }
 
     fn skip(&mut self, _keys: u64) {}
@@ -41,8 +42,8 @@ impl Visitor for RangeCollector<'_> {
         self.push(key, record);
     }
 
-    fn only_counts(&self) -> bool {
-        RangeCollector::only_counts(self)
+    fn wanted(&self) -> usize {
+        RangeCollector::wanted(self)
     }
 
     fn skip(&mut self, keys: u64) {
@@ -131,19 +132,25 @@ async fn scan_archive(
     at: Revision,
     visitor: &mut impl Visitor,
 ) -> Result<(), ApiError> {
-    let mut reader = app.node.pinned_reader(Some(at));
+    let mut reader = app.node.pinned_reader(Some(at)).expecting(visitor.wanted());
+    let (first, mut visited) = (keys.first().clone(), 0);
     loop {
-        if visitor.only_counts()
+        let wanted = visitor.wanted();
+        if wanted == 0
             && let Selection::Range { start, end } = keys.selection()
         {
-            let count = app.node.count_archived(at, start, &end).await;
+            // The previous page has left the count from this page's first key, and this one does so for the next.
+            let count = app.node.count_archived(at, first, &end).await;
             app.node.read(|store| check_revision(store, at))?;
-            visitor.skip(count?);
+            let keys = count? - visited;
+            app.node.archive().remember_count(KeyCount { at, start, end, keys });
+            visitor.skip(keys);
             return Ok(());
         }
-        let read = reader.read(|view| copy_batch(view, &keys)).await;
+        let read = reader.read(|view| copy_batch(view, &keys, wanted.min(BATCH_SIZE))).await;
         app.node.read(|store| check_revision(store, at))?;
         let (batch, rest) = read?;
+        visited += batch.len() as u64;
         for (key, record) in batch {
             visitor.visit(&key, &record);
         }
@@ -153,15 +160,19 @@ async fn scan_archive(
     }
 }
 
-/// Returns the first keys of a range, and the rest of the range if it has more.
-fn copy_batch(view: View<'_>, keys: &EtcdKeyRange) -> (Vec<(Key, Arc<Record>)>, Option<EtcdKeyRange>) {
+/// Returns the first keys of a range, and the rest of the range if it may have more.
+fn copy_batch(
+    view: View<'_>,
+    keys: &EtcdKeyRange,
+    limit: usize,
+) -> (Vec<(Key, Arc<Record>)>, Option<EtcdKeyRange>) {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for (key, record) in keys.records(view) {
-        if batch.len() >= BATCH_SIZE || bytes >= ARCHIVE_BATCH_BYTES {
-            return (batch, Some(starting_at(keys, key)));
-        }
         bytes += key.as_bytes().len() + record.value.len();
         batch.push((key.clone(), record.clone()));
+        if matches!(keys, EtcdKeyRange::Range(..)) && (batch.len() >= limit || bytes >= ARCHIVE_BATCH_BYTES) {
+            return (batch, Some(starting_at(keys, &key.extended(&[&[0]]))));
+        }
     }
     (batch, None)
 }

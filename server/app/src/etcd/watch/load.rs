@@ -72,15 +72,16 @@ async fn load(
     max_bytes: usize,
 ) -> Result<Loaded, HistoryError> {
     let selections = std::slice::from_ref(&selection);
-    let mut read = app.node.changes_after(after, upto, selections, max_bytes).await;
     let compacted = || app.node.read(Store::archive_start);
-    let hidden = app.node.read(|store| store.archive_start()..store.compact_revision());
     // A watch may start at the revision that an etcd client has compacted to. The archive keeps that change for it.
-    if read.is_err() && hidden.contains(&after) {
-        read = app.node.archive().changes_after(after, upto.min(hidden.end), selections, max_bytes).await;
-        read = read
-            .map_err(|error| if after < compacted() { HistoryError::Compacted(compacted()) } else { error });
-    }
+    let archived = app.node.read(|store| store.archive_start()..store.tail_start());
+    let read = if archived.contains(&after) {
+        let read =
+            app.node.archive().events_after(after, upto.min(archived.end), selections, max_bytes).await;
+        read.map_err(|error| if after < compacted() { HistoryError::Compacted(compacted()) } else { error })
+    } else {
+        app.node.changes_after(after, upto, selections, max_bytes).await
+    };
     match read {
         Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) if after < compacted() => {
             let quiet = gap::check(app, &selection, after.next()).await?;

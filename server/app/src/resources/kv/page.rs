@@ -83,7 +83,9 @@ impl KeyListPage {
 pub async fn list(app: &App, query: &KeyListQuery<'_>) -> Result<KeyListPage, HistoryError> {
     let page = KeyListPage::default();
     let mut reader = PageReader { query, page, folder_bytes: 0, archived_bytes: 0, slices: 0 };
-    let mut state = app.node.pinned_reader(query.at);
+    // A listing of folders skips most keys.
+    let rows = if query.delimiter.is_none() { query.limit.saturating_add(1) } else { 0 };
+    let mut state = app.node.pinned_reader(query.at).expecting(rows);
     while !state.read(|view| reader.read_slice(view)).await? {
         tokio::task::yield_now().await;
     }
