@@ -115,8 +115,13 @@ impl Node {
 
     /// Moves the node to new ports on another local address, such as `127.0.0.2`, from the next start.
     pub fn move_to(&mut self, host: &str) {
-        host.clone_into(&mut self.host);
         (self.listen, self.peer) = (ports::reserve(), ports::reserve());
+        self.set_host(host);
+    }
+
+    /// Like [`Self::move_to`], but keeps the ports.
+    pub fn set_host(&mut self, host: &str) {
+        host.clone_into(&mut self.host);
         self.http = HttpClient::new(&format!("http://{}", self.address()));
     }
 

@@ -1,5 +1,6 @@
 //! Tests of bootstrap, membership changes and cluster-wide settings.
 
+mod addresses;
 mod foreign_nodes;
 mod identity;
 mod join;

@@ -1,11 +1,14 @@
 //! Tests dialing a member that has several known addresses.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_raft::transport::PeerClient;
-use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::tls::{Keyring, TlsCredentials};
+use coracle_raft::transport::{PeerClient, PeerServer, PeerServerLimits};
+use coracle_raft::types::Member;
 
-use super::fixture::{Mode, Myself, Wire, listen, member, pair, pair_of, soon};
+use super::fixture::{FakeNode, Mode, Myself, Wire, listen, member, pair, pair_of, soon};
+use super::tls::Authority;
 
 /// Retries a request until it gets a response.
 async fn found(peers: &PeerClient) {
@@ -79,8 +82,51 @@ async fn all_addresses_of_a_name_are_tried() {
     let pair = pair().await;
     let peers = PeerClient::new(Myself::new(1), Keyring::default());
     let address = format!("localhost:{}", pair.server.address().port());
-    let peer = coracle_raft::types::Member { peer: address.clone(), ..member(pair.server.address()) };
+    let peer = Member { peer: address.clone(), ..member(pair.server.address()) };
     peers.set_member(2, &peer);
     found(&peers).await;
     assert_eq!(peers.connected_address(2), Some(address));
+}
+
+/// The resolver reads this name as 127.0.0.2 without asking a DNS server. Nothing listens there.
+const OUTDATED_NAME: &str = "0x7f000002";
+
+fn with_outdated_name(server: &PeerServer) -> Member {
+    Member::new("n", format!("{OUTDATED_NAME}:{}", server.address().port()), "")
+}
+
+#[tokio::test]
+async fn member_is_reached_where_it_connects_from() {
+    let (moved, myself) = (pair().await, Myself::new(2));
+    let peers = PeerClient::new(Myself::new(1), Keyring::default());
+    let server =
+        PeerServer::start(listen().await, PeerServerLimits::default(), peers.clone(), FakeNode::new());
+    peers.set_member(2, &with_outdated_name(&moved.server));
+    assert!(peers.forward_async(2, soon(), |_| {}).await.is_err());
+
+    myself.process.store(7, Ordering::SeqCst);
+    let theirs = PeerClient::new(myself, Keyring::default());
+    theirs.set_member(1, &member(server.address()));
+    theirs.forward_async(1, soon(), |_| {}).await.unwrap();
+    found(&peers).await;
+}
+
+#[tokio::test]
+async fn a_hint_needs_the_member_and_a_certificate_for_its_name() {
+    let authority = Authority::new();
+    let own = authority.certify("own", "localhost");
+    for (listener, host, is_accepted) in [
+        (Myself::new(2), OUTDATED_NAME, true),
+        (Myself::new(2), "127.0.0.1", false),
+        (Myself::of_cluster(2, 7), OUTDATED_NAME, false),
+    ] {
+        let other = pair_of(Myself::new(1), listener, None, Some(&authority.certify("other", host))).await;
+        let (myself, credentials) =
+            (Myself::new(1), TlsCredentials::for_peers(Some(&own), None, false).unwrap());
+        let peers = PeerClient::new(myself.clone(), Keyring::new(credentials));
+        peers.set_member(2, &with_outdated_name(&other.server));
+        peers.add_hint(2, other.server.address().ip());
+        assert_eq!(peers.forward_async(2, soon(), |_| {}).await.is_ok(), is_accepted, "{host}");
+        assert_eq!(myself.refusals(), []);
+    }
 }
