@@ -1,6 +1,7 @@
 //! Measures Coracle beside etcd on every row that has a performance target.
 
 pub mod chart;
+mod history;
 mod pair;
 pub mod report;
 pub mod row;
@@ -42,6 +43,9 @@ pub struct Targets {
     /// Number of keys or messages in the rows that measure a large state
     #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(3..))]
     stored: u32,
+    /// Number of writes after the revision that old-pages and resumed-watches read
+    #[arg(long, default_value_t = 200_000)]
+    overwrites: usize,
     #[command(flatten)]
     sizes: Sizes,
     /// Also show the CPU time and the sleeps of the servers' threads, per operation
@@ -89,6 +93,9 @@ pub async fn run(mut options: Targets) -> Result<()> {
     }
     if options.rows.contains(&Row::MessageBytes) {
         outcomes.push(options.with_many_messages(&programs[0], &directory.path().join("messages")).await?);
+    }
+    if options.rows_of(Group::History).next().is_some() {
+        outcomes.extend(history::measure(&options, &directory.path().join("history")).await?);
     }
     outcomes.retain(|outcome| options.rows.contains(&outcome.row));
     outcomes.sort_by_key(|outcome| outcome.row);

@@ -38,6 +38,10 @@ pub enum Row {
     KeyBytes,
     /// Memory per queued message
     MessageBytes,
+    /// Server CPU time to page through a prefix at an old revision
+    OldPages,
+    /// Server CPU time for 200 watchers that resume at an old revision
+    ResumedWatches,
 }
 
 /// Rows that are measured on the same clusters.
@@ -46,6 +50,7 @@ pub enum Group {
     Load,
     Keys,
     Messages,
+    History,
 }
 
 #[derive(Clone, Copy)]
@@ -66,6 +71,7 @@ impl Row {
         match self {
             Self::PutTail | Self::KeysMemory | Self::KeyBytes => Group::Keys,
             Self::MessageBytes => Group::Messages,
+            Self::OldPages | Self::ResumedWatches => Group::History,
             _ => Group::Load,
         }
     }
@@ -82,6 +88,7 @@ impl Row {
             Self::KeysMemory => Target::AtMost(0.5),
             Self::KeyBytes => Target::Bytes(450.0),
             Self::MessageBytes => Target::Bytes(700.0),
+            Self::OldPages | Self::ResumedWatches => Target::AtMost(2.0),
         }
     }
 
@@ -101,6 +108,8 @@ impl Row {
             Self::KeysMemory => return format!("Peak memory with {stored} keys"),
             Self::KeyBytes => "Memory per key",
             Self::MessageBytes => "Memory per queued message",
+            Self::OldPages => "CPU to page 20 000 keys at an old revision",
+            Self::ResumedWatches => "CPU for 200 resuming watchers",
         }
         .to_owned()
     }
@@ -115,7 +124,7 @@ impl Row {
         matches!(self, Self::HttpPut | Self::GrpcPut | Self::GrpcTxn | Self::PutTail)
     }
 
-    /// The row's load, as a variation of `base`. A memory row has none.
+    /// The row's load, as a variation of `base`. The memory and history rows have none.
     pub fn plan(self, base: Plan) -> Option<Plan> {
         let clients = base.shape.clients;
         let (workload, clients, window) = match self {
@@ -126,7 +135,12 @@ impl Row {
             Self::SinglePut => (Workload::Put, 1, base.window),
             Self::PutTail => (Workload::Put, 8, 5 * base.window),
             Self::Watch => (Workload::WatchRate, 100, base.window),
-            Self::LoadMemory | Self::KeysMemory | Self::KeyBytes | Self::MessageBytes => return None,
+            Self::LoadMemory
+            | Self::KeysMemory
+            | Self::KeyBytes
+            | Self::MessageBytes
+            | Self::OldPages
+            | Self::ResumedWatches => return None,
         };
         let shape = Shape { clients, ..base.shape };
         let rate = (self == Self::Watch).then_some(WATCH_WRITES_PER_SECOND);
@@ -147,6 +161,7 @@ impl Row {
             Self::PutTail | Self::Watch => millis(value),
             Self::LoadMemory | Self::KeysMemory => format!("{value:.0} MiB"),
             Self::KeyBytes | Self::MessageBytes => format!("{value:.0} B"),
+            Self::OldPages | Self::ResumedWatches => format!("{value:.2} s"),
             _ => format!("{}/s", grouped(value)),
         }
     }
