@@ -30,7 +30,7 @@ pub use crate::options::{Options, PartialSettings, SettingsChange, StartMode};
 use crate::state::inner::NodeInner;
 pub use crate::state::wake::Watch;
 pub use crate::status::{HistoryStatus, MemberStatus, NodeStatus, PendingMemberChange};
-pub use crate::storage::archive::{ChangeRun, KeyCount, KeySpan, PriorRecords};
+pub use crate::storage::archive::{ChangeRun, KeyCount, KeySpan, PriorRecords, ReadBudget};
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};

@@ -12,6 +12,7 @@ mod service;
 pub(crate) mod topic;
 
 use coracle_api::{self as api, AttentionItem};
+use coracle_raft::node::ReadBudget;
 use coracle_recipes::survey::SurveyedObject;
 use coracle_recipes::{self as recipes, election, lock, semaphore};
 use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};
@@ -75,7 +76,8 @@ impl Rules {
                 if family == recipes::queue::NAME { app.node.revision_at(time).await.ok() } else { None };
             Cutoff { time, revision: revision.unwrap_or(Revision(u64::MAX)) }
         };
-        Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await }
+        let rules = async { Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await } };
+        ReadBudget::DETAIL.scope(Box::pin(rules)).await
     }
 
     /// Assesses an object of any recipe except topics, which take several reads: see [`topic::assess`].

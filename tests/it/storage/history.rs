@@ -301,3 +301,61 @@ async fn a_count_limit_is_applied_periodically_and_not_after_each_write() {
     let periodic = 10 + 12 * u64::try_from(started.elapsed().as_millis()).unwrap() / 1000;
     assert!((1..=periodic).contains(&others), "{others} other entries, of at most {periodic}");
 }
+
+/// Starts a node that has two sealed segments. Also returns the first revision of each.
+async fn with_two_segments() -> (Cluster, Vec<u64>) {
+    let mut cluster = Cluster::start_with(1, &[&ON_DISK[..], &["--request-timeout=3s"]].concat()).await;
+    let mut revisions = Vec::new();
+    for _ in 0..2 {
+        revisions.push(write_versions(cluster.nodes[0].http(), 5).await[0]);
+        cluster.nodes[0].terminate().await;
+        cluster.nodes[0].restart().await;
+    }
+    (cluster, revisions)
+}
+
+/// Sends the requests that search the history only for a detail of their response.
+async fn serves_the_current_state(http: &HttpClient) {
+    let renewal = http.post("/v1/services/web/instances/gone/renew", "").expect(404).await;
+    assert_eq!(renewal.json()["code"], "instance_not_found");
+    http.get("/v1/sessions/00000000000000ff").expect(404).await;
+    http.get("/v1/kv?prefix=quiet/&after=1&wait=1h").expect(200).await;
+    http.get("/v1/queues?attention=true").expect(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_segment_does_not_fail_requests_about_the_current_state() {
+    let (mut cluster, _) = with_two_segments().await;
+    let node = &mut cluster.nodes[0];
+    node.kill9();
+    fs::remove_file(node.data().join("history/0000000000000001.seg")).unwrap();
+    node.restart().await;
+    serves_the_current_state(node.http()).await;
+    assert!(history(node, "missing_changes").await > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_that_never_finish_delay_no_others_and_time_out() {
+    let (cluster, revisions) = with_two_segments().await;
+    let (node, http, stalled) = (&cluster.nodes[0], cluster.nodes[0].http(), revisions[0]);
+    // Opening a FIFO blocks, like a read from a disk that hangs.
+    let index = node.data().join("history/0000000000000001.idx");
+    fs::remove_file(&index).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&index).status().unwrap().success());
+    let watch = format!(r#"{{"create_request":{{"key":"aw==","start_revision":{stalled}}}}}"#);
+    let watches = futures::future::join_all((0..4).map(|_| http.post("/v3/watch", watch.clone()).send()));
+    let requests = async {
+        serves_the_current_state(http).await;
+        has_versions(node, &revisions[1..]).await;
+        let (native, etcd) = tokio::join!(
+            http.get(&format!("/v1/kv/k?revision={stalled}")).expect(503),
+            http.post("/v3/kv/range", format!(r#"{{"key":"aw==","revision":{stalled}}}"#)).expect(503),
+        );
+        assert_eq!(native.json()["reason"], "history_unavailable");
+        assert!(etcd.text().contains("--request-timeout"), "{etcd:?}");
+    };
+    tokio::select! {
+        ended = watches => panic!("the watches ended before the requests: {ended:?}"),
+        () = requests => {}
+    }
+}

@@ -11,11 +11,13 @@
 //! `docs/internals/history-archive.md` describes the files. The tests are in `core/raft/tests/it/archive`.
 
 mod block;
+mod budget;
 mod catalog;
 mod flow;
 mod frame;
 mod index;
 mod lookup;
+mod read_queue;
 mod reader;
 mod recent;
 mod recovery;
@@ -30,14 +32,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use coracle_store::{Change, HistoryError, Revision};
-use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::Instant;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
 
+pub use self::budget::ReadBudget;
+use self::budget::ReadClass;
 use self::catalog::{Catalog, Location, Source};
 use self::frame::{Directory, FileKind};
 pub use self::lookup::{KeyCount, KeySpan, PriorRecords};
+use self::read_queue::ReadQueue;
 use self::reader::{BlockList, Reader};
 use self::recent::Recent;
 pub use self::scan::ChangeRun;
@@ -46,12 +52,14 @@ use self::stats::Counters;
 pub use self::stats::{ArchiveStats, Extent};
 pub use self::writer::ArchiveWriter;
 use crate::runtime::files::{self, FileSystem};
-use crate::runtime::{self, IoThread, WakeSignal};
+use crate::runtime::{self, IoThread, WakeSignal, priority};
 
 /// The archive's folder in the data directory. It is created with the first segment.
 pub const FOLDER: &str = "history";
-/// The number of reads that may use the disk at once.
-const CONCURRENT_READS: usize = 2;
+/// The number of reads of each [`ReadClass`] that may use the disk at once.
+const CONCURRENT_READS: [usize; 3] = [1, 2, 1];
+/// A request that has read for longer than this pauses for other threads, as background work does.
+const SHORT_READ: Duration = Duration::from_millis(20);
 
 /// Describes the archive to open.
 #[derive(Debug, Clone)]
@@ -77,7 +85,7 @@ pub fn default_segment_bytes(data: &Path) -> u64 {
 /// The history archive of a node. Dropping it stops its thread.
 pub struct Archive {
     shared: Arc<Shared>,
-    reads: Arc<Semaphore>,
+    reads: [ReadQueue; 3],
     thread: Option<IoThread>,
 }
 
@@ -176,7 +184,7 @@ impl Archive {
             wake: WakeSignal::default(),
             counters: Counters::default(),
         };
-        Self { shared: Arc::new(shared), reads: Arc::new(Semaphore::new(CONCURRENT_READS)), thread: None }
+        Self { shared: Arc::new(shared), reads: CONCURRENT_READS.map(ReadQueue::new), thread: None }
     }
 
     /// Runs the writer on its own thread.
@@ -209,7 +217,7 @@ impl Archive {
         }
     }
 
-    /// Runs `read` on a location. A segment is read on a low-priority thread.
+    /// Runs `read` on a location. A segment is read on another thread, within the task's [`ReadBudget`].
     async fn read<T: Send + 'static>(
         &self,
         location: Location,
@@ -219,18 +227,26 @@ impl Archive {
             tokio::task::consume_budget().await;
             return self.shared.read_at(&location, read);
         }
-        let permit = self.reads.clone().acquire_owned().await.map_err(|_| HistoryError::Missing)?;
-        let shared = self.shared.clone();
-        runtime::run_blocking(move || {
-            // The permit is held until the work ends, even if the caller has gone.
-            let _permit = permit;
-            let work = || {
-                runtime::shorten_pauses();
-                shared.read_at(&location, read)
-            };
-            runtime::in_background("history", work).unwrap_or(Err(HistoryError::Missing))
-        })
-        .await
+        let ReadBudget { class, left, used } = ReadBudget::current();
+        if left.is_zero() {
+            return Err(HistoryError::Missing);
+        }
+        let (shared, began, mut queued) = (self.shared.clone(), Instant::now(), Duration::ZERO);
+        let pauses = class == ReadClass::Background || used > SHORT_READ;
+        let work = async {
+            let slot = self.reads[class as usize].enter(used).await.ok()?;
+            queued = began.elapsed();
+            let task = runtime::spawn_blocking(move || {
+                // The slot is held until the work ends, even if the caller has gone.
+                let _slot = slot;
+                let read = || shared.read_at(&location, read);
+                if pauses { priority::with_short_pauses(read) } else { read() }
+            });
+            task.await.ok()
+        };
+        let result = timeout(left, work).await;
+        ReadBudget::charge(began.elapsed(), queued);
+        result.ok().flatten().unwrap_or(Err(HistoryError::Missing))
     }
 }
 

@@ -49,6 +49,8 @@ flaws! {
     ArchiveDeletedEarly,
     /// Revisions that the archive lacks are read as if they had no events.
     HoleReadAsEmpty,
+    /// The renewal of an instance that is gone fails if the node lacks the history that shows why.
+    RenewalNeedsHistory,
 
     // Keys, watches and sessions.
     /// A read is confirmed by a leadership check that started before the read arrived.

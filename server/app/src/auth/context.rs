@@ -294,7 +294,7 @@ impl AuthContext {
             Ok(verdict) => return verdict,
             Err(gone) => gone,
         };
-        let ended = ended_session(app, id, revision).await?;
+        let ended = ended_session(app, id, revision).await;
         app.node.read(|store| {
             let authorizer = store.authorizer(&self.principal, &rights);
             if ended.is_none_or(|it| authorizer.check_session(&it, SessionAccess::Read).is_err()) {
@@ -386,9 +386,9 @@ impl AuthContext {
 }
 
 /// The last state of a session that had ended by revision `upto`, if the history has it.
-async fn ended_session(app: &App, id: SessionId, upto: Revision) -> Result<Option<Session>, ApiError> {
-    let end = app.last_event(&session::key(id), upto).await?;
-    Ok(end.and_then(|end| Session::decode(&end.event().previous.as_ref()?.value).ok()))
+async fn ended_session(app: &App, id: SessionId, upto: Revision) -> Option<Session> {
+    let end = app.removal_event(&[&session::key(id)], upto).await?;
+    Session::decode(&end.event().previous.as_ref()?.value).ok()
 }
 
 impl App {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coracle_raft::node::{Node, Watch};
+use coracle_raft::node::{Node, ReadBudget, Watch};
 use coracle_raft::runtime;
 use coracle_recipes::service::{
     self, Filter, PickContext, PickRequest, PickResult, Pool, Settings, StoredInstance,
@@ -217,7 +217,7 @@ pub struct InstanceRows {
 
 /// Reads all instances of a service, in batches.
 pub async fn read_rows(node: &Node, service: &str) -> InstanceRows {
-    match read_rows_in_batches(node, service, BATCH_SIZE).await {
+    match ReadBudget::DETAIL.scope(Box::pin(read_rows_in_batches(node, service, BATCH_SIZE))).await {
         Ok(instances) => instances,
         // The revision became unreadable between two batches, so read everything at once.
         Err(_) => loop {

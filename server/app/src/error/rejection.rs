@@ -219,7 +219,7 @@ impl From<HistoryError> for ApiError {
             HistoryError::BeforeRestore(epoch) => epoch_changed("revision or cursor", epoch),
             HistoryError::Archived | HistoryError::Missing => Self::new(
                 Code::NotReady,
-                "this node cannot read that part of the history at the moment; retry on another node",
+                "this node cannot read that part of the history at the moment, or not within --request-timeout; retry on another node, or read less at once",
             )
             .with("reason", "history_unavailable"),
             HistoryError::Future(newest) => {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coracle_api::CodeV2 as Code;
+use coracle_raft::node::ReadBudget;
 use coracle_store::etcd::EtcdKeyRange;
 use coracle_store::{
     Change, HistoryError, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,
@@ -45,7 +46,8 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphor
     let slot = app.backups.acquire_slot()?;
     prepare_read_or_local(app, caller, &Selection::Prefix(Vec::new())).await?;
     for _ in 0..ATTEMPTS {
-        match Box::pin(attempt(app)).await {
+        // A backup may take longer than a request.
+        match ReadBudget::BACKGROUND.scope(Box::pin(attempt(app))).await {
             Ok(Some(dump)) => return Ok((dump, slot)),
             Err(error) if error.code != Code::Compacted => return Err(error),
             _ => {}

@@ -4,14 +4,11 @@
 //! the archive that is newer than the event.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use coracle_raft::node::ReadBudget;
 use coracle_store::{Change, Event, HistoryError, Key, Revision, Selection};
 
 use crate::App;
-
-/// How long the report of a lost hold may wait for its cause.
-const CAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An event together with its change.
 pub(crate) struct PastEvent {
@@ -42,8 +39,8 @@ impl App {
         self.find_event(key, Revision(0), upto, |_| true).await
     }
 
-    /// Returns the event that has removed one of these keys, for the report of a lost hold. The client must hear of the
-    /// loss even if this node's disk is slow or lacks the event, so the result is `None` then.
+    /// Returns the event that has removed one of these keys. The client must hear that something has
+    /// ended even if this node's disk is slow or lacks the event, so the result is `None` then.
     pub(crate) async fn removal_event(&self, keys: &[&Key], upto: Revision) -> Option<PastEvent> {
         let search = async {
             for key in keys {
@@ -53,7 +50,7 @@ impl App {
             }
             None
         };
-        tokio::time::timeout(CAUSE_TIMEOUT, search).await.ok()?
+        ReadBudget::DETAIL.scope(Box::pin(search)).await
     }
 
     /// Returns the newest retained event of a key that `is_wanted` accepts, after `after` and up to and including `upto`.
@@ -99,12 +96,13 @@ impl App {
         Ok(None)
     }
 
-    /// Returns the change of a revision, if it is retained and this node can read it.
+    /// Returns the change of a revision, if it is retained and this node can read it quickly.
     pub(crate) async fn change_at(&self, revision: Revision) -> Option<Arc<Change>> {
         if let Some(change) = self.node.read(|store| store.change(revision).cloned()) {
             return Some(change);
         }
         let before = Revision(revision.0.checked_sub(1)?);
-        Box::pin(self.node.changes_after(before, revision, &[Selection::All], 1)).await.ok()?.changes.pop()
+        let read = Box::pin(self.node.changes_after(before, revision, &[Selection::All], 1));
+        ReadBudget::DETAIL.scope(read).await.ok()?.changes.pop()
     }
 }

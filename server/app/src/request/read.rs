@@ -5,7 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use coracle_api::{CodeV2 as Code, Span};
-use coracle_raft::node::{Node, Unavailable, Watch};
+use coracle_raft::node::{Node, ReadBudget, Unavailable, Watch};
 use coracle_raft::runtime;
 use coracle_store::{HistoryError, Revision, Selection, Store};
 use futures::FutureExt;
@@ -293,7 +293,11 @@ pub(crate) async fn first_change(
 
 /// Whether the selection may have changed after a revision. History that is compacted, missing on this node or too long
 /// to search counts as changed: the client then gets the current state, and continues from its revision.
-async fn has_changed_since(node: &Node, selection: &Selection, mut after: Revision) -> bool {
+async fn has_changed_since(node: &Node, selection: &Selection, after: Revision) -> bool {
+    ReadBudget::DETAIL.scope(Box::pin(search_for_change(node, selection, after))).await
+}
+
+async fn search_for_change(node: &Node, selection: &Selection, mut after: Revision) -> bool {
     // The caller's watch reports later changes.
     let upto = node.read(Store::revision);
     let mut reads_left = if upto.0.saturating_sub(after.0) > FAR_BEHIND { ARCHIVE_READS } else { usize::MAX };

@@ -217,7 +217,7 @@ pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision
     let (snapshot, revision) = app.node.read(|store| {
         (store.session(id).map(|session| SessionSnapshot::of(store.view(), session)), store.revision())
     });
-    let was = snapshot.is_some() || app.last_event(&session::key(id), revision).await?.is_some();
+    let was = snapshot.is_some() || app.removal_event(&[&session::key(id)], revision).await.is_some();
     match snapshot {
         Some(mut snapshot) => {
             fill_in(app, std::slice::from_mut(&mut snapshot), revision).await?;

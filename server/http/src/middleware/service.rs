@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::AdmissionSlot;
+use coracle_raft::node::ReadBudget;
 use futures::FutureExt;
 use http::{HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use http_body::Body as _;
@@ -77,7 +78,7 @@ impl HttpService {
             if let Some(record) = &mut record {
                 record.route = route;
             }
-            let mut response = catch_panic(&id, record.as_deref(), handled).await;
+            let mut response = run_handler(&state, &id, record.as_deref(), handled).await;
             if let Some(authorized) = authorized {
                 response = authorized.finish(&state, &client, response);
             }
@@ -167,7 +168,7 @@ async fn delegated(
         }
     };
     let handled = Box::pin(async move { Ok(answer?.await.map(Body::Delegated)) });
-    let answer = catch_panic(&id, record.as_deref(), handled);
+    let answer = run_handler(state, &id, record.as_deref(), handled);
     let mut response = if is_alone && delegation.waits {
         while_connected(client.socket.clone(), answer).await?
     } else {
@@ -248,7 +249,7 @@ async fn complete(
     // The handler's future is already dropped, so a waiting request keeps only what its response needs.
     while let Some(pending) = respond::take_deferred(&mut response) {
         parked.get_or_insert_with(Instant::now);
-        let wait = catch_panic(id, record.as_deref(), pending);
+        let wait = run_handler(state, id, record.as_deref(), pending);
         response = match &socket {
             Some(socket) => while_connected(socket.clone(), wait).await?,
             None => wait.await,
@@ -260,8 +261,9 @@ async fn complete(
     })
 }
 
-/// Awaits a handler and turns both errors and panics into responses.
-fn catch_panic(
+/// Awaits a handler, limits the time of its archive reads, and turns both errors and panics into responses.
+fn run_handler(
+    state: &HttpState,
     id: &RequestId,
     record: Option<&RequestRecord>,
     answer: HandlerFuture,
@@ -274,7 +276,8 @@ fn catch_panic(
         let detail = "internal server error; see this node's log for details";
         Err(Problem::new_v2(Code::Internal, detail).into())
     };
-    let answered = AssertUnwindSafe(request_log::in_trace(record, answer)).catch_unwind();
+    let budget = ReadBudget::request(state.config.request_timeout.as_duration());
+    let answered = AssertUnwindSafe(budget.scope(request_log::in_trace(record, answer))).catch_unwind();
     answered.map(move |answered| answered.unwrap_or_else(panicked).unwrap_or_else(HttpError::into_response))
 }
 

@@ -6,9 +6,12 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use coracle_app::resources::service;
+use coracle_app::{ApiError, App, Caller};
 use coracle_raft::Node;
 use coracle_raft::runtime::files::sim::SimDisk;
-use coracle_store::Revision;
+use coracle_recipes::service::{InstanceRef, InstanceUpdate};
+use coracle_store::{HistoryError, Principal, Revision};
 use tokio::time::sleep;
 
 use super::{Cluster, DATA, Machine};
@@ -114,5 +117,23 @@ impl Cluster {
             let result = query.run(&node).await;
             query.check(&world.ledger.borrow(), "", &result).unwrap_or_else(trace::report_violation);
         }));
+        drop(machine.operate(async |_, app: App| {
+            renew_unknown_instance(&app).await.unwrap_or_else(trace::report_violation);
+        }));
     }
+}
+
+/// Checks that missing history does not hide that an instance must register again.
+async fn renew_unknown_instance(app: &App) -> Verdict {
+    let caller = Caller::new(Principal::cluster(), tokio::time::Instant::now(), app.deadline());
+    let named = InstanceRef { service: "unknown".into(), id: "unknown".into(), generation: None };
+    let error = service::renew(app, caller, &named, InstanceUpdate::default()).await.err();
+    let missing = ApiError::from(HistoryError::Missing);
+    ensure!(
+        error.is_none_or(|it| it.detail != missing.detail),
+        "C9",
+        "",
+        "a renewal failed because history is missing"
+    );
+    Ok(())
 }

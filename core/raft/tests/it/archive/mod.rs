@@ -1,5 +1,6 @@
 //! Tests of the history archive.
 
+mod cost;
 mod damage;
 mod faults;
 mod fixture;

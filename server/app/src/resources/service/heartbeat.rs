@@ -3,7 +3,7 @@
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
 use coracle_recipes::service::{self, Instance, InstanceRef, InstanceUpdate, Operation, Outcome, Rejection};
-use coracle_store::{Cause, Event, FeatureLevel, Revision, SessionId, Store};
+use coracle_store::{Cause, Event, FeatureLevel, InjectedBug, Revision, SessionId, Store};
 use tokio::time::Instant;
 
 use super::InstanceSnapshot;
@@ -126,7 +126,11 @@ async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Inst
     app.read_barrier(deadline).await?;
     let (found, revision) = app.node.read(|store| (live_instance(store, named), store.revision()));
     let ended = if found == Err(Rejection::NotFound) {
-        let last = Box::pin(app.last_event(&service::key(&named.service, &named.id), revision)).await?;
+        let key = service::key(&named.service, &named.id);
+        if InjectedBug::RenewalNeedsHistory.is_on() {
+            Box::pin(app.last_event(&key, revision)).await?;
+        }
+        let last = Box::pin(app.removal_event(&[&key], revision)).await;
         last.and_then(|last| end_reason(last.event(), named))
     } else {
         None

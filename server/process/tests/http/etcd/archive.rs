@@ -132,7 +132,28 @@ async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_th
         let (found, _) = kv::range(&app, &caller, &query, true).await.unwrap();
         assert_eq!((found.items.len() as u64, found.count, found.more), (limit, count, limit > 0));
         let blocks = archive.stats().blocks_read - before;
-        assert!(blocks < 50, "{blocks} of about 250 blocks were read");
+        assert!(blocks <= limit, "{blocks} blocks were read for {limit} keys");
+    }
+}
+
+#[tokio::test]
+async fn pages_of_archived_revisions_have_exact_counts_wherever_they_start() {
+    let (_running, app) = without_tail().await;
+    let revisions = [(put(&app, 0..20, b"old").await, 20), (put(&app, 10..30, b"newer").await, 30)];
+    put(&app, 5..40, b"new").await;
+    let name = |name| key(name).first().clone();
+    let after = |last| name(last).extended(&[&[0]]);
+    for (start, first) in
+        [(name(2), 2), (after(6), 7), (name(11), 11), (name(0), 0), (after(14), 15), (name(24), 24)]
+    {
+        for ((at, keys), end) in revisions.into_iter().flat_map(|it| [(it, 25), (it, 99)]) {
+            let range = RangeQuery::all(EtcdKeyRange::Range(start.clone(), Some(name(end))));
+            let query = RangeQuery { at: Some(at), limit: Some(5), ..range };
+            let (found, _) = kv::range(&app, &caller(PATIENCE), &query, true).await.unwrap();
+            let count = end.min(keys).saturating_sub(first);
+            assert_eq!((found.count, found.more), (count, count > 5), "{query:?}");
+            assert!(found.items.into_iter().map(|(key, _)| key).eq((first..first + count.min(5)).map(name)));
+        }
     }
 }
 
