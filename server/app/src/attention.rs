@@ -12,6 +12,7 @@ mod service;
 pub(crate) mod topic;
 
 use coracle_api::AttentionItem;
+use coracle_raft::node::ReadBudget;
 use coracle_recipes::survey::SurveyedObject;
 use coracle_recipes::{self as recipes, election, lock, semaphore};
 use coracle_store::{Millis, ResourceType, Revision, Session, Timestamp, View};
@@ -81,7 +82,16 @@ impl Rules {
         };
         let (used_bytes, quota_bytes) =
             app.node.read(|store| (store.live_bytes(), store.settings().quota_bytes));
-        Self { now, stalled: cutoff(1).await, backlog: cutoff(BACKLOG_FACTOR).await, used_bytes, quota_bytes }
+        let rules = async {
+            Self {
+                now,
+                stalled: cutoff(1).await,
+                backlog: cutoff(BACKLOG_FACTOR).await,
+                used_bytes,
+                quota_bytes,
+            }
+        };
+        ReadBudget::DETAIL.scope(Box::pin(rules)).await
     }
 
     /// Reports a queue or topic that takes half of the quota, or a twentieth of one that is nearly used.

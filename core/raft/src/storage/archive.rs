@@ -2,7 +2,7 @@
 //!
 //! The state machine queues evicted changes ([`Archive::advance`]), and a thread appends them to segment files in
 //! compressed blocks. A complete segment is sealed with an index file, sorted by key. Memory holds the queue, the index
-//! of the one open segment, and a few numbers per sealed segment. Files are open only while they are used.
+//! of the one open segment, a few numbers per sealed segment, and a few block lists. Files are open only while used.
 //!
 //! Invariants: the archive is synced up to a checkpoint's tail start before that checkpoint is written; a revision
 //! that is in neither a segment nor the queue is a hole; a read that depends on a hole or on a damaged block fails
@@ -11,12 +11,15 @@
 //! `docs/internals/history-archive.md` describes the files. The tests are in `core/raft/tests/it/archive`.
 
 mod block;
+mod budget;
 mod catalog;
 mod flow;
 mod frame;
 mod index;
 mod lookup;
+mod read_queue;
 mod reader;
+mod recent;
 mod recovery;
 mod scan;
 mod seek;
@@ -29,27 +32,34 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use coracle_store::{Change, HistoryError, Revision};
-use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::Instant;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
 
+pub use self::budget::ReadBudget;
+use self::budget::ReadClass;
 use self::catalog::{Catalog, Location, Source};
 use self::frame::{Directory, FileKind};
-pub use self::lookup::{KeySpan, PriorRecords};
-use self::reader::Reader;
+pub use self::lookup::{KeyCount, KeySpan, PriorRecords};
+use self::read_queue::ReadQueue;
+use self::reader::{BlockList, Reader};
+use self::recent::Recent;
 pub use self::scan::ChangeRun;
 pub use self::seek::Excess;
 use self::stats::Counters;
 pub use self::stats::{ArchiveStats, Extent};
 pub use self::writer::ArchiveWriter;
 use crate::runtime::files::{self, FileSystem};
-use crate::runtime::{self, IoThread, WakeSignal};
+use crate::runtime::{self, IoThread, WakeSignal, priority};
 
 /// The archive's folder in the data directory. It is created with the first segment.
 pub const FOLDER: &str = "history";
-/// The number of reads that may use the disk at once.
-const CONCURRENT_READS: usize = 2;
+/// The number of reads of each [`ReadClass`] that may use the disk at once.
+const CONCURRENT_READS: [usize; 3] = [1, 2, 1];
+/// A request that has read for longer than this pauses for other threads, as background work does.
+const SHORT_READ: Duration = Duration::from_millis(20);
 
 /// Describes the archive to open.
 #[derive(Debug, Clone)]
@@ -75,7 +85,7 @@ pub fn default_segment_bytes(data: &Path) -> u64 {
 /// The history archive of a node. Dropping it stops its thread.
 pub struct Archive {
     shared: Arc<Shared>,
-    reads: Arc<Semaphore>,
+    reads: [ReadQueue; 3],
     thread: Option<IoThread>,
 }
 
@@ -86,9 +96,11 @@ type Fill = (Vec<Arc<Change>>, oneshot::Sender<io::Result<()>>);
 struct Shared {
     directory: Directory,
     segment_bytes: u64,
-    block_bytes: usize,
+    batch_bytes: usize,
     /// Never held during I/O.
     catalog: Mutex<Catalog>,
+    block_lists: Recent<BlockList, 16>,
+    counts: Recent<KeyCount, 256>,
     fills: Mutex<VecDeque<Fill>>,
     /// These two mirror the catalog's fields, for proposals and for applying.
     queued_bytes: AtomicU64,
@@ -158,9 +170,11 @@ impl Archive {
         let shared = Shared {
             directory,
             segment_bytes,
-            block_bytes: usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(block::BLOCK_BYTES),
+            batch_bytes: usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(block::BATCH_BYTES),
             status: watch::Sender::new(WriterStatus { synced: catalog.end, ..WriterStatus::default() }),
             catalog: Mutex::new(catalog),
+            block_lists: Recent::new(),
+            counts: Recent::new(),
             fills: Mutex::default(),
             queued_bytes: AtomicU64::new(0),
             backlog_bytes: AtomicU64::new(0),
@@ -170,7 +184,7 @@ impl Archive {
             wake: WakeSignal::default(),
             counters: Counters::default(),
         };
-        Self { shared: Arc::new(shared), reads: Arc::new(Semaphore::new(CONCURRENT_READS)), thread: None }
+        Self { shared: Arc::new(shared), reads: CONCURRENT_READS.map(ReadQueue::new), thread: None }
     }
 
     /// Runs the writer on its own thread.
@@ -203,7 +217,7 @@ impl Archive {
         }
     }
 
-    /// Runs `read` on a location. A segment is read on a low-priority thread.
+    /// Runs `read` on a location. A segment is read on another thread, within the task's [`ReadBudget`].
     async fn read<T: Send + 'static>(
         &self,
         location: Location,
@@ -213,18 +227,26 @@ impl Archive {
             tokio::task::consume_budget().await;
             return self.shared.read_at(&location, read);
         }
-        let permit = self.reads.clone().acquire_owned().await.map_err(|_| HistoryError::Missing)?;
-        let shared = self.shared.clone();
-        runtime::run_blocking(move || {
-            // The permit is held until the work ends, even if the caller has gone.
-            let _permit = permit;
-            let work = || {
-                runtime::shorten_pauses();
-                shared.read_at(&location, read)
-            };
-            runtime::in_background("history", work).unwrap_or(Err(HistoryError::Missing))
-        })
-        .await
+        let ReadBudget { class, left, used } = ReadBudget::current();
+        if left.is_zero() {
+            return Err(HistoryError::Missing);
+        }
+        let (shared, began, mut queued) = (self.shared.clone(), Instant::now(), Duration::ZERO);
+        let pauses = class == ReadClass::Background || used > SHORT_READ;
+        let work = async {
+            let slot = self.reads[class as usize].enter(used).await.ok()?;
+            queued = began.elapsed();
+            let task = runtime::spawn_blocking(move || {
+                // The slot is held until the work ends, even if the caller has gone.
+                let _slot = slot;
+                let read = || shared.read_at(&location, read);
+                if pauses { priority::with_short_pauses(read) } else { read() }
+            });
+            task.await.ok()
+        };
+        let result = timeout(left, work).await;
+        ReadBudget::charge(began.elapsed(), queued);
+        result.ok().flatten().unwrap_or(Err(HistoryError::Missing))
     }
 }
 
