@@ -1,5 +1,5 @@
 //! Keeps a small quota full of messages, beside the run's other workloads. Only sends may be rejected for it (C16).
-//! Workers commit a result with each acknowledgement, and in the end every message has exactly one (C15, C6).
+//! Workers commit a result with each acknowledgement, and in the end every message has exactly one (C15).
 
 use coracle_api::CodeV2 as Code;
 use coracle_app::App;
@@ -9,7 +9,7 @@ use coracle_recipes::queue::{Nack, Operation, Send};
 use coracle_store::command::{Precondition, Put, Transaction};
 use coracle_store::{self as store, Attach, ContentType, Key, Rejection, ResourceType};
 
-use super::messaging::{described, message};
+use super::messaging::{message, on_queue};
 use super::unattended::{call, receive, repeat, take_lock};
 use crate::client::Client;
 use crate::load_context::LoadContext;
@@ -29,7 +29,6 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         producer.rng.sleep_millis(100..=300).await;
     }
     let produce = async {
-        let mut accepted = 0;
         while load_context.is_running() {
             let send = async |app, caller| {
                 let messages = vec![message(vec![b'x'; MESSAGE_BYTES].into())];
@@ -37,26 +36,24 @@ pub async fn run(load_context: LoadContext) -> Verdict {
                     .await
                     .map(drop)
             };
-            if call(&producer, (NAME, "send"), &[Code::QuotaExceeded], send).await?.is_some() {
-                accepted += 1;
-            } else {
+            if call(&producer, (NAME, "send"), &[Code::QuotaExceeded], send).await?.is_none() {
                 write(&producer, producer.rng.draw(1..=3 * MESSAGE_BYTES)).await?;
                 producer.rng.sleep_millis(500..=1_500).await;
             }
         }
-        Ok(accepted)
+        Ok(())
     };
     let work_slowly = async |client: &Client| {
         client.rng.sleep_millis(200..=1_000).await;
         work(client).await.map(|_| Some(()))
     };
-    let (accepted, ..) = futures::try_join!(
+    futures::try_join!(
         produce,
         repeat(&load_context, &locker, take_lock),
         repeat(&load_context, &worker, work_slowly)
     )?;
     while work(&worker).await? {}
-    check(&load_context, accepted)
+    check(&load_context)
 }
 
 /// Processes or dead-letters one message. Returns false if none is left.
@@ -97,7 +94,7 @@ fn put(key: &str, bytes: usize) -> store::Operation {
     })
 }
 
-fn check(load_context: &LoadContext, accepted: usize) -> Verdict {
+fn check(load_context: &LoadContext) -> Verdict {
     use recipes::Operation::{Queue, Schedule, Topic};
     let ledger = load_context.ledger();
     for entry in
@@ -116,11 +113,13 @@ fn check(load_context: &LoadContext, accepted: usize) -> Verdict {
             entry.command
         );
     }
-    let acked =
-        ledger.entries.iter().flat_map(|it| described(it, "acked")).filter(|it| it.name == NAME).count();
+    let sent = ledger
+        .entries
+        .iter()
+        .filter(|it| matches!(on_queue(it, NAME), Some((Operation::Send(_), Some(_)))))
+        .count();
     let events = ledger.changes().flat_map(|(_, change)| &change.events);
     let results = events.filter(|it| it.key.name().starts_with(RESULTS.as_bytes())).count();
-    ensure!(results >= accepted, "C15", NAME, "only {results} of {accepted} messages have a result");
-    ensure!(results == acked, "C6", NAME, "{acked} acknowledged messages have {results} results");
+    ensure!(results == sent, "C15", NAME, "{sent} messages have {results} results");
     Ok(())
 }
