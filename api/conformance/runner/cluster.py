@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import socket
 import ssl
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 
@@ -24,6 +24,7 @@ class Node:
     peer_port: int
     process: asyncio.subprocess.Process | None = None
     is_up: bool = True
+    environment: dict[str, str] = field(default_factory=dict)
 
 
 class Cluster:
@@ -153,7 +154,12 @@ class Cluster:
         ]
         with (self._directory / f"{node.name}.log").open("ab") as log:
             node.process = await processes.spawn(
-                command, {}, cwd=self._directory, stdin=DEVNULL, stdout=log, stderr=log
+                command,
+                node.environment,
+                cwd=self._directory,
+                stdin=DEVNULL,
+                stdout=log,
+                stderr=log,
             )
 
     async def _wait_until_ready(self, node: Node) -> None:

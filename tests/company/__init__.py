@@ -1,0 +1,1 @@
+"""Checks that ordinary programs keep working through faults, without being restarted."""

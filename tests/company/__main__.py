@@ -1,0 +1,82 @@
+"""Injects each fault alone and then random pairs, and checks the recovery after each round."""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+from runner.matching import Failure
+from runner.timeline import Timeline
+
+from .faults import NAMES, Faults
+from .programs import Programs
+from .servers import PATIENCE, Servers
+
+
+def plan(faults: Faults, random: Random, seconds: float) -> Iterator[list[str]]:
+    end = time.monotonic() + seconds
+    yield from ([name] for name in random.sample(NAMES, len(NAMES)))
+    print(f"{faults.restartable.pop(0).name} keeps running from here on, so that a leak shows")
+    yield random.sample(NAMES, 2)
+    while time.monotonic() < end:
+        yield random.sample(NAMES, 2)
+
+
+async def check_summary(servers: Servers) -> None:
+    for waited in range(PATIENCE):
+        summary = await servers.request("GET", "/v1/summary")
+        if summary["healthy_voters"] == 3 and not summary["attention"]:
+            return
+        if waited % 30 == 29:
+            print("  the summary still lists", [item["kind"] for item in summary["attention"]])
+        await asyncio.sleep(1)
+    raise Failure(f"the summary does not clear: {summary['attention']} {summary['members']}")
+
+
+async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) -> None:
+    binary, random = os.environ["CORACLE_BIN"], Random(options.seed)
+    async with asyncio.TaskGroup() as tasks, contextlib.AsyncExitStack() as cleanup:
+        servers = Servers(binary, directory)
+        cleanup.push_async_callback(servers.close)
+        await servers.start()
+        servers.nodes.sort(key=lambda node: node.name)
+        programs = Programs(servers, timeline, tasks, cleanup)
+        await programs.start(binary, directory)
+        await programs.check_progress()
+        faults = Faults(servers, programs)
+        for names in options.rounds or plan(faults, random, options.seconds):
+            print(f"{timeline.now():.0f} s: {'+'.join(names)}")
+            await faults.inject(names, random)
+            ended = timeline.now()
+            await programs.check_progress()
+            await check_summary(servers)
+            usage = ", ".join(map(servers.usage, servers.nodes))
+            print(f"  recovered in {timeline.now() - ended:.0f} s; {usage}")
+        print(f"ok: {len(programs.sent)} jobs in {timeline.now():.0f} s")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="tests/company/run", description=__doc__)
+    add = parser.add_argument
+    add("--seed", type=int, default=os.environ.get("SEED", "1"), help="default: SEED, or 1")
+    add("--seconds", type=float, default=900, help="time after which no pair starts (default: 900)")
+    add("rounds", nargs="*", type=lambda text: text.split("+"), help="only these, as in kill+stall")
+    options = parser.parse_args()
+    if unknown := {name for names in options.rounds for name in names} - set(NAMES):
+        parser.error(f"unknown faults {sorted(unknown)}; use {', '.join(NAMES)}")
+    directory, timeline = Path(f"target/company/{options.seed}").resolve(), Timeline()
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    print(f"seed {options.seed}, logs in {directory}")
+    try:
+        asyncio.run(run(options, directory, timeline))
+    finally:
+        (directory / "libraries.log").write_text("\n".join(timeline.lines))
+
+
+main()

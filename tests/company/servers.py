@@ -1,0 +1,106 @@
+"""Runs three nodes with default settings and a small quota, each with its own disk and clock."""
+
+import asyncio
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from runner import processes, wire
+from runner.cluster import Cluster, ClusterError, Node
+from runner.matching import Failure
+
+# The most seconds that a recovery may take. It allows for a call timeout, a TTL and a redelivery.
+PATIENCE = 150
+
+
+class Servers(Cluster):
+    def __init__(self, binary: str, directory: Path) -> None:
+        super().__init__(binary, "three", directory)
+        self.urls = ",".join(f"http://127.0.0.1:{node.port}" for node in self.nodes)
+        self._flags = []
+        faketime = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+        if faketime is None:
+            raise ClusterError("libfaketime was not found; install that package")
+        for node in self.nodes:
+            self.disk(node).mkdir()
+            mount = ["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", str(self.disk(node))]
+            subprocess.run(mount, check=True)
+            self.set_clock(node, 0)
+            node.environment = {
+                "CORACLE_QUOTA": "16MiB",
+                "LD_PRELOAD": str(faketime),
+                "FAKETIME_TIMESTAMP_FILE": f"{node.name}.clock",
+                "FAKETIME_CACHE_DURATION": "1",
+                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            }
+
+    def disk(self, node: Node) -> Path:
+        return self._directory / node.name
+
+    def set_clock(self, node: Node, offset: int) -> None:
+        """Makes the wall clock of this process alone wrong by `offset` seconds."""
+        draft = self._directory / "clock.new"
+        draft.write_text(f"{offset:+}\n")
+        draft.replace(self._directory / f"{node.name}.clock")
+
+    async def _launch(self, node: Node, data: str) -> None:
+        await super()._launch(node, f"{data}/data")
+
+    async def kill(self, node: Node) -> None:
+        assert node.process
+        self.check_running()
+        node.is_up = False
+        await processes.kill(node.process)
+
+    async def resume(self, node: Node) -> None:
+        """Starts a stopped node, and waits until it is ready."""
+        await self._launch(node, node.name)
+        node.is_up = True
+        await self.request("GET", "/readyz", node=node)
+
+    async def replace(self, node: Node) -> None:
+        """Replaces a member with an empty one that has the same client URL."""
+        await self.kill(node)
+        members = (await self.request("GET", "/v1/members"))["items"]
+        (member,) = (each["id"] for each in members if each["name"] == node.name)
+        await self.request("DELETE", f"/v1/members/{member}", also=404)
+        shutil.rmtree(self.disk(node) / "data")
+        node.peer_port = self.reserve_port()
+        # The members that have data ignore this.
+        self._flags = ["--join", self.urls]
+        await self.resume(node)
+
+    def check_running(self) -> None:
+        for node in self.nodes:
+            if node.is_up and node.process and node.process.returncode is not None:
+                raise Failure(f"{node.name} has exited with code {node.process.returncode}")
+
+    async def request(
+        self, method: str, target: str, body: str = "", *, also: int = 0, node: Node | None = None
+    ) -> Any:
+        """Repeats a request until it succeeds or has the status `also`, and returns its JSON."""
+        now = asyncio.get_running_loop().time
+        end, last = now() + PATIENCE, ""
+        while now() < end:
+            for each in [node] if node else self.nodes:
+                self.check_running()
+                try:
+                    async with asyncio.timeout(6):
+                        response = await self.call(method, target, body.encode(), node=each)
+                    if response.status < 300 or response.status == also:
+                        return response.json()
+                    last = response.body.decode()
+                except wire.CONNECTION_ERRORS as error:
+                    last = repr(error)
+            await asyncio.sleep(0.5)
+        raise Failure(f"{method} {target} kept failing: {last}")
+
+    def usage(self, node: Node) -> str:
+        """Returns the node's resident memory, open files and disk use."""
+        assert node.process
+        process = Path(f"/proc/{node.process.pid}")
+        memory = int((process / "statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+        files, disk = len(os.listdir(process / "fd")), shutil.disk_usage(self.disk(node)).used
+        return f"{node.name} memory={memory >> 20}MiB files={files} disk={disk >> 20}MiB"
