@@ -45,7 +45,8 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 	party := newBid(b.object, ErrBarrierWaiting, "/leave")
 	party.objects[0] += "/" + id
 	party.releases[0].Param("id", id)
-	response, _, err := party.wait(ctx, request, applyOptions(request, options, "Wait TTL InSession Fence"))
+	s := applyOptions(request, options, "Wait TTL InSession Fence")
+	response, _, err := party.wait(ctx, request, s, s.steps())
 	arrival, err := decoded[Arrival](response, err)
 	return party, arrival, err
 }

@@ -117,3 +117,21 @@ func TestADoubleBarrierReportsWhyItCanceledTheWork(t *testing.T) {
 	}, coracle.InSession(session))
 	expect(t, err, context.Canceled, coracle.ErrSessionLost)
 }
+
+func TestAMemberRejoinsAfterAFullDisk(t *testing.T) {
+	var opened atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Path != "/v1/sessions" || opened.Add(1) != 2 {
+			forward.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusInsufficientStorage)
+		must(w.Write([]byte(`{"status":507,"code":"disk_full","retry":"after_change","effect":"none"}`)))
+	})}})
+	group := client.Group("full-disk")
+	member := must(group.Join(ctx, "a", coracle.Value{}))
+	must(client.API().SessionsDelete(ctx, must(group.Get(ctx, 0)).Members[0].Session, nil))
+	eventually(t, "the member is back", func() bool { return member.Err() != nil || len(must(group.Get(ctx, 0)).Members) == 1 })
+	expect(t, member.Err())
+}

@@ -52,7 +52,7 @@ func (b *bid) acquire(
 	ctx context.Context, request *wire.Request, s *settings, family, name string,
 ) (*Claim, error) {
 	b.enclosing = enclosingLocks(request, s)
-	response, granted, err := b.wait(ctx, request, s)
+	response, granted, err := b.waitThroughFaults(ctx, request, s)
 	if err != nil {
 		return nil, err
 	}
@@ -86,9 +86,34 @@ func (b *bid) acquire(
 	return claim, nil
 }
 
+// waitThroughFaults is like wait, but a bid with its own session starts over after a temporary fault.
+func (b *bid) waitThroughFaults(ctx context.Context, request *wire.Request, s *settings) (*response, *claimResponse, error) {
+	// A leader that has lost its term in an outage campaigns again before it can open a session.
+	chosen, _ := b.client.transport.routes.affinity.current()
+	hasStarted := b.busy == ErrNotElected && chosen != cluster{}
+	for steps, delays := s.steps(), (backoff{}); ; {
+		// A failed attempt is withdrawn in the background, so each has its own copy.
+		attempt := *b
+		response, granted, err := attempt.wait(ctx, request.Clone(), s, steps)
+		if err == nil {
+			*b = attempt
+			return response, granted, nil
+		}
+		hasStarted = hasStarted || attempt.session != nil
+		mayPass := isAny(err, ErrSessionLost) || isTemporary(err) && !isAny(err, ErrLimitReached)
+		left, _ := steps.next()
+		if !mayPass || !hasStarted || s.session != nil || left == 0 || ctx.Err() != nil {
+			return nil, nil, err
+		}
+		b.client.log.Warn("coracle: a wait starts over", "for", b.label, "error", err)
+		pausing, stop := either(ctx, b.client.open)
+		sleep(pausing, min(delays.after(err), left))
+		stop()
+	}
+}
+
 // wait sends request until it is granted. If it returns an error, the claim has been or is being withdrawn.
-func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings) (*response, *claimResponse, error) {
-	steps := s.steps()
+func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, steps waitSteps) (*response, *claimResponse, error) {
 	if err := b.open(ctx, request, s); err != nil {
 		return nil, nil, err
 	}

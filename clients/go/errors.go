@@ -244,3 +244,8 @@ func isOutage(err error) bool {
 	}
 	return isAny(err, ErrUnreachable, ErrProtocol, ErrTLS)
 }
+
+// isTemporary reports whether a new call can succeed once the cluster has recovered.
+func isTemporary(err error) bool {
+	return isOutage(err) || isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired)
+}

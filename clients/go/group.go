@@ -165,7 +165,7 @@ func (m *Membership) maintain() {
 		switch {
 		case err == nil || m.active.Err() != nil:
 			delays = backoff{}
-		case c.transport.outlasts(err) || isSessionGone(err) || isAny(err, ErrSessionLost):
+		case c.transport.outlasts(err) || isTemporary(err) || isSessionGone(err) || isAny(err, ErrSessionLost):
 			c.log.Warn("coracle: a member cannot join again, and keeps trying", "of", m.label(), "error", err)
 			sleep(m.active, delays.after(err))
 		default:

@@ -239,6 +239,12 @@ func Linger(linger time.Duration) Option {
 	return setting("Linger", func(s *settings) { s.linger = linger })
 }
 
+// StandBy keeps a [Registration] from ending when another process registers the same ID. It registers again once that
+// instance is gone. An instance with the default ID always does this.
+func StandBy() Option {
+	return setting("StandBy", func(s *settings) { s.standsBy = true })
+}
+
 // Tag selects the instances that have this tag. It can be repeated.
 func Tag(tag string) Option { return param("Tag", "tag", tag) }
 

@@ -102,7 +102,7 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 func (r *Registration) hasEnded(err error) bool {
 	problem, ok := err.(*ProblemError)
 	if !ok || !isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged) {
-		return isAny(err, ErrInstanceReplaced)
+		return isAny(err, ErrInstanceReplaced) && !r.standsBy
 	}
 	ended := member[string](problem, "ended")
 	if ended == "drained" {

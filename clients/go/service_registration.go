@@ -40,6 +40,7 @@ type Registration struct {
 	service     object
 	id          string
 	ttl, linger time.Duration
+	standsBy    bool
 	// active is done when the registration has ended, with the reason as its cause.
 	active    context.Context
 	end       context.CancelCauseFunc
@@ -61,7 +62,8 @@ type Registration struct {
 	changes map[string]any
 }
 
-// Register registers an instance. Without a Check, call it once the server is listening. It takes [TTL] and [Linger].
+// Register registers an instance. Without a Check, call it once the server is listening. It takes [TTL], [Linger] and
+// [StandBy].
 func (s *Service) Register(ctx context.Context, instance Instance, options ...Option) (*Registration, error) {
 	r := &Registration{
 		service: s.object, id: cmp.Or(instance.ID, strings.ToLower(rand.Text())),
@@ -85,11 +87,12 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 		}
 	}
 	check := s.write("PUT", "/instances/{id}", r.id)
-	settings := parseOptions(check, options, "TTL Linger")
+	settings := parseOptions(check, options, "TTL Linger StandBy")
 	if check.Err != nil {
 		return nil, invalid("%v", check.Err)
 	}
 	r.ttl, r.linger = *cmp.Or(settings.ttl, api.Ptr(defaultTTL)), settings.linger
+	r.standsBy = settings.standsBy || instance.ID == ""
 	ctx, stop := either(ctx, s.client.open)
 	defer stop()
 	// A canceled predecessor with the same ID must not arrive later and replace this registration.

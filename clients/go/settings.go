@@ -41,6 +41,7 @@ type settings struct {
 	timeLimit   time.Duration
 	within      []*Claim
 	linger      time.Duration
+	standsBy    bool
 	onGap       func(api.Gap)
 }
 

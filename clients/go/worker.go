@@ -142,8 +142,9 @@ func (w *worker[M]) receiveAll() error {
 		case err == nil:
 			delays = backoff{}
 			continue
-		case !w.client.transport.mayPass(err) && !isAny(err, ErrTooManyInFlight, ErrTooManyWaiters, ErrQuotaExceeded, ErrDiskFull,
-			ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired, ErrNotConsumer):
+		case w.session == nil && isAny(err, ErrSessionExpired):
+			// Servers before 0.1.4 report the end of the session that they opened for the wait.
+		case !w.client.transport.mayPass(err) && !isTemporary(err) && !isAny(err, ErrNotConsumer):
 			w.client.log.Warn("coracle: a worker has stopped", "from", w.label, "error", err)
 			return err
 		}

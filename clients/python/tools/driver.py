@@ -129,7 +129,7 @@ def registration_options(command: Command, check: Callable[[int], object]) -> Fi
     if interval := duration(command, "check_ms"):
         fields |= {"check_interval": interval, "check_timeout": 10 * interval}
         fields["check"] = lambda: check(command["id"])
-    return {**fields, "ttl": duration(command, "ttl_ms")}
+    return {**fields, "ttl": duration(command, "ttl_ms"), "stand_by": "stand_by" in command}
 
 
 def picks(resolver: cc.Resolver | cc.AsyncResolver, count: int) -> Fields:

@@ -26,6 +26,7 @@ export interface Command {
   note?: string;
   result: 'passing' | 'warning' | 'critical' | 'hang';
   check_ms?: number;
+  stand_by?: boolean;
   weight: number;
   port: number;
   concurrency: number;
@@ -181,8 +182,8 @@ export class Commands {
     return source.work(handler, { ...options, signal: this.#signalFor(id) });
   }
 
-  async register({ id, service, instance, port, ttl_ms, check_ms }: Command): Promise<void> {
-    const options = { id: instance, address: '127.0.0.1', port, ttl: ttl_ms };
+  async register({ id, service, instance, port, ttl_ms, check_ms, stand_by }: Command): Promise<void> {
+    const options = { id: instance, address: '127.0.0.1', port, ttl: ttl_ms, standBy: stand_by };
     const check =
       check_ms === undefined
         ? {}

@@ -156,6 +156,13 @@ export function isPermanent(error: unknown): boolean {
   return !(error instanceof UnreachableError || error instanceof ProtocolError);
 }
 
+/** Returns whether a new call can succeed once the cluster has recovered. */
+export function isTemporary(error: unknown): boolean {
+  if (!isProblem(error)) return error instanceof UnreachableError;
+  const codes = ['quota_exceeded', 'disk_full', 'epoch_changed', 'idempotency_key_expired', 'reply_forgotten'];
+  return ['same_request', 'other_node'].includes(error.retry) || codes.includes(error.code);
+}
+
 export function isUnauthenticated(error: unknown): boolean {
   return isProblem(error) && error.status === 401;
 }

@@ -11,7 +11,7 @@ import { test } from 'node:test';
 import tls from 'node:tls';
 import { promisify } from 'node:util';
 import { ProtocolError, TlsError } from 'coracle-client';
-import { connect, proxy, serve, server, until } from './setup.js';
+import { connect, proxy, serve, server, until, warnings } from './setup.js';
 
 /** Starts a TLS proxy for the node. While it `isBroken`, it responds to handshakes in plain text. */
 async function tlsProxy(t) {
@@ -110,4 +110,17 @@ test('a renewal from before a drain does not undo the drain by arriving late', a
   for (let i = 0; i < 3; i++) await c.kv.get('a');
   assert.notEqual(registration.state, 'registered');
   await c.close();
+});
+
+test('a registration with the default ID returns after a reload, with its latest weight', async (t) => {
+  const logged = warnings(t);
+  const service = connect(t).service('reloaded');
+  const options = { address: '10.0.0.7', port: 80, ttl: '3s' };
+  const first = await service.register(options);
+  const second = await service.register(options);
+  await until(() => logged.length > 0);
+  await first.update({ weight: 7 });
+  await second.close({ linger: 0 });
+  await until(() => first.state === 'registered');
+  assert.equal((await service.pick()).weight, 7);
 });

@@ -89,6 +89,9 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		if c.Check != nil {
 			instance.Check = &coracle.HealthCheck{Probe: c.probe, Interval: milliseconds(c.Check), Timeout: 10 * milliseconds(c.Check)}
 		}
+		if c.StandBy {
+			options = append(options, coracle.StandBy())
+		}
 		registration, err = d.client.Service(c.Service).Register(ctx, instance, options...)
 		c.handle.Store(registration)
 	case "update":

@@ -41,6 +41,7 @@ type command struct {
 	Check      *int64 `json:"check_ms"`
 
 	IgnoreCancel bool `json:"ignore_cancel"`
+	StandBy      bool `json:"stand_by"`
 
 	cancel context.CancelFunc
 	// handle is the command's claim, session or registration.

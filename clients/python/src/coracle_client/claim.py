@@ -97,10 +97,12 @@ class Claim(Lease):
         aborts: Sequence[Signal] = (),
         abandoned: Signal | None = None,
         nesting: Nesting | None = None,
+        started: Signal | None = None,
     ) -> Claim:
         """Waits for the grant. `session` is a session to share, or the TTL of one to open.
 
         The caller sets `abandoned` if it is interrupted before it has passed the claim on.
+        `started` is set once the claim has its session.
         """
         engine.check_open()
         await _wait_for_releases(engine, transport, target)
@@ -111,6 +113,8 @@ class Claim(Lease):
             claim = cls(engine, target, opened, owns_session=True)
         try:
             claim.nesting = nesting or claim.nesting
+            if started:
+                started.set()
             if abandoned:
                 abandoned.subscribe(claim.abandon)
             await claim._wait_for_grant(transport, wait, aborts)

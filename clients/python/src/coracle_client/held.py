@@ -11,16 +11,19 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar
 
 from .block_scope import Scopes, find_block, scopes_of
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
+from .clock import now
 from .duration import Duration, milliseconds, wait_seconds
-from .errors import CoracleError, InvalidError
+from .errors import CoracleError, InvalidError, SessionLostError
 from .fence import FencingToken
 from .keepalive import DEFAULT_TTL
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
+from .runtime.background import log
 from .runtime.blocking import blocking, run
 from .runtime.engine import Core
 from .runtime.signal import Signal
 from .session import BaseSession, keepalive_of
 from .transport.request import segment, write
+from .transport.retry import Backoff, is_temporary
 
 
 class ClaimOptions:
@@ -51,9 +54,30 @@ class ClaimOptions:
         engine.check_open()
         session = self.ttl if self._session is None else keepalive_of(self._session)
         nesting = engine.lock_blocks.nesting(self._within) if target.family == "locks" else None
-        return await Claim.acquire(
-            engine, engine.caller, target, self.wait, session, (), abandoned, nesting
-        )
+        wait, end, started, backoff = self.wait, now() + self.wait, Signal(), Backoff()
+        # A leader that has lost its term in an outage campaigns again before it can open a session.
+        if target.family == "elections" and engine.caller.routes.affinity.chosen.header:
+            started.set()
+        while True:
+            try:
+                return await Claim.acquire(
+                    engine, engine.caller, target, wait, session, (), abandoned, nesting, started
+                )
+            except CoracleError as error:
+                # A waiter holds nothing, so it can start over. A party has broken its barrier.
+                is_waiter = started.is_set and self._session is None and target.family != "barriers"
+                if not (is_waiter and now() < end and _may_pass(error)):
+                    raise
+                log.warning("the wait for %s starts over: %s", target, error)
+                pause = min(backoff.next(error), max(end - now(), 0.001))
+            await engine.wait(engine.closed, timeout=pause)
+            wait = max(end - now(), 0.0)
+
+
+def _may_pass(error: CoracleError) -> bool:
+    if isinstance(error, SessionLostError):
+        return error.reason in ("expired", "out_of_time")
+    return is_temporary(error)
 
 
 async def leave_block(claim: Claim, error: BaseException | None) -> None:

@@ -2,11 +2,13 @@
 
 import { throwIfAborted } from '../abort.js';
 import { callable } from '../arguments.js';
-import { now } from '../clock.js';
+import { now, sleep } from '../clock.js';
 import type { Core } from '../core.js';
 import { milliseconds } from '../duration.js';
-import { NotAcquiredError, ProtocolError, isProblem } from '../errors.js';
+import { NotAcquiredError, ProtocolError, SessionLostError, isProblem, isTemporary, messageOf } from '../errors.js';
 import type * as api from '../generated/types.js';
+import { warn } from '../log.js';
+import { Backoff } from '../transport/backoff.js';
 import { revisionOf } from '../transport/call.js';
 import type { Call } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
@@ -35,11 +37,13 @@ interface Response {
 }
 
 export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, options: ClaimOptions): Promise<H> {
-  const claim = async (): Promise<H> => {
-    const wait = milliseconds(options.wait ?? 0, 'wait');
+  // A leader that has lost its term in an outage campaigns again before it can open a session.
+  let hasStarted = target.family === 'elections' && core.transport.affinity.header !== undefined;
+  const attempt = async (wait: number): Promise<H> => {
     const verb = target.family === 'elections' ? 'resign' : 'release';
     const paths = target.names.map((name) => `/v1/${target.family}/${segment(name)}/${verb}`);
     const request = await ClaimRequest.open(core, paths, options);
+    hasStarted = true;
     let grant: Grant | undefined;
     try {
       grant = await waitForGrant(request, target, wait, options);
@@ -51,6 +55,21 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
       await request.withdraw(error, { token: grant?.token });
       const isBusy = isProblem(error, 'lock_held', 'permits_exhausted', 'not_elected');
       throw isBusy ? notAcquired(target, error.problem as Response, error) : error;
+    }
+  };
+  const claim = async (): Promise<H> => {
+    let wait = milliseconds(options.wait ?? 0, 'wait');
+    const end = now() + wait;
+    for (const backoff = new Backoff(); ; wait = waitStep(end, Infinity)) {
+      try {
+        return await attempt(wait);
+      } catch (error) {
+        // A waiter holds nothing, so it can start over with another session.
+        const mayPass = error instanceof SessionLostError ? error.reason !== 'closed' : isTemporary(error);
+        if (!mayPass || !hasStarted || options.session !== undefined || now() >= end) throw error;
+        warn(`the wait for ${target.family}/${target.names.join(', ')} starts over: ${messageOf(error)}`);
+      }
+      await sleep(waitStep(end, backoff.next()), [core.closing, options.signal]);
     }
   };
   return core.track(claim().catch(core.rethrow));

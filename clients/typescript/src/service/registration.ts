@@ -33,6 +33,11 @@ export interface RegisterOptions extends api.Registration, HealthCheckOptions, C
    * `node:cluster`. Other processes that share a port need their own IDs.
    */
   id?: string | undefined;
+  /**
+   * If another process registers the same ID, suspends this registration until that instance is gone, instead of
+   * ending it. Default: true without an `id`.
+   */
+  standBy?: boolean | undefined;
   /** How long the instance stays healthy after this process stops renewing it. Default: 15 s. */
   ttl?: Duration | undefined;
 }
@@ -68,6 +73,8 @@ export class Registration implements AsyncDisposable {
   readonly #claim: string;
   readonly #path: string;
   readonly #ttl: number;
+  readonly #standsBy: boolean;
+  #isDisplaced = false;
   readonly #ender = new AbortController();
   readonly #check: HealthCheck | undefined;
   /** The renewals that deliver the check's status. They never overlap an `update`, whose status they could undo. */
@@ -109,9 +116,10 @@ export class Registration implements AsyncDisposable {
   }
 
   private constructor(core: Core, service: string, options: RegisterOptions) {
-    checkOptions(options, [...CALL, ...INSTANCE, ...HEALTH, ...CHECK, 'id', 'ttl']);
+    checkOptions(options, [...CALL, ...INSTANCE, ...HEALTH, ...CHECK, 'id', 'standBy', 'ttl']);
     text(options.address, 'address');
     this.id = options.id ?? defaultId(options);
+    this.#standsBy = options.standBy ?? options.id === undefined;
     this.#core = core;
     this.#claim = `services/${service}/${this.id}`;
     this.#path = `/v1/services/${segment(service)}/instances/${segment(this.id, 'id')}`;
@@ -156,7 +164,9 @@ export class Registration implements AsyncDisposable {
       const generation = this.#generation;
       try {
         if (this.#renewal) {
-          await this.#core.send(this.#renewalCall(changes.status ? this.#withCheck(changes) : changes), options);
+          // A displaced instance keeps the changes for its return.
+          if (!this.#isDisplaced)
+            await this.#core.send(this.#renewalCall(changes.status ? this.#withCheck(changes) : changes), options);
           const { status, note, weight = this.#instance.weight } = changes;
           const unverified = status === 'passing' || status === 'warning' ? undefined : this.#instance.unverified;
           this.#instance = { ...this.#instance, ...(status && { status, note }), weight, unverified };
@@ -210,7 +220,7 @@ export class Registration implements AsyncDisposable {
       this.#generation = reply.data?.generation;
       if (this.#generation === undefined) throw new ProtocolError('the instance has no generation', 'unknown');
       if (this.signal.aborted) return;
-      [this.#state, this.#isDraining] = ['registered', false];
+      [this.#state, this.#isDraining, this.#isDisplaced] = ['registered', false, false];
       // A replayed registration can be of any age.
       const delay = header(reply, 'idempotency-replayed') === 'true' ? 0 : reply.sent + this.#ttl / 3 - now();
       this.#renewal = keepAlive.start(this.#renewalCall(), this.#ttl, delay, (result) => {
@@ -266,6 +276,12 @@ export class Registration implements AsyncDisposable {
       return;
     }
     this.#state = 'suspended';
+    if (this.#standsBy && outcome.problem?.code === 'instance_replaced') {
+      if (!this.#isDisplaced) warn(`${this.#claim} stands by until the process that replaced it is gone`);
+      this.#isDisplaced = true;
+      this.#renewal?.update(this.#renewalCall());
+      return;
+    }
     const status = outcome.problem?.status;
     const isRefused = status === 403 || (status === 401 && !this.#core.transport.rejections.areReplaceable);
     if (status === 401 && !isRefused && !this.#isUnauthenticated) {

@@ -235,8 +235,9 @@ abstract class Commands {
                         .timeout(command.millis("check_ms").multipliedBy(10)))
                 : plain;
         var instance = new Requests.Registration().address("127.0.0.1").port(command.number("port"));
-        return call(() -> service.register(command.text("instance"), instance), () -> service.async()
+        Registration registered = call(() -> service.register(command.text("instance"), instance), () -> service.async()
                 .register(command.text("instance"), instance));
+        return command.has("stand_by") ? registered.standBy() : registered;
     }
 
     private static WatchOption[] watchOptions(Command command, WatchOption... fixed) {

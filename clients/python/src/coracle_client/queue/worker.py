@@ -28,7 +28,7 @@ from ..runtime.engine import Engine
 from ..runtime.mailbox import Mailbox
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from ..transport.credentials import ROTATION_POLL, RotationGrace
-from ..transport.retry import Backoff, is_transient
+from ..transport.retry import Backoff, is_temporary
 from ..value import InexactValueError
 from ..watch import Gap
 from .inbox import MAX_MESSAGES, RECEIVE_STEP, Delivery, Inbox
@@ -38,7 +38,6 @@ from .source import Source
 _STOP_POLL = 0.1
 _SETTLE_TIMEOUT = 5.0
 """How many seconds a stopped worker retries an `ack` or `nack`. The message then times out."""
-_RETRY_WITH_NEW_KEY = (codes.IDEMPOTENCY_KEY_EXPIRED, codes.REPLY_FORGOTTEN, codes.EPOCH_CHANGED)
 
 
 class StopFlag(Protocol):
@@ -187,7 +186,11 @@ class Worker:
                 if grace.covers(error):
                     await wait_async(aborts, min(backoff.next(), ROTATION_POLL))
                     continue
-                if not _may_pass(error, has_received):
+                if has_code(error, codes.SUBSCRIPTION_BUSY):
+                    continue  # Another session was the exclusive consumer for the whole wait.
+                # Servers before 0.1.4 report the end of the session that they opened for the wait.
+                is_unnamed = not self._session and has_code(error, codes.SESSION_EXPIRED)
+                if not (is_unnamed or _may_pass(error, has_received)):
                     raise
                 if self._session and not engine.closed.is_set:
                     self._session.check()
@@ -215,7 +218,7 @@ def _may_pass(error: CoracleError, has_received: bool) -> bool:
     if isinstance(error, ProtocolError | TlsError):
         # Before the first success, these point to a wrong URL instead of an outage.
         return has_received and not isinstance(error, InexactValueError)
-    return is_transient(error) or has_code(error, *_RETRY_WITH_NEW_KEY)
+    return is_temporary(error) or has_code(error, codes.LIMIT_REACHED)
 
 
 def _check_result(result: object) -> None:

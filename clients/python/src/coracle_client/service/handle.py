@@ -38,6 +38,7 @@ class AsyncService(_Service):
         self,
         *,
         id: str | None = None,
+        stand_by: bool = False,
         ttl: Duration = DEFAULT_TTL,
         linger: Duration = 1,
         check: Probe | None = None,
@@ -48,6 +49,8 @@ class AsyncService(_Service):
         """Registers an `address` and `port`. Without a `check`, call it once the port is listening.
 
         The default `id` is random. `linger` is how long closing waits after it has deregistered.
+        If another process registers the same `id`, this registration ends. With `stand_by` or the
+        default ID, it is only suspended until that instance is gone.
 
         `check` decides the status, and the instance is not picked until it first succeeds. It fails
         by raising, by returning a false value other than `None`, or by exceeding `check_timeout`.
@@ -56,12 +59,15 @@ class AsyncService(_Service):
         """
         engine, pause = self._core.engine, seconds(linger, "linger")
         engine.check_open()
+        stand_by = stand_by or id is None
         id = os.urandom(8).hex() if id is None else id
         path = self._instance_path(id)
         # The sync client shares this code.
         loop = asyncio.get_running_loop() if isinstance(self, AsyncService) else None
         health = None if check is None else HealthCheck(check, check_interval, check_timeout, loop)
-        registrar = Registrar(engine, path, id, dict(instance), seconds(ttl, "ttl"), health)
+        registrar = Registrar(
+            engine, path, id, dict(instance), seconds(ttl, "ttl"), health, stand_by
+        )
         try:
             await engine.wait(registrar.registered, registrar.task.done)
         except BaseException as error:

@@ -46,6 +46,7 @@ class Registrar(Lease):
         fields: dict[str, object],
         ttl: float,
         check: HealthCheck | None,
+        stands_by: bool,
     ) -> None:
         super().__init__(engine)
         self.id, self._path, self._fields, self._ttl = id, path, fields, ttl
@@ -54,7 +55,7 @@ class Registrar(Lease):
         self.registered = Signal()
         self._updates: dict[str, object] = {}
         self._renew_now = Signal()
-        self._is_gone = False
+        self._is_gone, self._stands_by = False, stands_by
         self._check, self._first_timeout = check, engine.caller.timeout
         self._needs_correction = False
         """Whether the last renewal returned a status that the check's status should replace."""
@@ -158,7 +159,7 @@ class Registrar(Lease):
         ended = error.members.get("ended") if isinstance(error, ProblemError) else None
         is_gone = has_code(error, codes.INSTANCE_NOT_FOUND, *SESSION_GONE)
         rejection = auth_rejection(error)
-        if has_code(error, codes.INSTANCE_REPLACED):
+        if has_code(error, codes.INSTANCE_REPLACED) and not self._stands_by:
             self._stop("replaced", "revoked")
         elif ended == "deregistered":
             self._stop("deregistered", "revoked")

@@ -37,6 +37,13 @@ _ACCEPTED_AFTER = 1.0
 WAIT_STEP = 10.0
 """Longer waits are split into requests of this many seconds, to notice a silent node."""
 
+_TEMPORARY = (
+    codes.QUOTA_EXCEEDED,
+    codes.DISK_FULL,
+    codes.EPOCH_CHANGED,
+    codes.IDEMPOTENCY_KEY_EXPIRED,
+    codes.REPLY_FORGOTTEN,
+)
 _KNOWN_CODES = frozenset(code for name, code in vars(codes).items() if name.isupper())
 
 
@@ -66,6 +73,11 @@ def is_transient(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         return error.retry in ("same_request", "other_node")
     return isinstance(error, UnreachableError)
+
+
+def is_temporary(error: CoracleError) -> bool:
+    """Returns whether a new call can succeed once the cluster has recovered."""
+    return is_transient(error) or (isinstance(error, ProblemError) and error.code in _TEMPORARY)
 
 
 def _needs_other_node(error: CoracleError) -> bool:

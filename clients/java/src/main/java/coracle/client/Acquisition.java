@@ -4,21 +4,27 @@ import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.SessionLostException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.Names;
+import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.ClusterId;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /** Waits for one claim in steps. The position belongs to the session, so each step may go to a different node. */
 final class Acquisition {
@@ -61,6 +67,9 @@ final class Acquisition {
     private final Duration wait;
     private final Nesting waiting;
     private final Nesting lasting;
+    private final Backoff backoff = new Backoff();
+    /** The end of the wait, once that has started. */
+    private volatile Context.@Nullable Deadline end;
 
     Acquisition(Claimable<?> handle, Duration wait) {
         this(handle, wait, handle.settings.nesting(), handle.settings.nesting());
@@ -77,11 +86,33 @@ final class Acquisition {
     }
 
     CompletableFuture<Claim> run(Cancellation cancellation) {
+        // A leader that has lost its term in an outage campaigns again before it can open a session.
+        if (target.family().equals("elections")
+                && !context.transport().cluster().equals(ClusterId.UNKNOWN)) {
+            end = context.deadline(wait);
+        }
+        return Futures.repeat(() -> Futures.recover(
+                attempt(cancellation).thenApply(Optional::of), error -> startOver(error, cancellation)));
+    }
+
+    /** A waiter holds nothing, so after a temporary fault it can continue with another session. */
+    private CompletableFuture<Optional<Claim>> startOver(RuntimeException error, Cancellation cancellation) {
+        Context.Deadline deadline = end;
+        boolean mayPass = error instanceof SessionLostException || Failures.isTemporary(error);
+        if (!mayPass || settings.session() != null || deadline == null || deadline.hasPassed()) {
+            return CompletableFuture.failedFuture(error);
+        }
+        Engine.LOG.log(Level.WARNING, "the wait for " + target + " starts over: " + error.getMessage());
+        return Futures.again(context.scheduler().sleep(deadline.step(backoff.next()), cancellation));
+    }
+
+    private CompletableFuture<Claim> attempt(Cancellation cancellation) {
         var objects = target.names().stream()
                 .map(name -> target.family() + "/" + Names.fold(name))
                 .toList();
         return settings.prepare(context, objects, cancellation).thenCompose(release -> {
-            Context.Deadline deadline = context.deadline(wait);
+            Context.Deadline deadline = Objects.requireNonNullElse(end, context.deadline(wait));
+            end = deadline;
             var granted = cancellation.orElse(
                     release.session().keepAlive().ended(), stop -> Futures.repeat(() -> step(release, deadline, stop)));
             return Futures.recover(

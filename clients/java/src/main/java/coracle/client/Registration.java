@@ -88,6 +88,7 @@ public final class Registration implements AutoCloseable {
     private @Nullable CompletableFuture<Void> deregistering;
     private volatile State state = State.REGISTERED;
     private volatile long generation;
+    private volatile boolean standsBy;
     /** Stays set until registering has succeeded. After a lost response, renewing would look like a replacement. */
     private volatile boolean mustRegister;
 
@@ -130,6 +131,15 @@ public final class Registration implements AutoCloseable {
 
     public String id() {
         return id;
+    }
+
+    /**
+     * If another process registers the same ID, suspends this registration until that instance is gone, instead of
+     * ending it. An instance with a random ID always does this. Returns this registration.
+     */
+    public Registration standBy() {
+        standsBy = true;
+        return this;
     }
 
     public State state() {
@@ -341,7 +351,7 @@ public final class Registration implements AutoCloseable {
     private CompletableFuture<Moment> afterFailedRenewal(RuntimeException error) {
         Object cause = Failures.member(error, "ended");
         boolean isGone = Failures.isSessionGone(error) || Failures.hasCode(error, ErrorCode.INSTANCE_NOT_FOUND);
-        if (Failures.hasCode(error, ErrorCode.INSTANCE_REPLACED)) {
+        if (Failures.hasCode(error, ErrorCode.INSTANCE_REPLACED) && !standsBy) {
             end(State.REPLACED);
         } else if ("deregistered".equals(cause)) {
             end(State.DEREGISTERED);

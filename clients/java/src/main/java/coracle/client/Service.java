@@ -146,17 +146,19 @@ public final class Service {
         private Async() {}
 
         public CompletableFuture<Registration> register(String address, int port) {
-            return register(
-                    UUID.randomUUID().toString(),
-                    new Requests.Registration()
-                            .address(Text.checked("the address", address))
-                            .port(port));
+            var instance = new Requests.Registration()
+                    .address(Text.checked("the address", address))
+                    .port(port);
+            return context.start(
+                    prepare(UUID.randomUUID().toString(), instance).standBy()::start, Registration::deregister);
         }
 
         public CompletableFuture<Registration> register(String id, Requests.Registration instance) {
-            var registration = new Registration(
-                    context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger, check);
-            return context.start(registration::start, Registration::deregister);
+            return context.start(prepare(id, instance)::start, Registration::deregister);
+        }
+
+        private Registration prepare(String id, Requests.Registration instance) {
+            return new Registration(context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger, check);
         }
 
         public CompletableFuture<Resolver> resolver() {

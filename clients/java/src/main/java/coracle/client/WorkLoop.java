@@ -135,20 +135,15 @@ final class WorkLoop<M> {
             backoff.reset();
             return completedFuture(Optional.empty());
         }
-        boolean mayPass = Failures.isOutage(error)
+        boolean mayPass = Failures.isTemporary(error)
                 || context.transport().rotation().mayFixSoon(error)
                 || error instanceof ProtocolException
                 // The TLS settings have worked before, so the cause is on the server's side.
                 || (error instanceof TlsException && settings != null)
                 || (error instanceof ProblemException problem && problem.status() >= 500)
-                || Failures.hasCode(
-                        error,
-                        ErrorCode.REPLY_FORGOTTEN,
-                        ErrorCode.IDEMPOTENCY_KEY_EXPIRED,
-                        ErrorCode.EPOCH_CHANGED,
-                        ErrorCode.NOT_CONSUMER,
-                        ErrorCode.TOO_MANY_IN_FLIGHT,
-                        ErrorCode.TOO_MANY_WAITERS);
+                // Servers before 0.1.4 report the end of the session that they opened for the wait.
+                || (source.session() == null && Failures.isSessionGone(error))
+                || Failures.hasCode(error, ErrorCode.NOT_CONSUMER, ErrorCode.LIMIT_REACHED);
         if (!mayPass) {
             Engine.LOG.log(Level.ERROR, "the worker for " + source.path() + " has stopped", error);
             return failedFuture(error);

@@ -48,6 +48,18 @@ public final class Failures {
                         && List.of("same_request", "other_node").contains(problem.retry()));
     }
 
+    /** Whether a new call can succeed once the cluster has recovered. */
+    public static boolean isTemporary(RuntimeException error) {
+        return isOutage(error)
+                || hasCode(
+                        error,
+                        ErrorCode.QUOTA_EXCEEDED,
+                        ErrorCode.DISK_FULL,
+                        ErrorCode.EPOCH_CHANGED,
+                        ErrorCode.IDEMPOTENCY_KEY_EXPIRED,
+                        ErrorCode.REPLY_FORGOTTEN);
+    }
+
     public static boolean isSessionGone(RuntimeException error) {
         return hasCode(error, ErrorCode.SESSION_EXPIRED, ErrorCode.SESSION_NOT_FOUND, ErrorCode.EPOCH_CHANGED);
     }

@@ -47,7 +47,7 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
         var key = Key.of(instance);
         var body = describe(instance).status(status.name().toLowerCase(Locale.ROOT));
         var service = client.service(key.service()).ttl(ttl).linger(linger);
-        var replaced = registered.put(key, service.register(key.id(), body));
+        var replaced = registered.put(key, service.register(key.id(), body).standBy());
         if (replaced != null) {
             replaced.closeAsync();
         }
@@ -93,7 +93,7 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
                 };
         if (!report(instance, translated, "")) {
             throw new IllegalStateException("cannot set the status of an instance that this application has not "
-                    + "registered, or that was since drained, replaced or deregistered: " + Key.of(instance));
+                    + "registered, or that was since drained or deregistered: " + Key.of(instance));
         }
     }
 
