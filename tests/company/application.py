@@ -18,7 +18,7 @@ FOREVER = 30 * 24 * 3600
 PAUSE = 2
 # The kinds and codes of errors with which a single call may fail during a fault.
 TEMPORARY = {"unreachable", "no_leader", "not_ready", "shutting_down", "commit_timeout"}
-TEMPORARY |= {"overloaded", "disk_full", "quota_exceeded", "idempotency_key_expired"}
+TEMPORARY |= {"overloaded", "disk_full", "idempotency_key_expired"}
 
 
 @dataclass
@@ -63,7 +63,7 @@ class Application:
         for number in itertools.count():
             job = f"{self.team}-{number}"
             send = self.driver.send("send", {"queue": queue, "text": job})
-            if await self._result(send, TEMPORARY) is not None:
+            if await self._result(send, TEMPORARY | {"quota_exceeded"}) is not None:
                 sent.add(job)
                 report("")
             await asyncio.sleep(PAUSE)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import signal
 from random import Random
 
@@ -64,9 +65,15 @@ class Faults:
     async def backlog(self, _: Random) -> None:
         """Fills the quota with messages, which must stop nothing but other messages."""
         request, accepted = self._servers.request, 0
-        for size in 1 << 18, 1 << 13, 1 << 8, 1:
-            accepted += await self._fill("POST", "/v1/queues/bulk/messages", size, "quota_exceeded")
-        await self._programs.check_progress(with_messages=False)
+        send = functools.partial(self._fill, "POST", "/v1/queues/bulk/messages")
+        for size in 1 << 18, 1 << 13, 1 << 8:
+            accepted += await send(size, "quota_exceeded")
+        # The producer keeps taking any space that the other programs free.
+        async with asyncio.TaskGroup() as group:
+            check = group.create_task(self._programs.check_progress(with_messages=False))
+            while not check.done():
+                accepted += await send(1, "quota_exceeded")
+                await asyncio.sleep(0.1)
         if (length := (await request("GET", "/v1/queues/bulk"))["length"]) < accepted:
             raise Failure(f"the backlog has {length} of {accepted} messages")
         await request("DELETE", "/v1/queues/bulk", also=404)
