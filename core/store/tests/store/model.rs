@@ -95,12 +95,15 @@ impl Model {
             revision: self.revision().next(),
             now: self.now,
             quota: self.settings.quota_bytes,
+            lacks_room: false,
             who: command.principal.clone(),
         };
         let outcome = match &command.action {
-            Action::Noop | Action::RaiseLevel(_) | Action::SetIncarnation(_) | Action::BeginEpoch(_) => {
-                Outcome::None
-            }
+            Action::Noop
+            | Action::RaiseLevel(_)
+            | Action::SetIncarnation(_)
+            | Action::CorrectClocks(_)
+            | Action::BeginEpoch(_) => Outcome::None,
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
             Action::Etcd(_)
             | Action::Auth(_)
@@ -166,6 +169,10 @@ impl Model {
             work.sessions().filter(|s| s.private && work.attached(s.id).is_empty()).map(|s| s.id).collect();
         for id in idle {
             work.keys.remove(&session::key(id));
+        }
+        let used = live_bytes(self.keys());
+        if work.lacks_room && live_bytes(&work.keys) > used.max(work.quota) {
+            return Err(Rejection::QuotaExceeded { used, quota: work.quota });
         }
         if work.keys != *self.keys() {
             self.at.push(work.keys);
@@ -268,6 +275,7 @@ struct Work {
     revision: Revision,
     now: Timestamp,
     quota: u64,
+    lacks_room: bool,
     who: Principal,
 }
 
@@ -369,7 +377,7 @@ impl Work {
             }
         };
         let before = previous.as_ref().map_or(0, |previous| size(&put.key, previous.value.len()));
-        self.room(size(&put.key, put.value.len()), before)?;
+        self.room(size(&put.key, put.value.len()), before);
         let record = Record {
             value: put.value.clone(),
             content_type: put.content_type.clone(),
@@ -393,12 +401,8 @@ impl Work {
         version
     }
 
-    fn room(&self, after: u64, before: u64) -> Result<(), Rejection> {
-        let live = live_bytes(&self.keys);
-        if after > before && live + (after - before) > self.quota {
-            return Err(Rejection::QuotaExceeded { used: live, quota: self.quota });
-        }
-        Ok(())
+    fn room(&mut self, after: u64, before: u64) {
+        self.lacks_room |= after > before && live_bytes(&self.keys) + (after - before) > self.quota;
     }
 
     fn precondition(&self, key: &Key, precondition: Precondition) -> Result<(), Rejection> {
