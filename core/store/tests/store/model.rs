@@ -99,20 +99,17 @@ impl Model {
             who: command.principal.clone(),
         };
         let outcome = match &command.action {
-            Action::Noop
-            | Action::RaiseLevel(_)
-            | Action::SetIncarnation(_)
+            Action::Noop | Action::RaiseLevel(_) | Action::SetIncarnation(_) | Action::BeginEpoch(_) => {
+                Outcome::None
+            }
+            Action::Claim(_)
             | Action::CorrectClocks(_)
-            | Action::BeginEpoch(_) => Outcome::None,
-            Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
-            Action::Etcd(_)
+            | Action::Etcd(_)
             | Action::Auth(_)
             | Action::Cleanup(_)
             | Action::WithCredential(..)
             | Action::Versions(_)
-            | Action::WithComment(..) => {
-                unreachable!("they have models of their own")
-            }
+            | Action::WithComment(..) => unreachable!("they have models of their own"),
             Action::Advance => {
                 let stalled: Vec<Session> =
                     work.sessions().filter(|s| stalls_at(s).is_some_and(|at| at <= work.now)).collect();
