@@ -52,14 +52,17 @@ async fn a_rolling_restart_at_new_ip_addresses_does_not_wait_for_dns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_all_move_to_the_listed_addresses_find_each_other() {
     let mut cluster = Cluster::start(3).await;
+    let advertise = |node: &Node| format!("--advertise-peer={}", node.peer_address());
     for node in &mut cluster.nodes {
-        node.add_args(&["--advertise-peer", &node.peer_address().replace("127.0.0.1", "127.0.0.2")]);
-        restart_at(node, "127.0.0.2").await;
+        node.kill9();
+        node.set_host("127.0.0.2");
+        node.add_args(&[advertise(node)]);
+        node.restart().await;
     }
     cluster.ready().await;
     cluster.nodes.iter_mut().for_each(Node::kill9);
     for node in &mut cluster.nodes {
-        node.remove_flag("--advertise-peer");
+        node.remove_flag(&advertise(node));
         node.set_host("127.0.0.1");
         node.start();
     }
