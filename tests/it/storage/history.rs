@@ -319,7 +319,7 @@ async fn serves_the_current_state(http: &HttpClient) {
     let renewal = http.post("/v1/services/web/instances/gone/renew", "").expect(404).await;
     assert_eq!(renewal.json()["code"], "instance_not_found");
     http.get("/v1/sessions/00000000000000ff").expect(404).await;
-    http.get("/v1/kv?prefix=quiet/&after=1&wait=1h").expect(200).await;
+    http.get("/v1/kv?prefix=quiet/&after=1&wait=10m").expect(200).await;
     http.get("/v1/queues?attention=true").expect(200).await;
 }
 
