@@ -49,7 +49,7 @@ async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
             }
             if child.try_wait()?.is_none() {
                 kill_process(Pid::from_child(&child), Signal::STOP)?;
-                if !data.join("log").exists() {
+                if data.join("RESTORING").exists() {
                     return Ok(child);
                 }
             }
