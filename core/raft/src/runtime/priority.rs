@@ -14,10 +14,13 @@ use super::simulated;
 /// running thread's scheduler slice ends, whatever its nice value, and a request passes through a dozen such threads
 /// across all nodes.
 const TIME_SLICE: Duration = Duration::from_micros(200);
+/// The time slice in [`with_short_pauses`]. Each pause costs the CPU time of a context switch.
+const LONG_TIME_SLICE: Duration = Duration::from_millis(1);
 /// The pause after [`shorten_pauses`]. A thread that waits for the core still gets it after at most one time slice.
 const SHORT_PAUSE: Duration = Duration::from_micros(10);
 
 thread_local! {
+    static SLICE: Cell<Duration> = const { Cell::new(TIME_SLICE) };
     static PAUSE: Cell<Duration> = const { Cell::new(TIME_SLICE) };
     /// When this thread last resumed, if it is a background thread.
     static RUNNING_SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -42,6 +45,7 @@ pub fn shorten_pauses() {
 pub fn with_short_pauses<T>(work: impl FnOnce() -> T) -> T {
     lower_priority();
     shorten_pauses();
+    SLICE.set(LONG_TIME_SLICE);
     let result = work();
     RUNNING_SINCE.set(None);
     result
@@ -49,7 +53,7 @@ pub fn with_short_pauses<T>(work: impl FnOnce() -> T) -> T {
 
 /// Pauses a background thread if its time slice is over. Call it frequently during long-running work.
 pub fn pause_if_due() {
-    if RUNNING_SINCE.get().is_some_and(|since| since.elapsed() >= TIME_SLICE) {
+    if RUNNING_SINCE.get().is_some_and(|since| since.elapsed() >= SLICE.get()) {
         thread::sleep(PAUSE.get());
         RUNNING_SINCE.set(Some(Instant::now()));
     }

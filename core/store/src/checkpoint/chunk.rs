@@ -120,10 +120,29 @@ pub fn decode_changes(bytes: &[u8]) -> Result<Vec<Change>, Error> {
     decode(bytes, &|_, _| None)
 }
 
+/// Tells whether the events of a key are wanted.
+pub type KeyFilter<'a> = &'a dyn Fn(&Key) -> bool;
+
+/// Like [`decode_changes`]. With `only`, each change has only the wanted events, and no annotations.
+///
+/// # Errors
+/// If the bytes are damaged.
+pub fn decode_events(bytes: &[u8], only: Option<KeyFilter<'_>>) -> Result<Vec<Change>, Error> {
+    decode_filtered(bytes, &|_, _| None, only)
+}
+
 /// Decodes a chunk. `shared` returns a record that is already in memory, if there is one, to avoid a second copy.
 pub(crate) fn decode(
     bytes: &[u8],
     shared: &dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
+) -> Result<Vec<Change>, Error> {
+    decode_filtered(bytes, shared, None)
+}
+
+fn decode_filtered(
+    bytes: &[u8],
+    shared: &dyn Fn(&Key, Revision) -> Option<Arc<Record>>,
+    only: Option<KeyFilter<'_>>,
 ) -> Result<Vec<Change>, Error> {
     let bytes = hash::strip_checksum(bytes).ok_or_else(|| Error::message("checksum mismatch"))?;
     let Some((&FORMAT, bytes)) = bytes.split_first() else {
@@ -139,6 +158,13 @@ pub(crate) fn decode(
         for _ in 0..count {
             let key: Key = d.decode()?;
             let cause = d.decode()?;
+            if only.is_some_and(|is_wanted| !is_wanted(&key)) {
+                d.skip()?;
+                if d.u8()? == previous::HERE {
+                    d.skip()?;
+                }
+                continue;
+            }
             let record = d.decode::<Option<Record>>()?;
             let record =
                 record.map(|record| shared(&key, record.mod_revision).unwrap_or_else(|| Arc::new(record)));
@@ -162,7 +188,10 @@ pub(crate) fn decode(
         let mut annotations = None;
         if d.position() < bytes.len() && d.datatype()? == Type::Array {
             let Annotations { author, explanations } = d.decode()?;
-            annotations = pool.annotate(author.as_ref(), explanations);
+            // Explanations refer to the positions of events.
+            if only.is_none() {
+                annotations = pool.annotate(author.as_ref(), explanations);
+            }
         }
         changes.push(Change { revision, time, events: events.into(), trace: None, annotations });
     }

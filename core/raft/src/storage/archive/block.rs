@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
-use coracle_store::checkpoint::chunk::{decode_changes, encode_changes};
+use coracle_store::checkpoint::chunk::{KeyFilter, decode_events, encode_changes};
 use coracle_store::{Change, Revision, Timestamp};
 use minicbor::{Decode, Encode};
 
-use super::frame::{FrameFile, damaged};
+use super::frame::{FrameBuffers, FrameFile, damaged};
 
 /// The size of a block's changes, as [`Change::bytes`] counts, unless segments are too small for it. Reading one
 /// event costs its whole block. Releases up to 0.1.3 wrote blocks of 64 KiB.
@@ -91,18 +91,33 @@ impl Block {
 
     /// Returns the block at `offset`, which has at least one change, and the offset after it.
     pub fn read(file: &FrameFile, offset: u64) -> io::Result<(Self, u64)> {
-        let (payload, next) = file.read(offset)?;
-        Ok((Self::decode(&payload).ok_or_else(|| damaged("a block cannot be decoded", offset))?, next))
+        Self::read_events(file, offset, &mut FrameBuffers::default(), None)
     }
 
-    fn decode(payload: &[u8]) -> Option<Self> {
+    /// Like [`Self::read`]. With `only`, the changes lack their other events and their annotations.
+    pub fn read_events(
+        file: &FrameFile,
+        offset: u64,
+        buffers: &mut FrameBuffers,
+        only: Option<KeyFilter<'_>>,
+    ) -> io::Result<(Self, u64)> {
+        let next = file.read_into(offset, buffers)?;
+        Ok((
+            Self::decode(&buffers.payload, only)
+                .ok_or_else(|| damaged("a block cannot be decoded", offset))?,
+            next,
+        ))
+    }
+
+    fn decode(payload: &[u8], only: Option<KeyFilter<'_>>) -> Option<Self> {
         let (changes, trailer) = payload.split_last_chunk::<TRAILER_BYTES>()?;
         let piece = Piece {
             events_before: u32::from_le_bytes(*trailer.first_chunk()?),
             events_after: u32::from_le_bytes(*trailer[4..].first_chunk()?),
             change_bytes: u64::from_le_bytes(*trailer.last_chunk()?),
         };
-        let changes: Vec<Arc<Change>> = decode_changes(changes).ok()?.into_iter().map(Into::into).collect();
+        let changes: Vec<Arc<Change>> =
+            decode_events(changes, only).ok()?.into_iter().map(Into::into).collect();
         let is_dense =
             changes.windows(2).all(|two| two[0].revision.0.checked_add(1) == Some(two[1].revision.0));
         let is_valid =

@@ -16,6 +16,8 @@ pub(super) const MAGIC: [u8; 4] = *b"CHA1";
 pub(super) const HEADER_BYTES: usize = 24;
 /// LZ4 cannot compress by a larger factor.
 const MAX_RATIO: usize = 255;
+/// The most that is read before a frame's length is known.
+const MAX_READ_AHEAD: usize = 16 * 1024;
 
 /// The directory of an archive.
 #[derive(Debug, Clone)]
@@ -72,6 +74,13 @@ impl Directory {
     }
 }
 
+/// The memory for reading one frame after another.
+#[derive(Default)]
+pub(super) struct FrameBuffers {
+    frame: Vec<u8>,
+    pub payload: Vec<u8>,
+}
+
 /// An open file of frames.
 pub(super) struct FrameFile {
     pub file: Box<dyn File>,
@@ -109,27 +118,45 @@ impl FrameFile {
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if no valid frame starts there.
     pub fn read(&self, offset: u64) -> io::Result<(Vec<u8>, u64)> {
-        let mut header = [0; HEADER_BYTES];
-        self.read_exact(&mut header, offset)?;
-        let (fields, checksum) = header.split_at(16);
+        let mut buffers = FrameBuffers::default();
+        self.read_into(offset, &mut buffers).map(|next| (buffers.payload, next))
+    }
+
+    /// Like [`Self::read`]. It takes one system call if the frame is no longer than an earlier one in these buffers.
+    pub fn read_into(
+        &self,
+        offset: u64,
+        FrameBuffers { frame, payload }: &mut FrameBuffers,
+    ) -> io::Result<u64> {
+        frame.truncate(MAX_READ_AHEAD);
+        // Reading ahead may run into the end of the file, or into a bad sector of another frame.
+        if frame.is_empty() || self.read_exact(frame, offset).is_err() {
+            frame.resize(HEADER_BYTES, 0);
+            self.read_exact(frame, offset)?;
+        }
+        let (fields, checksum) = frame[..HEADER_BYTES].split_at(16);
         if fields[..4] != MAGIC || checksum != self.checksum(fields, offset) {
             return Err(damaged("checksum mismatch in a frame header", offset));
         }
         let field =
             |at: usize| u32::from_le_bytes([fields[at], fields[at + 1], fields[at + 2], fields[at + 3]]);
-        let (raw, stored) = (field(4) as usize, field(8) as usize);
+        let (raw, stored, crc) = (field(4) as usize, field(8) as usize, field(12));
         let start = offset + HEADER_BYTES as u64;
         if start + stored as u64 > self.length || raw > stored.saturating_mul(MAX_RATIO) {
             return Err(damaged("a frame is longer than its file allows", offset));
         }
-        let mut packed = vec![0; stored];
-        self.read_exact(&mut packed, start)?;
-        if crc32c::crc32c(&packed) != field(12) {
+        let (known, end) = (frame.len(), HEADER_BYTES + stored);
+        if known < end {
+            frame.resize(end, 0);
+            self.read_exact(&mut frame[known..], offset + known as u64)?;
+        }
+        let packed = &frame[HEADER_BYTES..end];
+        if crc32c::crc32c(packed) != crc {
             return Err(damaged("checksum mismatch in a frame", offset));
         }
-        let mut payload = vec![0; raw];
-        match lz4_flex::block::decompress_into(&packed, &mut payload) {
-            Ok(length) if length == raw => Ok((payload, start + stored as u64)),
+        payload.resize(raw, 0);
+        match lz4_flex::block::decompress_into(packed, payload) {
+            Ok(length) if length == raw => Ok(start + stored as u64),
             _ => Err(damaged("a frame cannot be decompressed", offset)),
         }
     }

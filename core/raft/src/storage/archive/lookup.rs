@@ -151,8 +151,10 @@ fn previous_records(
                     if revision >= Some(entry.revision) { Visit::NextEntry } else { Visit::NextKey }
                 })?;
             }
+            let keys = wanted.iter().map(|(_, key)| key);
+            let span = keys.clone().min()..=keys.max();
             for block in positions.into_iter().filter_map(|position| blocks.get(position)) {
-                take_from(&segment.read_block(block)?);
+                take_from(&segment.read_block(block, Some(&|key| span.contains(&Some(key))))?);
             }
         }
     }

@@ -5,12 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use coracle_store::checkpoint::chunk::KeyFilter;
 use coracle_store::{Change, HistoryError, InjectedBug, Order, Revision};
 
 use super::Shared;
 use super::block::{self, Block, BlockInfo};
 use super::catalog::{Location, Source};
-use super::frame::{FileKind, FrameFile, damaged, is_damage};
+use super::frame::{FileKind, FrameBuffers, FrameFile, damaged, is_damage};
 use super::index::{Entry, IndexFile, KeyRange, OpenIndex, Summary, Visit};
 use crate::runtime::files::OpenMode;
 use crate::runtime::priority::pause_if_due;
@@ -37,6 +38,7 @@ pub(super) struct SegmentReader<'a> {
     last: Revision,
     index: Index<'a>,
     file: Option<FrameFile>,
+    buffers: FrameBuffers,
 }
 
 /// The decoded block list of a sealed segment. It takes about 250 kB.
@@ -82,7 +84,15 @@ impl Shared {
             {
                 return Err(damaged("an index lacks revisions of its segment", 0));
             }
-            let segment = SegmentReader { shared: self, number, after, last, index, file: None };
+            let segment = SegmentReader {
+                shared: self,
+                number,
+                after,
+                last,
+                index,
+                file: None,
+                buffers: FrameBuffers::default(),
+            };
             read(&mut Reader { after, last, changes: Changes::Segment(segment) })
         })();
         result.map_err(|error| {
@@ -123,20 +133,25 @@ impl SegmentReader<'_> {
         Ok(blocks)
     }
 
-    /// Returns the changes of a block that this reader covers.
-    pub fn read_block(&mut self, info: &BlockInfo) -> io::Result<Vec<Arc<Change>>> {
+    /// Returns the changes of a block that this reader covers. See [`Block::read_events`] for `only`.
+    pub fn read_block(
+        &mut self,
+        info: &BlockInfo,
+        only: Option<KeyFilter<'_>>,
+    ) -> io::Result<Vec<Arc<Change>>> {
         pause_if_due();
         let file = match self.file.take() {
             Some(file) => file,
             None => self.shared.directory.open(self.number, FileKind::Blocks, OpenMode::Read)?,
         };
         self.shared.counters.blocks_read.fetch_add(1, Ordering::Relaxed);
-        let mut changes = match Block::read(self.file.insert(file), info.offset) {
-            Err(error) if is_damage(&error) && InjectedBug::DamagedBlockAccepted.is_on() => {
-                return Ok(Vec::new());
-            }
-            read => read?.0.changes,
-        };
+        let mut changes =
+            match Block::read_events(self.file.insert(file), info.offset, &mut self.buffers, only) {
+                Err(error) if is_damage(&error) && InjectedBug::DamagedBlockAccepted.is_on() => {
+                    return Ok(Vec::new());
+                }
+                read => read?.0.changes,
+            };
         if !block::Run::of(&changes)
             .is_some_and(|run| run.after == info.run.after && run.last >= info.run.last)
         {

@@ -159,7 +159,7 @@ impl Scan {
                 group.clone().filter(|it| !is_trimmed || is_candidate(it)).map(|it| blocks[it]).collect();
             read += run.bytes / group.len() as u64 * wanted.len() as u64;
             let changes = if group.len() == 1 {
-                segment.read_block(&blocks[position])?
+                self.read_block(segment, &blocks[position])?
             } else {
                 self.read_pieces(segment, &wanted, is_trimmed)?.into_iter().collect()
             };
@@ -168,6 +168,17 @@ impl Scan {
             }
         }
         Ok(true)
+    }
+
+    fn read_block(&self, segment: &mut SegmentReader<'_>, block: &BlockInfo) -> io::Result<Vec<Arc<Change>>> {
+        match self.selections.as_ref().filter(|_| self.only_selected) {
+            // Only its records show whether an event concerns a session.
+            Some(all) => segment.read_block(
+                block,
+                Some(&|key| all.iter().any(|it| matches!(it, Selection::Session(_)) || it.contains(key))),
+            ),
+            None => segment.read_block(block, None),
+        }
     }
 
     /// Joins the pieces of a change. With `is_trimmed`, it keeps only the selected events.
@@ -179,7 +190,7 @@ impl Scan {
     ) -> io::Result<Option<Arc<Change>>> {
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         for block in blocks {
-            for piece in segment.read_block(block)? {
+            for piece in self.read_block(segment, block)? {
                 let piece =
                     if is_trimmed { self.selected_events(&piece) } else { Arc::unwrap_or_clone(piece) };
                 // Without the author, whom every piece repeats.
@@ -213,7 +224,7 @@ impl Archive {
         Ok(ChangeRun { changes: scan.changes, scanned_to: scan.border })
     }
 
-    /// Like [`Self::changes_after`], but a change may lack events that are not selected, which saves reading them.
+    /// Like [`Self::changes_after`], but a change may lack its annotations and the events that are not selected.
     ///
     /// # Errors
     /// As [`Self::changes_after`].

@@ -81,7 +81,7 @@ impl Seek {
                     let is_next = block.run.after <= self.at && self.at < block.run.last;
                     let is_wanted = is_next && self.at < reader.last && self.next_time.is_none();
                     if is_wanted && (block.run.last > reader.last || !self.decide(&block.run)) {
-                        self.pass_changes(&segment.read_block(block)?);
+                        self.pass_changes(&segment.read_block(block, None)?);
                     }
                 }
             }

@@ -53,6 +53,7 @@ impl Reads<'_> {
         let results = [
             self.forward(&selections, max_bytes).await,
             self.backward(&selections, max_bytes).await,
+            self.events(&selections, max_bytes).await,
             self.whole(max_bytes).await,
             self.last_event(&key).await,
             self.records(&span, order, [1, 3, 1000][random.random_range(0..3)]).await,
@@ -71,6 +72,26 @@ impl Reads<'_> {
             assert_eq!(run.changes, history.selected(at, run.scanned_to.0, selections), "{selections:?}");
             let before_last: usize = run.changes.iter().rev().skip(1).map(|change| change.bytes()).sum();
             assert!(before_last < max_bytes.max(1));
+            at = run.scanned_to.0;
+        }
+        Ok(())
+    }
+
+    async fn events(&self, selections: &[Selection], max_bytes: usize) -> Checked {
+        let (mut at, Fixture { archive, history, .. }) = (self.after, self.fixture);
+        let selected = |changes: &[std::sync::Arc<coracle_store::Change>]| {
+            let all =
+                changes.iter().flat_map(|it| it.events.iter().map(|event| (it.revision, event.clone())));
+            all.filter(|(_, event)| selections.iter().any(|it| it.matches(event))).collect::<Vec<_>>()
+        };
+        while at < self.upto {
+            let run = archive.events_after(Revision(at), Revision(self.upto), selections, max_bytes).await?;
+            assert!(run.scanned_to.0 > at);
+            assert_eq!(
+                selected(&run.changes),
+                selected(history.range(at, run.scanned_to.0)),
+                "{selections:?}"
+            );
             at = run.scanned_to.0;
         }
         Ok(())
