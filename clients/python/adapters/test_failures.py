@@ -11,7 +11,7 @@ from coracle_client import Coracle
 
 
 def test_a_warm_shutdown_requeues_prefetched_tasks(site, coracle):
-    site.configure(site.app.conf.broker_url, {"visibility_timeout": "1h"})
+    site.configure(site.app.conf.broker_url, {"visibility_timeout": "1h", "delay_on_server": False})
     queue, names = coracle.queue("celery.celery"), [f"n{number}" for number in range(6)]
     worker = site.worker("-c", "1", "--prefetch-multiplier", "3")
     site.send("note", "tomorrow", countdown=86400)
@@ -76,7 +76,7 @@ def test_a_killed_leader_loses_and_repeats_nothing(cluster, deployment):
 
 @pytest.mark.parametrize("pool", ["prefork", "solo"])
 def test_a_worker_forgets_the_tasks_that_it_could_not_renew(site, coracle_server, coracle, pool):
-    site.configure(site.app.conf.broker_url, {"timeout": 3})
+    site.configure(site.app.conf.broker_url, {"timeout": 3, "delay_on_server": False})
     worker = site.worker("--pool", pool)
     due = time.monotonic() + 15
     site.send("note", "due in the outage", countdown=14)

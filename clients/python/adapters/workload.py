@@ -16,8 +16,9 @@ from kombu.common import Broadcast
 
 
 def make_app(settings):
-    app = Celery("workload", backend="rpc://")
+    app = Celery("workload")
     app.conf.update(
+        result_backend="rpc://",
         broker_transport="coracle_client.celery:Transport",
         accept_content=["json", "pickle", "msgpack"],
         task_queues=[
@@ -41,6 +42,13 @@ def echo(value):
     return value
 
 
+@shared_task
+def large(size: int, fails: bool = False) -> str:
+    if fails:
+        raise ValueError("x" * size)
+    return "x" * size
+
+
 @shared_task(ignore_result=True)
 def note(name):
     record(name)
@@ -61,9 +69,9 @@ def hold(name):
 
 
 @shared_task(bind=True, max_retries=5)
-def flaky(self):
+def flaky(self, countdown=0.1):
     if self.request.retries < 2:
-        raise self.retry(countdown=0.1)
+        raise self.retry(countdown=countdown)
     return self.request.retries
 
 

@@ -2,7 +2,7 @@
 
 from celery import Celery
 
-app = Celery("tasks", backend="rpc://")
+app = Celery("tasks", backend="coracle://")
 app.conf.broker_transport = "coracle_client.celery:Transport"  # Connects to CORACLE_URL.
 
 

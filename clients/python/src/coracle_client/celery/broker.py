@@ -2,41 +2,29 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import re
-from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from urllib.parse import unquote
 
-from amqp.exceptions import RecoverableConnectionError
-
 from ..client import Coracle
-from ..errors import ClosedError, CoracleError, ProblemError, has_code
+from ..errors import ProblemError, has_code
 from ..generated import codes, models
 from ..queue.handle import Queue
 from ..topic import Topic
-from ..transport.retry import is_transient
 from ..value import Value
+from .advice import warn_once
 from .entities import Binding
+from .messages import Placement
+from .revocations import Revocations
 from .settings import Settings
 
 _LISTENERS = Binding("fanout", "", None)
 _BROADCAST_RETENTION = "5m"
 _MIN_TOPIC_TTL = 1.0
+_MAX_TTL = 366 * 86400.0
 _RESERVED = re.compile(r"[%*>/]|^\.|\.(?=\.|$)")
 """What would make an exchange's name a topic pattern, an invalid topic or another key prefix."""
-
-
-@contextlib.contextmanager
-def outages_as_connection_errors() -> Iterator[None]:
-    """Lets kombu retry after an outage. Other errors, such as a wrong token, reach the caller."""
-    try:
-        yield
-    except CoracleError as error:
-        if is_transient(error) or isinstance(error, ClosedError):
-            raise RecoverableConnectionError(str(error)) from error
-        raise
 
 
 def shortest(*ttls: float | None) -> float | None:
@@ -52,6 +40,8 @@ class Broker:
         self.settings = settings
         self.client = Coracle(settings.urls, **settings.client_options)
         self._bindings = f"{settings.namespace}.bindings/"
+        self.revocations = Revocations(self.client, settings)
+        self._grouped: set[str] = set()
 
     def check(self) -> None:
         """Fails unless the cluster responds and accepts the credentials."""
@@ -75,7 +65,7 @@ class Broker:
         """Configures a queue, but keeps the settings of one that is configured already."""
         if (state := self.show(queue)) and state.configured:
             return state
-        # A task with a long countdown is in flight throughout, and may outlive many workers.
+        # The retention includes a task's countdown.
         return self.queue(queue).configure(kind="priority", max_deliveries=0, retention="366d")
 
     def delete(self, queue: str) -> None:
@@ -88,18 +78,42 @@ class Broker:
             if error.code != codes.QUEUE_NOT_FOUND:
                 raise
 
-    def send(self, queue: str, value: Value, priority: int, ttl: float | None) -> None:
+    def send(self, queue: str, value: Value, place: Placement, ttl: float | None) -> None:
+        """The `ttl` starts when the message is due."""
+        if place.group and queue not in self._grouped:
+            flow = self.create(queue).config
+            # By default, a queue would run only one task of each group at a time.
+            if flow.order != "fair" and flow.group_concurrency in (None, 1):
+                self.queue(queue).set_flow(order="fair", group_concurrency=0)
+            self._grouped.add(queue)
         try:
-            self.queue(queue).send(value, priority=priority or None, ttl=ttl)
+            self._send(queue, value, place, ttl)
         except ProblemError as error:
-            # A queue that has not been configured has no priorities.
             is_fifo = has_code(error, codes.QUEUE_KIND_MISMATCH)
-            if not (is_fifo and self.create(queue).config.kind == "priority"):
+            if not (is_fifo or (place.delay and error.status in (400, 413))):
                 raise
-            self.queue(queue).send(value, priority=priority, ttl=ttl)
+            config = self.create(queue).config
+            if place.priority and config.kind == "fifo":
+                self.queue(queue).configure(**{**config.raw, "kind": "priority"})
+            if config.retention and place.delay >= config.retention.total_seconds():
+                warn_once(
+                    f"a countdown exceeds the retention of the queue {self.queue(queue).name}, so "
+                    "its task waits in a worker and can be lost; raise the retention"
+                )
+                place = replace(place, delay=0)
+            self._send(queue, value, place, ttl)
+
+    def _send(self, queue: str, value: Value, place: Placement, ttl: float | None) -> None:
+        self.queue(queue).send(
+            value,
+            priority=place.priority or None,
+            group=place.group,
+            delay=min(place.delay, _MAX_TTL) or None,
+            ttl=ttl and min(ttl + place.delay, _MAX_TTL),
+        )
 
     def publish(
-        self, exchange: str, routing_key: str, value: Value, priority: int, ttl: float | None
+        self, exchange: str, routing_key: str, value: Value, place: Placement, ttl: float | None
     ) -> None:
         """Reads the bindings each time, so that those of other processes apply at once."""
         entries = self.client.kv.list(self._prefix(exchange))
@@ -110,7 +124,7 @@ class Broker:
                 headers, topic_ttl = {"routing-key": routing_key}, ttl and max(ttl, _MIN_TOPIC_TTL)
                 self.topic(exchange).publish(value, headers=headers, ttl=topic_ttl)
             else:
-                self.send(queue, value, priority, shortest(ttl, queue_ttl))
+                self.send(queue, value, place, shortest(ttl, queue_ttl))
 
     def bindings(self) -> list[tuple[str, Binding]]:
         """Returns all stored bindings, each with its exchange."""

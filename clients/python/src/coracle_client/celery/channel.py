@@ -10,11 +10,13 @@ from typing import Any
 from amqp.exceptions import RecoverableConnectionError
 from kombu.utils.json import loads
 
+from ..generated.models import QueueMessage
 from ..queue.inbox import Inbox
 from ..runtime.background import log
 from . import receivers
-from .broker import outages_as_connection_errors
 from .entities import Declaration
+from .messages import from_plain_task
+from .outages import reports_outages
 from .prefetch import Consumer, Prefetch, Received
 from .topology import Topology
 
@@ -50,7 +52,7 @@ class Channel(Topology):
     ) -> None:
         self.prefetch.set_limit(prefetch_count)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def basic_consume(
         self,
         queue: str,
@@ -85,7 +87,7 @@ class Channel(Topology):
             self.prefetch.cancel([consumer])
             self._forget(consumer)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
         while received := self._get_one(self._consumer(queue, no_ack)):
             self.prefetch.track(received)
@@ -100,6 +102,8 @@ class Channel(Topology):
         while received := self.prefetch.take():
             callback = self._callbacks[received.consumer]
             if message := self._open(received):
+                if received.delivery and not received.consumer.no_ack:
+                    self._apply_revocations(message, received.delivery.message)
                 callback(message)
                 return True
         return False
@@ -134,6 +138,11 @@ class Channel(Topology):
             for consumer in list(self._callbacks):
                 self._forget(consumer)
         super().close()
+
+    @reports_outages
+    def _apply_revocations(self, message: Any, stored: object) -> None:
+        assert isinstance(stored, QueueMessage)
+        self.broker.revocations.apply(message, stored.sent.timestamp())
 
     def _check_open(self) -> None:
         if self.closed:
@@ -186,6 +195,9 @@ class Channel(Topology):
         delivery = received.delivery
         try:
             payload = loads(received.value.data)
+            run = delivery and (delivery.message.headers or {}).get("schedule-run")
+            if run and "properties" not in payload:
+                payload = from_plain_task(payload, received.consumer.queue, run)
             properties = payload["properties"]
             # The sender's tag is the same in every copy and every delivery of the message.
             properties["delivery_tag"] = received.tag

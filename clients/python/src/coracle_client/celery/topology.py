@@ -11,10 +11,13 @@ from kombu.transport import virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils.json import dumps
 
-from ..errors import InvalidError
+from ..errors import InvalidError, ProblemError
 from ..value import JSON, Value
-from .broker import Broker, outages_as_connection_errors, shortest
+from .advice import warn_once
+from .broker import Broker, shortest
 from .entities import EXCHANGE_TYPES, Binding, Declaration, Listener
+from .messages import own_body, place
+from .outages import reports_outages
 
 _TRANSIENT = 1
 """The `delivery_mode` of a message that need not be kept."""
@@ -34,6 +37,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
     def __init__(self, connection: Any, **options: Any) -> None:
         super().__init__(connection, **options)
         self.broker: Broker = connection.broker
+        self.settings = self.broker.settings
         self.declared: dict[str, Declaration] = connection.declared
 
     def exchange_declare(
@@ -46,7 +50,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
             )
         super().exchange_declare(exchange, type, *args, **options)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def exchange_delete(self, exchange: str, if_unused: bool = False, nowait: bool = False) -> None:
         if if_unused:
             raise InvalidError("the Coracle transport does not support if_unused")
@@ -56,7 +60,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
         return to_rabbitmq_queue_arguments(arguments, **options)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         queue = queue or f"amq.gen-{uuid4()}"
         declaration = self.declared.get(queue, Declaration())
@@ -70,7 +74,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
             raise NotFound(f"no queue {queue!r}")
         return queue_declare_ok_t(queue, state.ready if state else 0, 0)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
     ) -> None:
@@ -79,11 +83,11 @@ class Topology(virtual.Channel):  # type: ignore[misc]
         if not self.declared.pop(queue, Declaration()).listeners:
             self.broker.delete(queue)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def queue_purge(self, queue: str, **options: Any) -> int:
         return self.broker.queue(queue).purge()
 
-    @outages_as_connection_errors()
+    @reports_outages
     def queue_bind(
         self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
     ) -> None:
@@ -105,7 +109,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
             for channel in self.connection.channels:
                 channel.on_new_listener(queue, exchange)
 
-    @outages_as_connection_errors()
+    @reports_outages
     def queue_unbind(
         self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
     ) -> None:
@@ -115,24 +119,35 @@ class Topology(virtual.Channel):  # type: ignore[misc]
         else:
             self.broker.unbind(exchange, Binding("direct", key, queue))
 
-    @outages_as_connection_errors()
+    @reports_outages
     def list_bindings(self) -> list[tuple[str, str, str]]:
         bindings = self.broker.bindings()
         return [(it.queue, exchange, it.routing_key) for exchange, it in bindings if it.queue]
 
-    @outages_as_connection_errors()
+    @reports_outages
     def basic_publish(
         self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any
     ) -> None:
+        command = own_body(message) if exchange and exchange.endswith(".pidbox") else {}
+        self.broker.revocations.record(command)
+        try:
+            self._publish(message, exchange, routing_key)
+        except ProblemError as error:
+            if not (command.get("method") == "hello" and error.status == 413):
+                raise
+            warn_once("this worker has too many revocations for mingle, and starts without it")
+
+    def _publish(self, message: dict[str, Any], exchange: str, routing_key: str) -> None:
+        placement = place(message, self._get_message_priority(message), self.settings)
         self._inplace_augment_message(message, exchange, routing_key)
-        value, priority = Value(dumps(message).encode(), JSON), self._get_message_priority(message)
+        value = Value(dumps(message).encode(), JSON)
         ttl = _expiration(message)
         if exchange:
-            self.broker.publish(exchange, routing_key or "", value, priority, ttl)
+            self.broker.publish(exchange, routing_key or "", value, placement, ttl)
         elif declaration := self.declared.get(routing_key):
-            self.broker.send(routing_key, value, priority, shortest(ttl, declaration.ttl))
+            self.broker.send(routing_key, value, placement, shortest(ttl, declaration.ttl))
         else:
             # This is how `rpc://` sends a result, to a caller that may be gone.
             is_transient = message["properties"].get("delivery_mode") == _TRANSIENT
-            reply_ttl = self.broker.settings.reply_ttl if is_transient else None
-            self.broker.send(routing_key, value, priority, shortest(ttl, reply_ttl))
+            reply_ttl = self.settings.reply_ttl if is_transient else None
+            self.broker.send(routing_key, value, placement, shortest(ttl, reply_ttl))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import weakref
 from typing import Any, Self
 
@@ -12,9 +13,10 @@ from kombu.transport import virtual
 
 from ..clock import now
 from ..runtime.signal import wait_blocking
-from .broker import Broker, outages_as_connection_errors
+from .broker import Broker
 from .channel import Channel
 from .entities import EXCHANGE_TYPES, Declaration
+from .outages import reports_outages
 from .settings import load_settings
 from .wakeup import Wakeup
 
@@ -41,6 +43,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.declared: dict[str, Declaration] = {}
         self._wakeups: dict[int, Wakeup] = {}
         self._turn = 0
+        # Workers then exchange their event clocks, and the revocations that older clients sent.
+        if mingle := sys.modules.get("celery.worker.consumer.mingle"):
+            mingle.Mingle.compatible_transports.add(self.driver_type)
 
     @property
     def wakeup(self) -> Wakeup:
@@ -53,10 +58,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         return {}
 
     def as_uri(self, uri: str | None, include_password: bool = False, mask: str = "**") -> str:
-        nodes = (it.replace("http", "coracle", 1) for it in self.settings.urls)
-        return ";".join(f"{it}/{self.settings.namespace}" for it in nodes)
+        return self.settings.uri
 
-    @outages_as_connection_errors()
+    @reports_outages
     def establish_connection(self) -> Self:
         self.broker = Broker(self.settings)
         try:

@@ -1,0 +1,132 @@
+"""The result backend. Celery's own suite, in `upstream`, covers the shapes of canvases."""
+
+import itertools
+import pickle
+
+import pytest
+from celery import Celery, chord, exceptions, group
+from celery.app.task import Context
+from celery.result import ResultSet
+from cluster import DEADLINE, Cluster, wait_for
+from conftest import Deployment
+from kombu.exceptions import EncodeError
+
+from coracle_client import Coracle
+from coracle_client.transport.retry import Transport
+
+
+@pytest.fixture
+def app(deployment: Deployment, broker_url: str) -> Celery:
+    deployment.configure(broker_url, result_backend="coracle://")
+    return deployment.app
+
+
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+def test_chords_and_oversized_results(
+    app: Celery, deployment: Deployment, coracle: Coracle, pool: str
+) -> None:
+    deployment.worker("--pool", pool)
+    echo, large, note = (app.tasks[f"workload.{it}"] for it in ("echo", "large", "note"))
+    assert group(echo.s(it) for it in range(20))().get(DEADLINE) == list(range(20))
+    assert chord([echo.s(1), note.s("ignored")], echo.s())().get(DEADLINE) == [1, None]
+    assert len(large.delay(1_000_000).get(DEADLINE)) == 1_000_000
+    for arguments in ([1_100_000], [5_000_000], [1_100_000, True]):
+        with pytest.raises(EncodeError, match="too large for Coracle"):
+            large.delay(*arguments).get(DEADLINE)
+    for ignore in (False, True):
+        header = [echo.s(1), large.s(1_100_000).set(ignore_result=ignore)]
+        with pytest.raises(exceptions.ChordError, match="too large for Coracle"):
+            chord(header, echo.s())().get(DEADLINE, follow_parents=False)
+    wait_for(lambda: not coracle.kv.keys("celery.", contains="chord/"))
+
+
+def test_a_repeated_task_counts_once_in_its_chord(app: Celery, coracle: Coracle) -> None:
+    callback, sent = app.signature("workload.echo"), []
+    coracle.queue("celery.celery").configure()
+    app.backend.set_chord_size("g", 2)
+    for name in "aabba":
+        app.backend.mark_as_done(name, 1, Context(id=name, group="g", chord=callback))
+        sent.append(coracle.queue("celery.celery").show().length)
+    assert sent == [0, 0, 1, 1, 1]
+
+
+def test_each_write_sets_the_expiry_and_a_success_stays(app: Celery, coracle: Coracle) -> None:
+    backend = app.backend
+    for name, expires in {"month": 30 * 86400, "forever": None, "brief": 1}.items():
+        backend.expires = 1
+        backend.mark_as_started(name)
+        backend.expires = expires
+        backend.mark_as_done(name, name)
+    wait_for(lambda: not coracle.kv.keys("celery.", contains="brief"))
+    for name in ("month", "forever"):
+        backend.mark_as_revoked(name)
+        result = pickle.loads(pickle.dumps(app.AsyncResult(name)))
+        assert result.get(DEADLINE) == name
+        result.forget()
+    assert coracle.kv.keys("celery.") == []
+
+
+@pytest.mark.parametrize("count", [1, 20])
+def test_waiting_does_not_poll(app: Celery, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    results = [app.AsyncResult(f"t{it}", parent=app.AsyncResult("p")) for it in range(count)]
+    requests, counts, states, send = [], [], [], Transport.send
+    monkeypatch.setattr(Transport, "send", lambda *it: requests.append(it) or send(*it))
+
+    def on_interval() -> None:
+        counts.append(len(requests))
+        if len(counts) == 10:
+            app.backend.store_result("t0", None, "PROGRESS")
+            for result in results:
+                app.backend.mark_as_done(result.id, 1)
+
+    options = {"timeout": DEADLINE, "interval": 0.01, "on_message": states.append}
+    if count == 1:
+        # A single result calls `on_interval` only once, but checks its parent at each interval.
+        check = results[0].parent.maybe_throw
+        results[0].parent.maybe_throw = lambda: check() or on_interval()
+        results[0].get(**options)
+    else:
+        ResultSet(results, app=app).get(on_interval=on_interval, **options)
+    assert 0 < counts[1] == counts[9]
+    assert [it["status"] for it in states] == ["PROGRESS", *["SUCCESS"] * count]
+
+
+def test_a_wait_ends_with_its_timeout_or_a_failed_parent(app: Celery) -> None:
+    result = app.AsyncResult("child", parent=app.AsyncResult("parent"))
+    with pytest.raises(exceptions.TimeoutError):
+        result.get(0.05)
+    with pytest.raises(KeyError):
+        result.get(
+            DEADLINE, on_interval=lambda _: app.backend.mark_as_failure("parent", KeyError())
+        )
+
+
+def test_a_wait_outlasts_the_leader(cluster: Cluster, deployment: Deployment) -> None:
+    cluster.start(3)
+    leader = wait_for(cluster.leader)
+    nodes = sorted(cluster.nodes, key=lambda it: it != leader)
+    deployment.configure(";".join(f"coracle://{it}" for it in nodes), result_backend="coracle://")
+    app, intervals = deployment.app, itertools.count()
+
+    def on_interval() -> None:
+        if next(intervals) == 1:
+            cluster.nodes[leader].kill()
+            app.backend.mark_as_done("t", 7)
+
+    assert ResultSet([app.AsyncResult("t")]).get(DEADLINE, on_interval=on_interval) == [7]
+
+
+@pytest.mark.parametrize(
+    ("url", "expected", "token"),
+    [
+        ("coracle://", "coracles://a:1/shop", "t"),
+        ("coracles://a:1/shop", "coracles://a:1/shop", "t"),
+        ("coracle://b:2;coracle://c:3/x", "coracle://b:2/x;coracle://c:3/x", None),
+    ],
+)
+def test_only_the_brokers_cluster_gets_its_credentials(
+    deployment: Deployment, url: str, expected: str, token: str | None
+) -> None:
+    deployment.configure("coracles://a:1/shop", {"token": "t"}, result_backend=url)
+    assert deployment.app.backend.as_uri() == expected
+    assert deployment.app.backend._settings.client_options.get("token") == token
