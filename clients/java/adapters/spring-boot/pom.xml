@@ -6,7 +6,7 @@
   <artifactId>coracle-spring-boot-starter</artifactId>
   <version>0.1.4</version>
   <name>Coracle Spring Boot starter</name>
-  <description>Service discovery, registration, locks and a health indicator on a Coracle cluster.</description>
+  <description>Configuration, service discovery, registration, locks and a health indicator on a Coracle cluster.</description>
   <licenses>
     <license>
       <name>Apache-2.0</name>
@@ -58,6 +58,11 @@
       <optional>true</optional>
     </dependency>
     <dependency>
+      <groupId>org.springframework.cloud</groupId>
+      <artifactId>spring-cloud-context</artifactId>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>io.projectreactor</groupId>
       <artifactId>reactor-core</artifactId>
       <optional>true</optional>
@@ -88,6 +93,11 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-test</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-actuator</artifactId>
       <scope>test</scope>
     </dependency>
     <dependency>

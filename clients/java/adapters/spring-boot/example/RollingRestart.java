@@ -8,6 +8,7 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
@@ -17,13 +18,15 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 
 /**
- * Replaces both applications while they call each other, and fails if any call does. Nothing retries a call.
+ * Replaces both applications while they call each other, and fails if any call does. Nothing retries a call. While
+ * two instances run behind the gateway, it also pushes a wrong price and rolls it back.
  *
  * <p>The arguments are the example's folder, and then options for the applications' JVMs.
  */
 public final class RollingRestart {
     private static final Duration PATIENCE = Duration.ofMinutes(3);
     private static final int CALLS_PER_STEP = 10;
+    private static final String CONFIG = "config/shop/";
 
     private final HttpClient http = HttpClient.newHttpClient();
     private final List<Process> started = new ArrayList<>();
@@ -54,6 +57,10 @@ public final class RollingRestart {
     }
 
     private void run() throws Exception {
+        coracle.kv().setVersionPolicy(CONFIG, 20);
+        long goodRevision =
+                coracle.kv().put(CONFIG + "application.yml", "price: 25").revision();
+        start("gateway");
         Process oldOrders = start("orders");
         Process oldInventory = start("inventory");
         var callers = List.of(startCalling("orders", "/order"), startCalling("inventory", "/restock"));
@@ -62,6 +69,11 @@ public final class RollingRestart {
         stop(oldInventory);
         awaitCalls(oldOrders, inventory);
         Process orders = start("orders");
+        awaitPriceAtBoth(25);
+        coracle.kv().put(CONFIG + "application.yml", "price: 2500");
+        awaitPriceAtBoth(2500);
+        coracle.kv().prefixVersions(CONFIG).rollback(goodRevision);
+        awaitPriceAtBoth(25);
         stop(oldOrders);
         awaitCalls(orders, inventory);
         isCalling = false;
@@ -70,6 +82,8 @@ public final class RollingRestart {
         }
         expect("no call fails: " + failures, failures.isEmpty());
         checkActuator();
+        coracle.kv().put(CONFIG + "price", "0");
+        await("an instance that is not ready is not picked", () -> healthy("orders") == 0);
         stop(orders);
         stop(inventory);
         expect("the locked task ran once", coracle.counter("stocktakings").get() == 1);
@@ -143,6 +157,20 @@ public final class RollingRestart {
             int wanted = responses.getOrDefault(route, 0) + CALLS_PER_STEP;
             await("calls pass " + route, () -> responses.getOrDefault(route, 0) >= wanted);
         }
+    }
+
+    private void awaitPriceAtBoth(int price) throws IOException, InterruptedException {
+        long start = System.nanoTime();
+        var answers = new HashSet<String>();
+        try (var gateway = coracle.service("gateway").resolver()) {
+            while (answers.size() < 2) {
+                expect("both instances charge " + price, System.nanoTime() - start < PATIENCE.toNanos());
+                answers.add(send(gateway, "GET", "/orders/price"));
+                answers.removeIf(answer -> !answer.endsWith(" " + price));
+                Thread.sleep(20);
+            }
+        }
+        System.out.println(answers + " after " + (System.nanoTime() - start) / 1_000_000 + " ms");
     }
 
     private void checkActuator() throws IOException, InterruptedException {

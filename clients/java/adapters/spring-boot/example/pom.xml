@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Two applications that call each other by name. Install the starter first; see docs/adapters/spring-boot.md. -->
+<!-- Two applications that call each other by name, and a gateway. Install the starter first; see docs/adapters/spring-boot.md. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <parent>
@@ -22,6 +22,7 @@
   <modules>
     <module>orders</module>
     <module>inventory</module>
+    <module>gateway</module>
   </modules>
 
   <dependencyManagement>

@@ -8,10 +8,10 @@ import java.nio.file.Path;
 import java.util.Locale;
 
 /** Translates the properties into the client's settings. An empty value counts as unset, as it does for the CLI. */
-final class ClientConfig {
+public final class ClientConfig {
     private ClientConfig() {}
 
-    static Config from(CoracleProperties properties) {
+    public static Config from(CoracleProperties properties) {
         if (!hasLength(properties.url())) {
             throw new InvalidException(
                     "coracle.url is not set; set it to a URL such as http://127.0.0.1:7070, or set coracle.enabled=false");

@@ -3,9 +3,9 @@ package coracle.spring;
 import coracle.client.Coracle;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
-import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.context.properties.ConfigurationPropertiesBindHandlerAdvisor;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
@@ -15,12 +15,11 @@ import org.springframework.core.env.Environment;
 @ConditionalOnEnabled("coracle.enabled")
 @EnableConfigurationProperties(CoracleProperties.class)
 public final class CoracleAutoConfiguration {
-    CoracleAutoConfiguration() {
-        // Spring Boot 3 would start, but without the health indicator.
-        String version = SpringBootVersion.getVersion();
-        if (version.startsWith("3.")) {
-            throw new IllegalStateException("the Coracle starter needs Spring Boot 4, but this is " + version);
-        }
+    CoracleAutoConfiguration() {}
+
+    @Bean
+    static ConfigurationPropertiesBindHandlerAdvisor coracleTagSettings() {
+        return TagSettings::accept;
     }
 
     @Bean

@@ -11,12 +11,14 @@ import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.discovery.ReactiveDiscoveryClient;
+import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 
 /** Tests both discovery clients with instances that another client has registered. Nothing connects to them. */
 @ExtendWith(CoracleExtension.class)
@@ -49,6 +51,37 @@ class DiscoveryTest {
             assertThat(blocking.getInstances("web"))
                     .extracting(ServiceInstance::getPort)
                     .containsExactly(4);
+        });
+    }
+
+    @Test
+    void selectsByTag(TestServer server, Coracle coracle) {
+        put(coracle, "one", at(1).tags(List.of("blue")));
+        put(coracle, "both", at(2).tags(List.of("blue", "eu")));
+        starter(server)
+                .withPropertyValues("coracle.discovery.tags.web[0]=blue", "coracle.discovery.tags.web[1]=eu")
+                .run(context -> assertThat(
+                                context.getBean(DiscoveryClient.class).getInstances("web"))
+                        .extracting(it -> it.getMetadata().get("tags"))
+                        .containsExactly("blue,eu"));
+    }
+
+    @Test
+    void announcesThatAServiceHasBecomeHealthy(TestServer server, Coracle coracle) {
+        coracle.api().servicesInstancesPut("earlier", "one", at(1));
+        starter(server).run(context -> {
+            var counts = new CopyOnWriteArrayList<Integer>();
+            context.addApplicationListener(event -> {
+                if (event instanceof HeartbeatEvent) {
+                    counts.add(context.getBean(DiscoveryClient.class)
+                            .getInstances("web")
+                            .size());
+                }
+            });
+            put(coracle, "one", at(1).status("starting"));
+            eventually(() -> assertThat(counts).contains(0));
+            put(coracle, "one", at(1).status("passing"));
+            eventually(() -> assertThat(counts).contains(1));
         });
     }
 

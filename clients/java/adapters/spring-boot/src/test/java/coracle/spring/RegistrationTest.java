@@ -19,13 +19,18 @@ import java.net.http.HttpResponse;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.health.contributor.Health;
+import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.cloud.client.serviceregistry.RegistrationLifecycle;
 import org.springframework.context.annotation.Bean;
@@ -68,6 +73,10 @@ class RegistrationTest {
             record("after deregistering", instance);
         }
     }
+
+    /** Adds Actuator. */
+    @EnableAutoConfiguration
+    static class Actuated {}
 
     private static boolean responds(URI uri) {
         try {
@@ -112,11 +121,51 @@ class RegistrationTest {
     }
 
     @Test
+    void followsTheReadinessGroupExceptDuringMaintenance(TestServer server, Coracle coracle) {
+        var health = new AtomicReference<>(Health.down().build());
+        var checks = new AtomicInteger();
+        withoutWebServer(server)
+                .withUserConfiguration(Actuated.class)
+                .withPropertyValues("management.endpoint.health.group.readiness.include=db,coracle")
+                .withBean("coracleHealthIndicator", HealthIndicator.class, () -> Health.down()::build)
+                .withBean("outside", HealthIndicator.class, () -> Health.down()::build)
+                .withBean("db", HealthIndicator.class, () -> () -> {
+                    checks.incrementAndGet();
+                    return health.get();
+                })
+                .run(context -> {
+                    AvailabilityChangeEvent.publish(context, ReadinessState.ACCEPTING_TRAFFIC);
+                    eventually(() -> assertThat(statuses(coracle)).containsExactly("critical"));
+                    assertThat(coracle.service("shop").instances().get(0).note())
+                            .isEqualTo("db is DOWN");
+                    health.set(Health.up().build());
+                    eventually(() -> assertThat(statuses(coracle)).containsExactly("passing"));
+                    context.getBean(CoracleServiceRegistry.class)
+                            .setStatus(context.getBean(CoracleRegistration.class), "OUT_OF_SERVICE");
+                    eventually(() -> assertThat(statuses(coracle)).containsExactly("maintenance"));
+                    health.set(Health.down().build());
+                    checks.set(0);
+                    eventually(() -> assertThat(checks).hasValueGreaterThan(1));
+                    assertThat(statuses(coracle)).containsExactly("maintenance");
+                });
+    }
+
+    @Test
+    @Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+    void stopsInAnOutageWithoutWaitingForTheTimeout(TestServer server, Coracle coracle) {
+        withoutWebServer(server).withPropertyValues("coracle.timeout=1h").run(context -> {
+            assertThat(statuses(coracle)).hasSize(1);
+            server.close();
+        });
+    }
+
+    @Test
     void registersItsSettings(TestServer server, Coracle coracle) {
         withoutWebServer(server)
                 .withPropertyValues(
                         "server.ssl.bundle=web",
                         "coracle.registration.ttl=40",
+                        "coracle.registration.tags=blue,grpc",
                         "coracle.registration.metadata.zone=east",
                         "coracle.registration.metadata.weight=7",
                         "coracle.registration.metadata.Team=Zoë")
@@ -126,6 +175,7 @@ class RegistrationTest {
                             .containsExactly("127.0.0.1:9000", "127.0.0.1", "https", "east");
                     assertThat(List.of(found.port(), found.weight(), found.ttl().toSeconds()))
                             .containsExactly(9000L, 7L, 40L);
+                    assertThat(found.tags()).containsExactly("blue", "grpc");
                     assertThat(found.meta()).isEqualTo(Map.of("Team", "Zoë"));
                 });
         assertThat(statuses(coracle)).isEmpty();

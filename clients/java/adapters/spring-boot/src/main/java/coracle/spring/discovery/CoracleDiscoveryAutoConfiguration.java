@@ -3,16 +3,20 @@ package coracle.spring.discovery;
 import coracle.client.Coracle;
 import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
+import coracle.spring.TagSettings;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.cloud.client.ConditionalOnBlockingDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnReactiveDiscoveryEnabled;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
+import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
+import org.springframework.core.env.Environment;
 import reactor.core.publisher.Flux;
 
 /** Creates the discovery clients, which Spring Cloud combines with any others. */
@@ -32,8 +36,13 @@ public final class CoracleDiscoveryAutoConfiguration {
     CoracleDiscoveryAutoConfiguration() {}
 
     @Bean
-    ServiceDirectory coracleServiceDirectory(Coracle coracle) {
-        return new ServiceDirectory(coracle);
+    ServiceDirectory coracleServiceDirectory(Coracle coracle, Environment environment) {
+        return new ServiceDirectory(coracle, TagSettings.required(Binder.get(environment)));
+    }
+
+    @Bean
+    Heartbeats coracleHeartbeats(Coracle coracle, ApplicationEventPublisher events) {
+        return new Heartbeats(coracle, events);
     }
 
     /** Spring Cloud's condition applies only to classes. */

@@ -19,16 +19,20 @@ import org.springframework.cloud.client.ServiceInstance;
 /** The lookups behind both discovery clients. The first lookup of a service starts a local copy that stays current. */
 final class ServiceDirectory implements AutoCloseable {
     private final Coracle coracle;
+    private final Map<String, String[]> requiredTags;
     private final Map<String, CompletableFuture<Resolver>> resolvers = new ConcurrentHashMap<>();
 
-    ServiceDirectory(Coracle coracle) {
+    ServiceDirectory(Coracle coracle, Map<String, String[]> requiredTags) {
+        this.requiredTags = requiredTags;
         this.coracle = coracle;
     }
 
     /** Cancelling the result does not affect other lookups. */
     CompletableFuture<List<ServiceInstance>> instances(String service) {
-        var resolver = resolvers.computeIfAbsent(
-                service, name -> coracle.async().service(name).resolver());
+        var resolver = resolvers.computeIfAbsent(service, name -> coracle.service(name)
+                .tagged(requiredTags.getOrDefault(name, new String[0]))
+                .async()
+                .resolver());
         return resolver.thenApply(Resolver::instances)
                 .whenComplete((instances, error) -> {
                     // The resolver did not start or has stopped, so the next lookup needs another.
@@ -62,6 +66,9 @@ final class ServiceDirectory implements AutoCloseable {
         }
         if (instance.version() != null) {
             metadata.put("version", instance.version());
+        }
+        if (!instance.tags().isEmpty()) {
+            metadata.putIfAbsent("tags", String.join(",", instance.tags()));
         }
         boolean isSecure = "https".equalsIgnoreCase(instance.scheme());
         int port = instance.port() != null ? instance.port().intValue() : isSecure ? 443 : 80;

@@ -5,6 +5,7 @@ import coracle.client.errors.CoracleException;
 import java.util.List;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.jspecify.annotations.Nullable;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
@@ -33,6 +34,12 @@ public final class CoracleAutoServiceRegistration
     private final List<RegistrationLifecycle<CoracleRegistration>> hooks;
     private final boolean usesServerPort;
     private Status status = Status.STARTING;
+    private @Nullable ReadinessState state;
+    private @Nullable ReadinessGroup group;
+    private @Nullable Thread polling;
+    /** What fails in the readiness group. It is null before the first check. */
+    private volatile @Nullable String failures;
+
     private volatile boolean isRunning;
 
     CoracleAutoServiceRegistration(
@@ -67,8 +74,14 @@ public final class CoracleAutoServiceRegistration
         }
         context.publishEvent(new InstancePreRegisteredEvent(this, instance));
         hooks.forEach(hook -> hook.postProcessBeforeStartRegister(instance));
+        group = ReadinessGroup.find(context);
+        failures = group == null ? "" : null;
         registry.register(instance, status);
         isRunning = true;
+        pollOnceReady();
+        if (state != null) {
+            report();
+        }
         LOG.info("registered with Coracle service=" + instance.getServiceId() + " id=" + instance.getInstanceId());
         hooks.forEach(hook -> hook.postProcessAfterStartRegister(instance));
         context.publishEvent(new InstanceRegisteredEvent<>(this, instance));
@@ -76,12 +89,40 @@ public final class CoracleAutoServiceRegistration
 
     @Override
     public synchronized void onApplicationEvent(AvailabilityChangeEvent<ReadinessState> event) {
-        boolean isReady = event.getState() == ReadinessState.ACCEPTING_TRAFFIC;
-        Status changed = isReady ? Status.PASSING : Status.CRITICAL;
         // Repeating a state must not end a maintenance.
-        if (changed != status) {
-            status = changed;
-            registry.report(instance, status, isReady ? "" : "the application refuses traffic");
+        if (event.getState() != state) {
+            state = event.getState();
+            pollOnceReady();
+            report();
+        }
+    }
+
+    private void pollOnceReady() {
+        if (isRunning && group != null && polling == null && state != null) {
+            polling = group.poll(this::onCheck);
+        }
+    }
+
+    /** A check does not end a maintenance. A failure is repeated, so that it applies once the maintenance is over. */
+    private void onCheck(String found) {
+        try {
+            boolean isStillHealthy = found.isEmpty() && found.equals(failures);
+            if (failures == null || !isStillHealthy && !"OUT_OF_SERVICE".equals(registry.getStatus(instance))) {
+                failures = found;
+                report();
+            }
+        } catch (CoracleException error) {
+            if (isRunning) {
+                LOG.warn("cannot report the readiness to Coracle, and keeps trying: " + error.getMessage());
+            }
+        }
+    }
+
+    private synchronized void report() {
+        String note = state == ReadinessState.ACCEPTING_TRAFFIC ? failures : "the application refuses traffic";
+        if (note != null) {
+            status = note.isEmpty() ? Status.PASSING : Status.CRITICAL;
+            registry.report(instance, status, note);
         }
     }
 
@@ -91,12 +132,12 @@ public final class CoracleAutoServiceRegistration
             return;
         }
         isRunning = false;
-        hooks.forEach(hook -> hook.postProcessBeforeStopRegister(instance));
-        try {
-            registry.deregister(instance);
-        } catch (CoracleException error) {
-            LOG.warn("stopping without having deregistered from Coracle: " + error.getMessage());
+        if (polling != null) {
+            polling.interrupt();
+            polling = null;
         }
+        hooks.forEach(hook -> hook.postProcessBeforeStopRegister(instance));
+        registry.deregisterBriefly(instance);
         hooks.forEach(hook -> hook.postProcessAfterStopRegister(instance));
     }
 

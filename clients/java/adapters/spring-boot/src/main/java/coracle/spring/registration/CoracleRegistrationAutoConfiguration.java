@@ -8,6 +8,7 @@ import coracle.client.Coracle;
 import coracle.spring.ConditionalOnEnabled;
 import coracle.spring.CoracleAutoConfiguration;
 import coracle.spring.CoracleProperties;
+import coracle.spring.TagSettings;
 import java.net.InetAddress;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -56,13 +57,15 @@ public final class CoracleRegistrationAutoConfiguration {
             CoracleProperties properties, Environment environment, ObjectProvider<InetUtils> network) {
         var settings = properties.registration();
         var binder = Binder.get(environment);
-        return new CoracleRegistration(
+        var instance = new CoracleRegistration(
                 settings.id(),
                 hasLength(settings.name()) ? settings.name() : environment.getProperty("spring.application.name", ""),
                 hasLength(settings.address()) ? settings.address() : ownAddress(binder, network),
                 requireNonNullElse(settings.port(), 0),
                 requireNonNullElseGet(settings.secure(), () -> servesTls(binder)),
                 settings.metadata());
+        instance.setTags(TagSettings.registered(binder));
+        return instance;
     }
 
     @Bean

@@ -6,12 +6,18 @@ import coracle.client.Registration.Status;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.cloud.client.serviceregistry.Registration;
 import org.springframework.cloud.client.serviceregistry.ServiceRegistry;
@@ -25,6 +31,9 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
             return new Key(instance.getServiceId(), CoracleRegistration.idOf(instance.getInstanceId(), instance));
         }
     }
+
+    private static final Log LOG = LogFactory.getLog(CoracleServiceRegistry.class);
+    private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(3);
 
     private final Coracle client;
     private final Duration ttl;
@@ -61,6 +70,9 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
                 .scheme(instance.isSecure() ? "https" : "http")
                 .zone(metadata.remove("zone"))
                 .version(metadata.remove("version"));
+        if (instance instanceof CoracleRegistration own) {
+            body.tags(own.getTags());
+        }
         String weight = metadata.remove("weight");
         if (weight != null) {
             if (!weight.matches("[0-9]{1,3}|1000")) {
@@ -130,13 +142,29 @@ public final class CoracleServiceRegistry implements ServiceRegistry<Registratio
                 };
     }
 
-    /** Deregisters all instances. The client logs a failure, and that instance expires with its TTL. */
+    /** Deregisters all instances. It gives up after a few seconds, and they then expire with their TTL. */
     @Override
     public void close() {
-        var closing = registered.values().stream()
+        closeBriefly(registered.keySet());
+    }
+
+    /** Like {@link #deregister}, but an outage does not hold up a shutdown. */
+    void deregisterBriefly(Registration instance) {
+        closeBriefly(List.of(Key.of(instance)));
+    }
+
+    private void closeBriefly(Collection<Key> keys) {
+        var closing = keys.stream()
+                .map(registered::remove)
+                .filter(Objects::nonNull)
                 .map(coracle.client.Registration::closeAsync)
                 .toArray(CompletableFuture<?>[]::new);
-        registered.clear();
-        CompletableFuture.allOf(closing).exceptionally(logged -> null).join();
+        try {
+            CompletableFuture.allOf(closing)
+                    .orTimeout(SHUTDOWN_TIMEOUT.plus(linger).toMillis(), TimeUnit.MILLISECONDS)
+                    .join();
+        } catch (CompletionException error) {
+            LOG.warn("stopping without having deregistered from Coracle: " + error.getCause());
+        }
     }
 }

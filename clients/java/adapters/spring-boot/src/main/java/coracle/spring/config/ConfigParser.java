@@ -1,0 +1,146 @@
+package coracle.spring.config;
+
+import coracle.client.Value;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeSet;
+import java.util.function.Consumer;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.MapConfigurationPropertySource;
+import org.springframework.boot.env.PropertiesPropertySourceLoader;
+import org.springframework.boot.env.YamlPropertySourceLoader;
+import org.springframework.core.env.EnumerablePropertySource;
+import org.springframework.core.env.Profiles;
+import org.springframework.core.io.ByteArrayResource;
+import org.springframework.util.StringUtils;
+
+/** Merges the documents and the plain keys of an import into one map, so that they can be replaced at once. */
+final class ConfigParser {
+    private static final List<String> EXTENSIONS = List.of(".yaml", ".yml", ".properties");
+    private static final String ON_PROFILE = "spring.config.activate.on-profile";
+    private static final Pattern LIST_ITEM = Pattern.compile("\\[\\d+].*");
+    private static final Pattern STARTUP_ONLY = Pattern.compile(
+            "spring\\.(config\\.(import|activate\\..*)|profiles(\\.(active|include|default|group\\..*))?)");
+
+    private final ConfigImport origin;
+    private final Map<String, Object> merged = new LinkedHashMap<>();
+
+    ConfigParser(ConfigImport origin) {
+        this.origin = origin;
+    }
+
+    /** The keys are sorted, and relative to the prefix. */
+    Map<String, Object> parse(Map<String, Value> values, Consumer<String> warn) {
+        var documents = new TreeSet<String>();
+        var plain = new LinkedHashMap<String, Object>();
+        values.forEach((key, value) -> {
+            if (EXTENSIONS.stream().anyMatch(key::endsWith)) {
+                documents.add(key);
+            } else if (!key.isEmpty() && !key.endsWith("/")) {
+                // Like Spring's configtree:, drop the line break that ends a file of one line.
+                naming(key, () -> plain.put(key.replace('/', '.'), value.text().replaceFirst("\\A(.*)\\R\\z", "$1")));
+            }
+        });
+        var names = new LinkedHashSet<>(List.of("application", origin.application()));
+        documents.stream()
+                .filter(key -> key.matches("[^-/]*"))
+                .forEach(key -> names.add(StringUtils.stripFilenameExtension(key)));
+        for (String key : documents) {
+            if (key.contains("/")
+                    || names.stream().noneMatch(name -> key.matches(Pattern.quote(name) + "(-.+)?\\.\\w+"))) {
+                warn.accept("ignoring a document that is not named like application-PROFILE.yml: key=" + origin.prefix()
+                        + key);
+            }
+        }
+        Stream.concat(Stream.of(""), origin.profiles().stream().map("-"::concat))
+                .flatMap(suffix -> names.stream().map(name -> name + suffix))
+                .flatMap(name -> EXTENSIONS.stream().map(name::concat))
+                .filter(documents::contains)
+                .forEachOrdered(
+                        key -> naming(key, () -> addFile(key, values.get(key).text())));
+        naming("", () -> override(plain));
+        return merged;
+    }
+
+    private void addFile(String key, String text) {
+        boolean isYaml = !key.endsWith(".properties");
+        var loader = isYaml ? new YamlPropertySourceLoader() : new PropertiesPropertySourceLoader();
+        // Spring reads properties as ISO 8859-1.
+        String escaped = isYaml
+                ? text
+                : Pattern.compile("\\P{ASCII}")
+                        .matcher(text.replaceFirst("\\A\uFEFF", ""))
+                        .replaceAll(found -> found.group()
+                                .chars()
+                                .mapToObj("\\\\u%04x"::formatted)
+                                .collect(Collectors.joining()));
+        try {
+            for (var document : loader.load(key, new ByteArrayResource(escaped.getBytes(StandardCharsets.UTF_8)))) {
+                addDocument((EnumerablePropertySource<?>) document);
+            }
+        } catch (IOException error) {
+            throw new IllegalArgumentException(error);
+        }
+    }
+
+    private void addDocument(EnumerablePropertySource<?> document) {
+        var properties = new LinkedHashMap<String, Object>();
+        for (String name : document.getPropertyNames()) {
+            properties.put(name, Objects.requireNonNullElse(document.getProperty(name), ""));
+        }
+        // Spring gives this name to YAML that is text or a list, such as "limit:5" without its space.
+        if (properties.keySet().stream().anyMatch(name -> root(name).toString().equals("document"))) {
+            throw new IllegalArgumentException("a document must map names to values");
+        }
+        String[] profiles = new Binder(new MapConfigurationPropertySource(properties))
+                .bind(ON_PROFILE, String[].class)
+                .orElseGet(() -> new String[0]);
+        properties.keySet().removeIf(name -> root(name).equals(ConfigurationPropertyName.of(ON_PROFILE)));
+        if (profiles.length == 0 || Profiles.of(profiles).matches(origin.profiles()::contains)) {
+            override(properties);
+        }
+    }
+
+    /** As between Spring's own sources, a list is replaced as a whole, and {@code maxSize} overrides {@code max-size}. */
+    private void override(Map<String, Object> properties) {
+        var roots = new HashMap<ConfigurationPropertyName, String>();
+        for (String name : properties.keySet()) {
+            if (STARTUP_ONLY.matcher(root(name).toString()).matches()) {
+                throw new IllegalArgumentException(
+                        name + " is not supported here; set it in the application's own files");
+            }
+            roots.put(root(name), name);
+        }
+        for (String name : List.copyOf(merged.keySet())) {
+            String newer = roots.get(root(name));
+            if (newer != null && LIST_ITEM.matcher(name + newer).find()) {
+                merged.remove(name);
+            } else if (newer != null) {
+                merged.put(name, properties.get(newer));
+            }
+        }
+        merged.putAll(properties);
+    }
+
+    private static ConfigurationPropertyName root(String name) {
+        return ConfigurationPropertyName.adapt(LIST_ITEM.matcher(name).replaceFirst(""), '.');
+    }
+
+    private void naming(String key, Runnable parsing) {
+        try {
+            parsing.run();
+        } catch (RuntimeException error) {
+            throw new IllegalArgumentException(origin.prefix() + key + " is invalid: " + error.getMessage(), error);
+        }
+    }
+}
