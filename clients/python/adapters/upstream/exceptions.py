@@ -1,8 +1,10 @@
 """The upstream tests that do not apply to Coracle, each with its reason. It is a pytest plugin."""
 
 import re
+from typing import Any
 
 import pytest
+from cluster import wait_for
 
 UNRELATED_FILES = {
     "test_backend.py": "tests the Azure backend",
@@ -44,8 +46,19 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _wait_for_each_errback(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This test waits for the first of 42 errbacks, and gives the others no time."""
+def _allow_for_a_slow_machine(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # These give a pool process's log records 10 ms to arrive.
+    if "test_trace_log_arguments" in request.node.nodeid:
+        check = request.cls.assert_trace_log
+
+        def when_logged(self: object, caplog: Any, result: Any, expected: list[object]) -> None:
+            wait_for(lambda: caplog.text.count(result.id) >= len(expected))
+            check(self, caplog, result, expected)
+
+        monkeypatch.setattr(request.cls, "assert_trace_log", when_logged)
+    # This waits for the first of 42 errbacks, and gives the others no time.
     if "fail_multiple_on_body_failure" in request.node.name:
         wait = request.module.await_redis_count
         monkeypatch.setattr(
