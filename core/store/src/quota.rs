@@ -3,6 +3,8 @@
 //! An operation asks for space before it writes. If that space is lacking, the entry still runs to its end, where it is
 //! judged by its net growth: another operation may have freed space, or the reserve beyond the quota may cover it.
 
+use minicbor::{Decode, Encode};
+
 use crate::command::reply::Rejection;
 use crate::ids::ResourceType;
 use crate::limits::{SMALL_WRITE_BYTES, reserve_bytes};
@@ -32,11 +34,27 @@ pub(crate) struct Shortage {
     has_acknowledged: bool,
 }
 
+/// The bytes beyond the quota that count against its reserve.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ReserveUse {
+    /// [`Purpose::Messaging`] has a quarter of its own, to which every removed message returns its bytes.
+    #[n(0)]
+    messaging: u64,
+    #[n(1)]
+    others: u64,
+}
+
 /// The live bytes at one moment.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
     pub total: u64,
-    without_messages: u64,
+    messages: u64,
+}
+
+impl Usage {
+    fn others(self) -> u64 {
+        self.total - self.messages
+    }
 }
 
 impl Txn<'_> {
@@ -81,6 +99,13 @@ impl Txn<'_> {
             && policy.check_byte_limit(self.principal, bytes as u64).is_ok()
     }
 
+    /// Returns whether the quota is full, but would not be without these [types](crate::Program::message_types).
+    #[must_use]
+    pub fn is_full_of(&self, message_types: &[ResourceType]) -> bool {
+        let (usage, quota) = (self.state.usage(message_types), self.state.settings.quota_bytes);
+        usage.others() < quota && quota <= usage.total
+    }
+
     /// Records that this entry acknowledges a message. What it sends is then a job's result, which may use the reserve.
     pub fn mark_acknowledged(&mut self) {
         self.shortage.has_acknowledged = true;
@@ -109,9 +134,9 @@ impl Txn<'_> {
     }
 
     /// Judges the finished entry. Returns the value that [`State::reserve_used`] has if it commits.
-    pub(crate) fn settle_quota(&self, before: Usage, after: Usage) -> Result<u64, Rejection> {
+    pub(crate) fn settle_quota(&self, before: Usage, after: Usage) -> Result<ReserveUse, Rejection> {
         if !self.level().quota_by_net_growth() {
-            return Ok(0);
+            return Ok(ReserveUse::default());
         }
         if self.shortage.is_role_full {
             self.state.policy.check_growth(self.principal, self.events())?;
@@ -122,10 +147,22 @@ impl Txn<'_> {
         let purpose = self.shortage.purpose.map(|purpose| purpose.max(lowest));
         // Deliveries and dead letters enlarge a backlog without asking, and that must not use up the reserve.
         let is_messaging = purpose.is_some_and(|purpose| purpose <= Purpose::Messaging);
-        let most = self.state.reserve_used + growth;
-        let others =
-            (self.state.reserve_used + after.without_messages).saturating_sub(before.without_messages);
-        let used = excess.min(if is_messaging { most } else { others.min(most) });
+        let ReserveUse { messaging, others } = self.state.reserve_used;
+        let moved = |used: u64, from: u64, to: u64, most: u64| {
+            (used + to).saturating_sub(from).min(used + most).min(excess)
+        };
+        let used = ReserveUse {
+            messaging: moved(
+                messaging,
+                before.messages,
+                after.messages,
+                if is_messaging { growth } else { 0 },
+            ),
+            others: moved(others, before.others(), after.others(), growth),
+        };
+        let covers = |purpose, used| self.state.reserve_covers(purpose, used, after.others());
+        // What else grows with a message is a job's result, or the state of a schedule.
+        let beside = if self.shortage.has_acknowledged { Purpose::Keys } else { Purpose::Coordination };
         let is_accepted = match purpose {
             None => true,
             Some(_) if excess == 0 => true,
@@ -133,7 +170,12 @@ impl Txn<'_> {
             Some(_) if is_messaging && excess > quota.saturating_add(reserve_bytes(quota)) => false,
             Some(_) if growth == 0 => !InjectedBug::ShrinkingWriteRejected.is_on(),
             Some(Purpose::Keys) if growth > SMALL_WRITE_BYTES => false,
-            Some(purpose) => self.state.reserve_covers(purpose, used, after.without_messages),
+            Some(Purpose::Send) => false,
+            Some(Purpose::Messaging) => {
+                covers(Purpose::Messaging, used.messaging)
+                    && (used.others <= others || covers(beside, used.others))
+            }
+            Some(purpose) => covers(purpose, used.others),
         };
         if is_accepted { Ok(used) } else { Err(self.quota_exceeded(before.total)) }
     }
@@ -146,7 +188,7 @@ impl Txn<'_> {
 impl State {
     pub(crate) fn usage(&self, message_types: &[ResourceType]) -> Usage {
         let messages: u64 = message_types.iter().map(|it| self.keys.bytes_of(*it)).sum();
-        Usage { total: self.keys.live_bytes, without_messages: self.keys.live_bytes - messages }
+        Usage { total: self.keys.live_bytes, messages }
     }
 
     /// The reserve only makes up for a backlog, so all other data must fit into the quota itself.
@@ -169,8 +211,12 @@ impl Store {
     #[must_use]
     pub fn has_reserve(&self) -> bool {
         let (state, bytes) = (&self.state, self.state.rejected_bytes.max(1));
-        let others = state.usage(self.program.message_types()).without_messages;
+        let others = state.usage(self.program.message_types()).others();
         state.level.quota_by_net_growth()
-            && state.reserve_covers(Purpose::Keys, state.reserve_used + SMALL_WRITE_BYTES, others + bytes)
+            && state.reserve_covers(
+                Purpose::Keys,
+                state.reserve_used.others + SMALL_WRITE_BYTES,
+                others + bytes,
+            )
     }
 }

@@ -19,6 +19,7 @@ use crate::mvcc::record::{Change, Event, Record};
 use crate::mvcc::tombstones::Tombstones;
 use crate::mvcc::{KeyMap, KeyWrite};
 use crate::program::Program;
+use crate::quota::ReserveUse;
 use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
 use crate::session::claim::ClaimTable;
@@ -68,8 +69,7 @@ pub struct State {
     pub(crate) claims: ClaimTable,
     pub(crate) unsaved: UnsavedHistory,
     pub(crate) leases: LeaseEvents,
-    /// The bytes beyond the quota that count against its reserve.
-    pub(crate) reserve_used: u64,
+    pub(crate) reserve_used: ReserveUse,
     /// The size of the last write that the quota rejected. Used only by [`Store::is_full`], and not persisted.
     pub(crate) rejected_bytes: u64,
     /// A reusable buffer for the events of an entry.

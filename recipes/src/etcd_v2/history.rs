@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, Change, ContentType, Key, Record, Selection, Txn, View};
+use coracle_store::limits::SMALL_WRITE_BYTES;
+use coracle_store::{Cause, Change, ContentType, Key, Program, Record, Selection, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::tree::decoded;
@@ -111,7 +112,11 @@ pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
             break;
         };
         let index = u64::from_be_bytes(*key.name().last_chunk().expect("an event key ends with its index"));
-        if index > head.cleared && head.bytes <= MAX_EVENT_BYTES && txn.has_space_for(1) {
+        // A backlog of messages must not cost watchers the latest events.
+        let uses_reserve = txn.level().quota_by_net_growth()
+            && head.bytes as u64 <= SMALL_WRITE_BYTES
+            && txn.is_full_of(crate::Recipes.message_types());
+        if index > head.cleared && head.bytes <= MAX_EVENT_BYTES && (uses_reserve || txn.has_space_for(1)) {
             break;
         }
         head.cleared = head.cleared.max(index);

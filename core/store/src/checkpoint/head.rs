@@ -8,6 +8,7 @@ use crate::calendar::Calendar;
 use crate::command::Settings;
 use crate::ids::{Incarnation, Revision, Timestamp};
 use crate::mvcc::hash;
+use crate::quota::ReserveUse;
 use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
 use crate::store::State;
@@ -63,7 +64,7 @@ pub(crate) struct HeadRow {
     #[n(17)]
     pub compacted_by_client: Option<Revision>,
     #[n(18)]
-    pub reserve_used: Option<u64>,
+    pub reserve_used: Option<ReserveUse>,
     #[n(19)]
     pub calendar: Option<Calendar>,
 }
@@ -95,7 +96,7 @@ impl State {
             evicted: Some(self.history.start()).filter(|start| *start > self.compacted),
             write_debts: self.write_rates.unpaid(self.now),
             compacted_by_client: self.compacted_by_client,
-            reserve_used: Some(self.reserve_used).filter(|used| *used > 0),
+            reserve_used: Some(self.reserve_used).filter(|used| *used != ReserveUse::default()),
             calendar: Some(self.calendar.clone()).filter(Calendar::is_corrected),
         };
         let mut bytes = vec![self.level.0];

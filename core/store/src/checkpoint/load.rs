@@ -158,7 +158,7 @@ impl Loader {
             keys: KeyMap::build(self.keys),
             compacted: head.compacted,
             compacted_by_client: head.compacted_by_client,
-            reserve_used: head.reserve_used.unwrap_or(0),
+            reserve_used: head.reserve_used.unwrap_or_default(),
             history: History::after(tail_start),
             detachments: Detachments::after(tail_start),
             tombstones: self.tombstones,

@@ -188,7 +188,7 @@ fn every_recipe_can_release_at_a_full_quota() {
     else {
         panic!("the news were not received")
     };
-    let quota_bytes = driver.store.live_bytes();
+    let quota_bytes = 1;
     driver.action(Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
     let full = |result: Result<Outcome, DriverError>| {
         assert!(

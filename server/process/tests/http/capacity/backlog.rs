@@ -40,7 +40,7 @@ fn used(running: &TestServer) -> u64 {
 }
 
 async fn receive(running: &TestServer) -> Value {
-    running.expect(200, "POST", "/v1/queues/jobs/receive", "").await.json()["items"][0]["receipt"].take()
+    running.expect(200, "POST", "/v1/queues/jobs/receive", "").await.json()["items"][0]["receipt"].clone()
 }
 
 #[tokio::test]
@@ -70,6 +70,12 @@ async fn coordination_and_remedies_work_and_the_summary_names_the_backlog() {
             let response = client.call(method, path, &[], body.as_bytes()).await;
             assert!(response.status < 300, "{method} {path}: {}", response.text());
         }
+        let index = client.put("/v2/keys/a?value=1", b"").await.json()["node"]["modifiedIndex"].take();
+        client.put("/v2/keys/a?value=2", b"").await;
+        assert_eq!(
+            client.get(&format!("/v2/keys/a?wait=true&waitIndex={index}")).await.json()["node"]["value"],
+            "1"
+        );
         for path in ["/v1/queues/other/messages", "/v1/topics/other/messages", "/v1/schedules/a/trigger"] {
             assert_eq!(client.post(path, b"").await.code(), "quota_exceeded", "{path}");
         }
@@ -127,6 +133,13 @@ async fn the_reserve_is_bounded_and_independent_of_how_far_the_backlog_exceeds_t
     for _ in 0..2 {
         running.expect(200, "DELETE", "/v1/kv?prefix=k", "").await;
         assert_eq!(fill(&running, "PUT", |n| format!("/v1/kv/k{n}"), 50_000).await, 10);
+    }
+    let schedule = json!({ "cron": "0 0 29 2 *", "message": { "value": "x".repeat(50_000) } });
+    running.expect(201, "PUT", "/v1/schedules/a", schedule.to_string()).await;
+    for _ in 0..10 {
+        let response = Client::connect(running.address).await.post("/v1/schedules/a/trigger", b"").await;
+        assert!(response.status < 300, "{}", response.text());
+        running.expect(200, "DELETE", "/v1/queues/a.runs/messages", "").await;
     }
     assert!(fill(&running, "POST", |n| format!("/v1/elections/e{n}/campaign?ttl=1h"), 4_000).await > 20);
     running.session().await;
