@@ -81,3 +81,14 @@ async fn a_retry_opens_a_new_session_if_the_first_one_expired_unseen() {
         has_sessions(http, 0).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_party_that_leaves_by_its_id_gets_no_error_when_its_session_ends() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    http.put("/v1/barriers/b", r#"{"kind":"double","parties":2}"#).expect(201).await;
+    let enter = |party| http.post(&format!("/v1/barriers/b/enter?wait=1m&{party}"), "").expect(200);
+    tokio::join!(enter("id=a&ttl=5s"), enter("id=b&ttl=1h"));
+    let left = http.post("/v1/barriers/b/leave?id=a&wait=20s", "").timeout(TIMEOUT).expect(200).await;
+    assert_eq!(left.json()["all_left"], false);
+}

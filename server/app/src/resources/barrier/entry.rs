@@ -9,7 +9,6 @@ use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
 use crate::error::barrier::broken;
 use crate::error::claim::ClaimConflict;
-use crate::error::rejection::session_expired;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App, Caller};
@@ -302,10 +301,9 @@ pub async fn leave(
         let outcome = match now.filter(|it| it.generation == generation) {
             // If the barrier no longer exists, all parties have left.
             None => left(Some(generation), 0),
-            Some(_) if is_gone => {
+            Some(_) if is_gone && session.is_some() => {
                 // The party did leave, but its session has ended since, or it has entered again.
-                let ended = session
-                    .map_or_else(|| session_expired(NO_SESSION), |session| app.grant_ended_error(session));
+                let ended = app.grant_ended_error(session.unwrap_or(NO_SESSION));
                 return Err(ended.at_revision(revision).with_unknown_effect());
             }
             Some(it) => BarrierLeft { generation: Some(generation), inside: it.inside, all_left: false },
