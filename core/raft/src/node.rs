@@ -114,6 +114,12 @@ impl Node {
         self.0.shared.calendar.borrow().time_at(self.log_time())
     }
 
+    /// Returns a reader of [`Self::log_time`] that does not keep the node alive. It has no time before the node has had a leader.
+    pub fn log_clock(&self) -> impl Fn() -> Option<Timestamp> + Send + Sync + use<> {
+        let clock = self.0.shared.clock.clone();
+        move || clock.is_set().then(|| clock.stamp())
+    }
+
     /// Follows the corrections of the clocks.
     #[must_use]
     pub fn calendar(&self) -> tokio::sync::watch::Receiver<Calendar> {

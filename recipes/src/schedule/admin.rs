@@ -43,6 +43,7 @@ pub(super) fn put(
         None => return Err(Rejection::NeverDue.into()),
         Some(_) if state.paused => Vec::new(),
         Some(first) => {
+            state.catches_up_after = None;
             state.timing_starts = Timestamp(first.0.saturating_sub(1));
             after_overdue(&state, times, txn.view().calendar_time())
         }
@@ -84,6 +85,7 @@ pub(super) fn resume(
         if schedule.definition.timing != *timing {
             return Err(Rejection::TimingChanged.into());
         }
+        schedule.state.catches_up_after = None;
         let first = times.first().filter(|_| txn.level().corrects_clocks());
         schedule.state.timing_starts = Timestamp(first.map_or(0, |first| first.0.saturating_sub(1)));
         state::plan(txn, name, schedule, times);

@@ -51,6 +51,9 @@ pub struct State {
     /// The first and last times of each unbroken series of runs, sorted. `None` stands for all times up to `passed`.
     #[n(9)]
     pub(super) fired: Option<Vec<(Timestamp, Timestamp)>>,
+    /// The `timing_starts` from before the clocks were set back. Nothing is owed for earlier times, so they never fire late.
+    #[n(10)]
+    pub catches_up_after: Option<Timestamp>,
 }
 
 impl State {

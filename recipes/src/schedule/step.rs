@@ -67,6 +67,7 @@ pub(super) fn rewind(
     let Some(mut schedule) = state::read(txn.view(), name).filter(is_later) else {
         return Ok(Outcome::Stale);
     };
+    schedule.state.catches_up_after = schedule.state.catches_up_after.max(Some(schedule.state.timing_starts));
     schedule.state.timing_starts = Timestamp(first.0.saturating_sub(1));
     state::plan(txn, name, schedule, times);
     Ok(Outcome::Done)

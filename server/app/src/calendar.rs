@@ -11,10 +11,12 @@ use coracle_store::{Calendar, Timestamp};
 use tokio::sync::watch;
 
 static CALENDAR: OnceLock<watch::Receiver<Calendar>> = OnceLock::new();
+static LOG_CLOCK: OnceLock<Box<dyn Fn() -> Option<Timestamp> + Send + Sync>> = OnceLock::new();
 
 /// Makes this process use the corrections of a node's cluster.
 pub fn follow(node: &Node) {
     CALENDAR.get_or_init(|| node.calendar());
+    LOG_CLOCK.get_or_init(|| Box::new(node.log_clock()));
 }
 
 /// Returns what the clocks showed, or will show, at a log time.
@@ -30,9 +32,11 @@ pub fn log_time(instant: Instant) -> Timestamp {
     CALENDAR.get().map_or(time, |it| it.borrow().log_time_at(time))
 }
 
-/// Estimates the current log time from this node's wall clock, which also works without a leader.
+/// Returns the current log time. A node that has not had a leader yet estimates it from its wall clock.
 #[must_use]
 pub fn local_log_time() -> Timestamp {
-    let offset = CALENDAR.get().map_or(0, |it| it.borrow().offset());
-    Timestamp(runtime::wall_clock().0.saturating_sub_signed(offset))
+    LOG_CLOCK.get().and_then(|now| now()).unwrap_or_else(|| {
+        let offset = CALENDAR.get().map_or(0, |it| it.borrow().offset());
+        Timestamp(runtime::wall_clock().0.saturating_sub_signed(offset.max(0)))
+    })
 }

@@ -134,3 +134,20 @@ async fn schedules_follow_a_majority_of_the_clocks_across_restarts() {
         reports_clocks(&cluster.nodes[0], &[]).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_start_with_a_slow_clock_ends_no_delivery_and_runs_no_job_of_the_past() {
+    let mut cluster = start(1, 0).await;
+    let node = &mut cluster.nodes[0];
+    let minute = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 60 - 60;
+    let daily = json!({ "cron": format!("{} {} * * *", minute % 60, minute / 60 % 24) });
+    node.http().put("/v1/schedules/daily", daily.to_string()).expect(201).await;
+    for ahead in [-2 * HOUR, 0] {
+        node.kill9();
+        set_clock(node, ahead);
+        node.restart().await;
+        follows(node, ahead).await;
+    }
+    let daily = shows(node, "daily", |it| unix_ms(it["next"][0].as_str().unwrap()) > minute * 60_000).await;
+    assert_eq!(daily["totals"]["fired"], 0);
+}

@@ -106,21 +106,21 @@ pub async fn on_elected(node: &NodeInner) {
 /// Adjusts log time, or corrects calendar time, after a poll.
 async fn follow(node: &NodeInner, poll: &Poll, may_advance: bool) {
     let (clock, can_correct) = (&node.shared.clock, can_correct(node));
-    let is_set_forward = can_correct && clock.is_set() && poll.ahead > MAX_DRIFT_MILLIS;
-    clock.adjust(if is_set_forward { 0 } else { poll.ahead });
+    // What looks like a downtime may be the end of slow clocks. In doubt, timers run late instead of early.
+    let is_running = clock.is_set();
+    let most = if is_running { i64::MAX } else { poll.offset.saturating_neg().max(0) };
+    let set_forward = if can_correct && poll.ahead > MAX_DRIFT_MILLIS { poll.ahead.min(most) } else { 0 };
+    clock.adjust(poll.ahead - set_forward);
     let by = match poll.behind {
         Some(behind) if can_correct && !InjectedBug::ClocksOnlyGoForward.is_on() => -behind,
-        _ if is_set_forward && may_advance => poll.ahead,
+        _ if set_forward > 0 && (may_advance || !is_running) => set_forward,
         _ => return,
     };
     let action = Action::CorrectClocks(poll.offset.saturating_add(by));
     let command = Command { principal: Principal::cluster(), idempotency: None, guards: Vec::new(), action };
     let payload = Payload { time: clock.stamp(), command: command.encode().into() };
     if let Ok(Ok(_)) = tokio::time::timeout_at(deadline(node), node.raft.client_write(payload)).await {
-        tracing::warn!(
-            by_seconds = by / 1000,
-            "most clocks were set; schedules and reported times follow them"
-        );
+        tracing::warn!(by_seconds = by / 1000, "calendar time was corrected to follow most clocks");
     }
 }
 

@@ -30,7 +30,8 @@ struct Streak {
 
 impl Streak {
     fn continues_at(&self, now: Timestamp) -> bool {
-        now.since(self.last) < STREAK_PAUSE
+        // The clock may have been set back since.
+        now.0.abs_diff(self.last.0) < STREAK_PAUSE.0
     }
 }
 
@@ -49,9 +50,10 @@ impl HostHealth {
 
     /// The streaks that have not ended.
     pub fn rejections(&self, now: Timestamp) -> Vec<RejectionStreak> {
-        let streaks = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
-        let current = streaks.iter().filter(|(_, streak)| streak.continues_at(now));
-        current
+        let mut streaks = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        streaks.retain(|_, streak| streak.continues_at(now));
+        streaks
+            .iter()
             .map(|(code, it)| RejectionStreak { code: (*code).to_owned(), count: it.count, since: it.first })
             .collect()
     }
@@ -72,5 +74,6 @@ mod tests {
         assert_eq!((streaks(159_999), streaks(160_000)), (vec![(3, 0)], vec![]));
         host.record_rejection("overloaded", Timestamp(160_000));
         assert_eq!(streaks(160_000), [(1, 160_000)]);
+        assert_eq!((streaks(0), streaks(160_000)), (vec![], vec![]), "the clock was set back");
     }
 }

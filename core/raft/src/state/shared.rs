@@ -54,7 +54,7 @@ pub struct NodeShared {
     pub revision: Progress,
     pub hub: Arc<WatchHub>,
     /// The source of the timestamps of new log entries.
-    pub clock: LogClock,
+    pub clock: Arc<LogClock>,
     /// A copy of the applied calendar, which can be read while the state is locked.
     pub calendar: watch::Sender<Calendar>,
     hashes: Mutex<VecDeque<RevisionHash>>,
@@ -99,7 +99,7 @@ impl NodeShared {
             index: Progress::starting_at(index),
             revision: Progress::starting_at(revision),
             hub: Arc::default(),
-            clock: LogClock::new(now),
+            clock: Arc::new(LogClock::new(now)),
             hashes: Mutex::default(),
             applying: Mutex::new(Instant::now()),
             leader: AtomicU64::new(0),

@@ -31,7 +31,8 @@ pub(super) fn next_action(
         CatchUp::Last => usize::from(!is_later_time_due()),
         CatchUp::All(limit) => limit as usize,
     };
-    match &late[..late.len().saturating_sub(saved)] {
+    let owed = late.iter().filter(|time| Some(**time) > state.catches_up_after).count();
+    match &late[..late.len() - saved.min(owed)] {
         [] => Action::Fire(time_text(due), upcoming(due)),
         missed @ [.., last] => {
             Action::Miss { count: missed.len() as u64, last: *last, following: upcoming(*last) }

@@ -1,11 +1,10 @@
 //! Serializes queues, messages and the results of queue operations.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use coracle_api::{self as api, Span, queue as wire};
 use coracle_app::AppReply;
-use coracle_app::calendar::instant;
+use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::resources::queue::{
     GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, Redriven, ReleasedGeneration,
 };
@@ -238,11 +237,8 @@ pub fn span(span: Millis) -> Span {
     Span::from_millis_saturating(span.0)
 }
 
-/// Returns the time since `at`, by this node's wall clock.
 fn age(at: Timestamp) -> Span {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    span(Timestamp(now).since(at))
+    span(local_log_time().since(at))
 }
 
 pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {

@@ -139,7 +139,7 @@ async fn the_reserve_is_bounded_and_independent_of_how_far_the_backlog_exceeds_t
     for _ in 0..10 {
         let response = Client::connect(running.address).await.post("/v1/schedules/a/trigger", b"").await;
         assert!(response.status < 300, "{}", response.text());
-        running.expect(200, "DELETE", "/v1/queues/a.runs/messages", "").await;
+        running.expect(200, "POST", "/v1/queues/a.runs/purge", "").await;
     }
     assert!(fill(&running, "POST", |n| format!("/v1/elections/e{n}/campaign?ttl=1h"), 4_000).await > 20);
     running.session().await;
