@@ -59,14 +59,15 @@ impl Signals {
     pub async fn next(&self) -> Signal {
         match self.received.lock().await.recv().await {
             Some(signal) => {
-                self.was_stopped.fetch_or(TERMINATING.contains(&signal), Ordering::Relaxed);
+                self.was_stopped
+                    .fetch_or(signal != SIGHUP && TERMINATING.contains(&signal), Ordering::Relaxed);
                 signal
             }
             None => std::future::pending().await,
         }
     }
 
-    /// Whether [`Self::next`] has returned a termination signal.
+    /// Whether [`Self::next`] has returned a termination signal other than SIGHUP, on which many commands only reload.
     pub fn was_stopped(&self) -> bool {
         self.was_stopped.load(Ordering::Relaxed)
     }
@@ -94,6 +95,22 @@ impl Signals {
         received.close();
         while let Ok(signal) = received.try_recv() {
             raise_default(signal);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reload_is_not_remembered_as_a_stop() {
+        let (sender, received) = mpsc::unbounded_channel();
+        let signals = Signals { received: received.into(), was_stopped: false.into() };
+        for (signal, expected) in [(SIGHUP, false), (SIGTERM, true), (SIGHUP, true)] {
+            sender.send(signal).unwrap();
+            assert_eq!(signals.next().await, signal);
+            assert_eq!(signals.was_stopped(), expected);
         }
     }
 }
