@@ -246,7 +246,7 @@ impl Target {
             if let Some(visibility) = visibility {
                 worker = worker.visibility(visibility);
             }
-            return worker.run_until(stop, |it| self.handle(command, it.value, it.headers)).await;
+            return worker.run_until(stop, |it| self.handle(client, command, it.value, it.headers)).await;
         }
         let subscription = client.topic(&command.topic).subscription(&command.subscription);
         let mut worker =
@@ -254,10 +254,19 @@ impl Target {
         if let Some(visibility) = visibility {
             worker = worker.visibility(visibility);
         }
-        worker.run_until(stop, |it| self.handle(command, it.message.value, it.message.headers)).await
+        worker.run_until(stop, |it| self.handle(client, command, it.message.value, it.message.headers)).await
     }
 
-    async fn handle(&self, command: &Command, value: Value, headers: BTreeMap<String, String>) -> Result<()> {
+    async fn handle(
+        &self,
+        client: &Coracle,
+        command: &Command,
+        value: Value,
+        headers: BTreeMap<String, String>,
+    ) -> Result<()> {
+        if !command.key.is_empty() {
+            client.kv().put(&command.key, command.value()?).await.context("no result")?;
+        }
         let (finish, finished) = oneshot::channel();
         let job = {
             let mut jobs = lock(&self.jobs);

@@ -27,6 +27,8 @@ use crate::{Error, Nack, Queue, Session, Subscription};
 
 /// The most messages in one receive, and the most receipts in one renewal.
 const MAX_BATCH: usize = 100;
+/// The redelivery delay after a handler has found the quota or a disk full.
+const NO_SPACE_DELAY: Duration = Duration::from_secs(5);
 
 type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
@@ -36,6 +38,7 @@ type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 /// |---|---|
 /// | Returns `Ok` | Acknowledged |
 /// | Returns `Err`, panics, or exceeds the [time limit](Self::time_limit) | Requeued with the error as its reason. It is redelivered after the queue's `retry` backoff, or else after 1 s, doubling up to a minute |
+/// | Returns an `Err` whose `{:#}` text includes a `quota_exceeded` or `disk_full` [`Error`] | Requeued after 5 s, without counting as a delivery |
 /// | Is still running when its delivery is lost | Left to the next receiver, and the handler is cancelled |
 /// | Is cancelled by a shutdown | Requeued at once, without counting as a delivery |
 ///
@@ -301,7 +304,7 @@ impl<M> Worker<M> {
                 return Ok(());
             }
             outcome = AssertUnwindSafe(work).catch_unwind() => match outcome {
-                Ok(result) => result.err().map(|error| reason(&error)),
+                Ok(result) => result.err().map(|error| format!("{error:#}")),
                 Err(_) => Some("the handler panicked".to_owned()),
             },
             () = tokio::time::sleep(self.time_limit) => {
@@ -310,10 +313,14 @@ impl<M> Worker<M> {
                 Some(reason)
             }
         };
-        let nack = failure.map(|reason| Nack {
-            reason: Some(reason),
-            delay: settings.redelivery_delay(delivery.deliveries()),
-            ..Nack::default()
+        let nack = failure.map(|text| {
+            let uncounted = is_out_of_space(&text);
+            let delay = if uncounted {
+                Some(NO_SPACE_DELAY)
+            } else {
+                settings.redelivery_delay(delivery.deliveries())
+            };
+            Nack { reason: Some(reason(&text)), delay, uncounted, ..Nack::default() }
         });
         match delivery.settle(nack.as_ref()).await {
             Err(error) if error.is_stale_receipt() || self.survives(&error) => self.report(&error),
@@ -364,7 +371,14 @@ impl<M> fmt::Debug for Worker<M> {
     }
 }
 
+/// Returns whether a handler's error reports a full quota or disk. Its type only promises [`Display`], so this looks for
+/// the `CODE: ` with which an [`Error`] starts.
+fn is_out_of_space(text: &str) -> bool {
+    text.split(|c: char| c.is_whitespace() || c == '(')
+        .any(|word| matches!(word, "quota_exceeded:" | "disk_full:"))
+}
+
 /// Formats a handler's error as one line that a server accepts.
-fn reason(error: &impl Display) -> String {
-    crate::call::truncate_text(&format!("{error:#}").replace(char::is_control, " ")).to_owned()
+fn reason(text: &str) -> String {
+    crate::call::truncate_text(&text.replace(char::is_control, " ")).to_owned()
 }
