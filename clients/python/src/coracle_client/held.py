@@ -76,7 +76,7 @@ class ClaimOptions:
 
 def _may_pass(error: CoracleError) -> bool:
     if isinstance(error, SessionLostError):
-        return error.reason in ("expired", "out_of_time")
+        return error.reason not in ("closed", "forked", "exiting")
     return is_temporary(error)
 
 
