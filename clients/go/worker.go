@@ -316,6 +316,10 @@ func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
 	if _, isPermanent := as[permanentError](cause); isPermanent {
 		return request.Param("fatal", true)
 	}
+	// A full quota or disk is not the message's fault, and would turn the whole backlog into dead letters.
+	if errors.Is(cause, ErrQuotaExceeded) || errors.Is(cause, ErrDiskFull) {
+		return request.Param("count", false).Param("delay", 5*time.Second)
+	}
 	// Without a delay, all attempts would be used up within a second.
 	if w.hasRetryPolicy == nil || !w.hasRetryPolicy(w.handling) {
 		request.Param("delay", min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute))

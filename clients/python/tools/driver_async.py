@@ -102,6 +102,11 @@ class AsyncDriver:
         id, numbers = command["id"], itertools.count(1)
 
         async def handle(job: cc.AsyncJob) -> None:
+            if "key" in command:
+                try:
+                    await self.do_put(command)
+                except cc.CoracleError as cause:
+                    raise RuntimeError("no result") from cause
             number = next(numbers)
             write(
                 id=id, event="job", job=number, headers=job.headers, **driver.show_value(job.value)

@@ -116,6 +116,11 @@ class SyncDriver:
         id, numbers = command["id"], itertools.count(1)
 
         def handle(job: cc.Job) -> None:
+            if "key" in command:
+                try:
+                    self.do_put(command)
+                except cc.CoracleError as cause:
+                    raise RuntimeError("no result") from cause
             number = next(numbers)
             write(
                 id=id, event="job", job=number, headers=job.headers, **driver.show_value(job.value)

@@ -170,6 +170,11 @@ export class Commands {
       queue === undefined ? this.#client.topic(topic).subscription(subscription) : this.#client.queue(queue);
     let calls = 0;
     const handler = async (delivery: Delivery): Promise<void> => {
+      if (command.key) {
+        await this.put(command).catch((cause: unknown) => {
+          throw new Error('no result', { cause });
+        });
+      }
       const job = ++calls;
       const signal = ignore_cancel ? undefined : delivery.signal;
       this.#write({ id, event: 'job', job, headers: delivery.headers, ...encode(delivery.value) });

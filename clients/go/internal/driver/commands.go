@@ -196,6 +196,11 @@ func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option)
 func (d *driver) work(ctx context.Context, c *command, options []coracle.Option) error {
 	var jobs atomic.Int64
 	handle := func(ctx context.Context, value coracle.Value, headers map[string]string) error {
+		if c.Key != "" {
+			if _, err := d.client.KV().Put(ctx, c.Key, coracle.Value{Bytes: c.Value, ContentType: c.ContentType}); err != nil {
+				return fmt.Errorf("no result: %w", err)
+			}
+		}
 		job := int(jobs.Add(1))
 		d.emit(c, "job", withValue(object{"job": job, "headers": present(headers)}, value))
 		select {

@@ -165,6 +165,7 @@ class Worker<M extends Message> {
   }
 
   async #requeue(job: Delivery<M>, error: unknown, signal?: AbortSignal): Promise<void> {
+    if (isOutOfSpace(error)) return job.nack({ reason: messageOf(error), delay: 5000, count: false });
     const settings = await this.#inbox.settings({ signal }, true).catch(() => undefined);
     // Without a delay, a message that keeps failing would use up all its deliveries at once.
     const delay = settings?.hasRetry ? undefined : Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
@@ -178,4 +179,15 @@ class Worker<M extends Message> {
       logError(failure);
     }
   }
+}
+
+/** Returns whether a full quota or disk caused `error`, which is not the message's fault. */
+function isOutOfSpace(error: unknown): boolean {
+  const causes = new Set([error]);
+  for (const cause of causes) {
+    if (cause instanceof Error) causes.add(cause.cause);
+    if (cause instanceof AggregateError) for (const member of cause.errors) causes.add(member);
+    if (isProblem(cause, 'quota_exceeded', 'disk_full')) return true;
+  }
+  return false;
 }

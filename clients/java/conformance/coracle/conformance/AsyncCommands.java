@@ -38,6 +38,7 @@ final class AsyncCommands extends Commands {
     @Override
     Worker work(Command command, Inbox<?, ?> inbox) {
         return inbox.async().work((int) command.number("concurrency"), job -> {
+            writeResult(command);
             long number = command.announce(job);
             var finished = command.finished(number);
             if (command.has("ignore_cancel")) {

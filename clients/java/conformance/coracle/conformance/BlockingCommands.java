@@ -43,6 +43,7 @@ final class BlockingCommands extends Commands {
     @Override
     Worker work(Command command, Inbox<?, ?> inbox) {
         return inbox.work((int) command.number("concurrency"), job -> {
+            writeResult(command);
             long number = command.announce(job);
             try {
                 await(command, number);

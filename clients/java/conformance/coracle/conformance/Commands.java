@@ -213,6 +213,16 @@ abstract class Commands {
         }
     }
 
+    void writeResult(Command command) {
+        if (command.has("key")) {
+            try {
+                put(command);
+            } catch (RuntimeException cause) {
+                throw new IllegalStateException("no result", cause);
+            }
+        }
+    }
+
     private void runWorker(Command command) {
         Inbox<?, ?> inbox = command.has("queue")
                 ? client.queue(command.text("queue"))

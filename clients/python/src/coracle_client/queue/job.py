@@ -11,7 +11,8 @@ from typing import Any, Self
 
 from ..claim import BRIEF_WAIT
 from ..duration import Duration, milliseconds
-from ..errors import CoracleError, InvalidError, UnreachableError
+from ..errors import CoracleError, InvalidError, UnreachableError, has_code
+from ..generated import codes
 from ..generated.models import QueueMessage
 from ..lease import AsyncLossEvent, CancelOnLoss, LossEvent
 from ..runtime.blocking import blocking, run
@@ -20,6 +21,7 @@ from .inbox import GIVE_BACK, Delivery
 from .source import Message
 
 _MAX_RETRY_DELAY = 60
+_NO_SPACE_DELAY = 5
 _MAX_REASON_BYTES = 512
 
 
@@ -47,11 +49,27 @@ async def conclude(delivery: Delivery, error: BaseException | None) -> None:
             attempt = min(delivery.message.deliveries or 1, 10)
             delay = None if inbox.source.has_retry else min(2 ** (attempt - 1), _MAX_RETRY_DELAY)
             text = traceback.format_exception_only(error)[0]
-            query = {"reason": _as_reason(text), "delay": milliseconds(delay)}
+            query: dict[str, object] = {"reason": _as_reason(text), "delay": milliseconds(delay)}
+            if _is_out_of_space(error):
+                query.update(count=False, delay=milliseconds(_NO_SPACE_DELAY))
             await inbox.settle(delivery, "nack", query)
     finally:
         delivery.finish("released")
         delivery.leave_handler()
+
+
+def _is_out_of_space(error: BaseException) -> bool:
+    """Returns whether a full quota or disk caused `error`, which is not the message's fault."""
+    pending, seen = [error], set[int]()
+    while pending:
+        error = pending.pop()
+        if has_code(error, codes.QUOTA_EXCEEDED, codes.DISK_FULL):
+            return True
+        seen.add(id(error))
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        pending += [it for it in (cause, *members) if it is not None and id(it) not in seen]
+    return False
 
 
 def _as_reason(text: str) -> str:

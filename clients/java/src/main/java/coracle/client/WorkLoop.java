@@ -21,6 +21,7 @@ import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Rotation;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -37,6 +38,7 @@ final class WorkLoop<M> {
     private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(3);
     private static final Duration SETTINGS_LIFETIME = Duration.ofMinutes(1);
     private static final Duration MAX_RETRY_DELAY = Duration.ofMinutes(1);
+    private static final Duration NO_SPACE_DELAY = Duration.ofSeconds(5);
 
     /** Cancels a handler that has exceeded the time limit. */
     private static final class Overrun extends CancellationException {
@@ -225,7 +227,22 @@ final class WorkLoop<M> {
             return job.requeue();
         }
         Engine.LOG.log(Level.WARNING, "the handler failed for " + job, error);
+        if (isOutOfSpace(error)) {
+            return job.settle(job.nackCall(error.toString(), NO_SPACE_DELAY).query("count", false));
+        }
         return countFailure(job, error.toString());
+    }
+
+    /** Returns whether a full quota or disk caused the error, which is not the message's fault. */
+    private static boolean isOutOfSpace(Throwable error) {
+        var seen = new HashSet<Throwable>();
+        for (Throwable cause = error; cause != null && seen.add(cause); cause = cause.getCause()) {
+            if (cause instanceof ProblemException problem
+                    && Failures.hasCode(problem, ErrorCode.QUOTA_EXCEEDED, ErrorCode.DISK_FULL)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private CompletableFuture<Void> countFailure(Job<M> job, String reason) {
