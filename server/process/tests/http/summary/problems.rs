@@ -9,7 +9,7 @@ use super::{find, object_items, read, until};
 use crate::reads::attention::{fail_one, run};
 use crate::support::client::Client;
 use crate::support::pages::{pages, texts};
-use crate::support::server::{TestServer, start};
+use crate::support::server::{TestServer, start, start_in_real_time};
 
 /// `--attention-after`, which is short so that the stepped clock passes it quickly.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -43,7 +43,8 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
 
 #[tokio::test]
 async fn a_busy_cluster_that_makes_progress_has_no_problems() {
-    let running = start_impatient().await;
+    // The rules use log time, which would outrun the stepped clock on a busy machine.
+    let running = start_in_real_time(|config| config.attention_after = PATIENCE.into()).await;
     // This lock has a waiter but no holder.
     let holder = running.session().await;
     run(
