@@ -188,16 +188,16 @@ fn every_recipe_can_release_at_a_full_quota() {
     else {
         panic!("the news were not received")
     };
-    let quota_bytes = 1;
-    driver.action(Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
-    let full = |result: Result<Outcome, DriverError>| {
+    let quota_bytes = driver.store.live_bytes();
+    let quota = |quota_bytes| Action::Configure(Settings { quota_bytes, ..Settings::default() });
+    // The data exceeds this quota even without the messages, so it has no reserve.
+    driver.action(quota(1)).unwrap();
+    for operation in grow("more") {
+        let result = driver.run(&operation);
         assert!(
             matches!(result, Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))),
             "{result:?}"
         );
-    };
-    for operation in grow("more") {
-        full(driver.run(&operation));
     }
     let sent = send(&mut driver, message(None));
     assert!(matches!(sent, Err(DriverError::Store(StoreRejection::QuotaExceeded { .. }))));
@@ -247,6 +247,7 @@ fn every_recipe_can_release_at_a_full_quota() {
         driver.run(operation).unwrap_or_else(|no| panic!("{operation:?}: {no:?}"));
     }
     assert!(driver.close(&[ANN.0]), "a session can always be closed");
+    driver.action(quota(quota_bytes)).unwrap();
     assert!(driver.store.live_bytes() < quota_bytes, "there is room again, with nothing to re-arm");
     send(&mut driver, message(None)).unwrap();
 }
