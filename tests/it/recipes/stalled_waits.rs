@@ -89,6 +89,6 @@ async fn a_party_that_leaves_by_its_id_gets_no_error_when_its_session_ends() {
     http.put("/v1/barriers/b", r#"{"kind":"double","parties":2}"#).expect(201).await;
     let enter = |party| http.post(&format!("/v1/barriers/b/enter?wait=1m&{party}"), "").expect(200);
     tokio::join!(enter("id=a&ttl=5s"), enter("id=b&ttl=1h"));
-    let left = http.post("/v1/barriers/b/leave?id=a&wait=20s", "").timeout(TIMEOUT).expect(200).await;
-    assert_eq!(left.json()["all_left"], false);
+    let left = http.post("/v1/barriers/b/leave?id=a&wait=20s", "").timeout(TIMEOUT).expect(202).await;
+    assert_eq!(left.number("inside"), 1);
 }
