@@ -49,7 +49,7 @@ impl Cluster {
             scheduler: Scheduler::new(rng.derive("scheduler")),
             network: Network::new(rng.derive("network"), plan.setup.network_millis),
             ledger: RefCell::default(),
-            flaw: plan.flaw,
+            bug: plan.bug,
         });
         let weather = Conditions::new(rng.derive("callers"));
         let (operator, machines, addresses, leaders, may_lose_history) = Default::default();

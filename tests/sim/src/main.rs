@@ -121,19 +121,19 @@ fn print_trace(plan: Plan, is_whole: bool) -> bool {
 }
 
 fn check_mutations(runs: u64) -> bool {
-    let is_found = |flaw: &&InjectedBug| {
+    let is_found = |bug: &&InjectedBug| {
         let mut overrides = PlanOverrides::default();
-        overrides.flaw = Some(**flaw);
+        overrides.bug = Some(**bug);
         let search =
             Search { seeds: 1..runs.saturating_add(1), overrides, threads: cores().get(), is_twice: false };
         let first = search.run(|_, totals| stop_if(!totals.violations.is_empty())).violations.pop_first();
         let Some((seed, violation)) = first else {
-            println!("{flaw:?}: NOT FOUND in {runs} runs");
+            println!("{bug:?}: NOT FOUND in {runs} runs");
             return false;
         };
         let is_its_own = simulate(&Plan::generate(seed, &PlanOverrides::default())).violation().is_none();
         let but = if is_its_own { "" } else { ", BUT ALSO FAILS WITHOUT THE BUG" };
-        println!("{flaw:?}: seed {seed} violates {}{but}", violation.rule);
+        println!("{bug:?}: seed {seed} violates {}{but}", violation.rule);
         is_its_own
     };
     InjectedBug::ALL.iter().filter(is_found).count() == InjectedBug::ALL.len()

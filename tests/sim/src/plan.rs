@@ -29,7 +29,7 @@ pub struct PlanOverrides {
     pub(crate) faults: Vec<&'static FaultKind>,
     /// Inject this bug
     #[arg(long, value_parser = |name: &str| named(InjectedBug::ALL, name, |it| format!("{it:?}")).copied())]
-    pub flaw: Option<InjectedBug>,
+    pub bug: Option<InjectedBug>,
 }
 
 fn named<T>(all: &'static [T], name: &str, name_of: impl Fn(&T) -> String) -> Result<&'static T, String> {
@@ -53,7 +53,7 @@ pub struct Plan {
     pub(crate) faults: Vec<PlannedFault>,
     /// If set, the run ends with a forked log.
     pub(crate) fork: Option<Fork>,
-    pub(crate) flaw: Option<InjectedBug>,
+    pub(crate) bug: Option<InjectedBug>,
 }
 
 /// A scheduled fault.
@@ -149,7 +149,7 @@ impl Plan {
             fork: rng
                 .chance(0.2)
                 .then(|| Fork { new_entries: rng.draw(1..=10), has_election: rng.chance(0.5) }),
-            flaw: overrides.flaw,
+            bug: overrides.bug,
         }
     }
 }

@@ -20,5 +20,5 @@ pub struct World {
     pub network: Network,
     pub ledger: RefCell<Ledger>,
     /// The injected bug, if any.
-    pub flaw: Option<InjectedBug>,
+    pub bug: Option<InjectedBug>,
 }

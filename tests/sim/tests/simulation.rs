@@ -32,7 +32,7 @@ fn seed_is_deterministic_across_processes() {
 #[ignore = "slow tier: minimizing repeats the run for a minute"]
 fn failing_run_is_minimized() {
     let (code, story) =
-        sim("run --from 1 --runs 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");
+        sim("run --from 1 --runs 20 --threads 1 --bug GuardTakesOldToken --loads locks,counters");
     assert!(code == Some(1) && story.contains("\nBROKEN L5 "), "{story}");
     assert!(story.contains("loads: [locks], faults: []"), "{story}");
 }

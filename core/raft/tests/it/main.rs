@@ -4,15 +4,15 @@ mod archive;
 mod checkpoint;
 #[path = "../../../../tests/src/clock.rs"]
 mod clock;
-mod faulty;
+mod faulty_disk;
 mod files;
-mod lead;
+mod log_retention;
 mod members;
 mod network;
 mod node;
 #[path = "../../../../tests/src/ports.rs"]
 mod ports;
-mod served;
+mod read_index;
 mod settings;
 mod snapshot;
 mod wal;

@@ -97,7 +97,7 @@ impl Process {
     /// Runs `work` in the context of `process`, or outside any process.
     pub(super) fn inside(process: Option<&Rc<Self>>, work: impl FnOnce()) {
         let enter = |process: Option<Rc<Self>>| {
-            injected_bug::switch_on(process.as_ref().and_then(|process| process.flaw()));
+            injected_bug::switch_on(process.as_ref().and_then(|process| process.bug()));
             let _ = runtime::enter(process.clone().map(|process| process as _));
             CURRENT.replace(process)
         };
@@ -107,10 +107,10 @@ impl Process {
     }
 
     /// An older build has no newer rules that it could apply.
-    fn flaw(&self) -> Option<InjectedBug> {
+    fn bug(&self) -> Option<InjectedBug> {
         self.world
-            .flaw
-            .filter(|flaw| *flaw != InjectedBug::RuleOfAnotherLevel || self.build == FeatureLevel::NEWEST)
+            .bug
+            .filter(|bug| *bug != InjectedBug::RuleOfAnotherLevel || self.build == FeatureLevel::NEWEST)
     }
 
     /// Start a task of this process. It has no result if the process dies first.

@@ -12,7 +12,7 @@ use coracle_store::checkpoint::Table;
 use tempfile::TempDir;
 
 use super::*;
-use crate::faulty::{Disk, Faulty};
+use crate::faulty_disk::{Disk, Faulty};
 
 /// Reconstructs each crash point of a replacement from the files of its steps.
 #[test]

@@ -13,7 +13,7 @@ use coracle_store::checkpoint::{Row, Table};
 use tempfile::TempDir;
 
 use super::*;
-use crate::faulty::{Disk, Faulty};
+use crate::faulty_disk::{Disk, Faulty};
 
 /// Rows in the form that the thread accepts.
 struct Batch(Vec<Row>);
