@@ -62,6 +62,7 @@ async fn the_demo_fills_the_cluster_and_survives_a_killed_node_and_user_actions(
     shows(&http, "/v1/elections/scheduler", |election| election["leader"].is_object()).await;
     shows(&http, "/v1/queues/emails", |queue| queue["dead"].as_u64() > Some(0)).await;
     shows(&http, "/v1/schedules/stock-sync", |schedule| schedule["next"][0].is_string()).await;
+    shows(&http, "/v1/rates", |page| any(&page["items"], |rate| rate["name"] == "carrier-api")).await;
     shows(&http, "/v1/queues/reminders", |queue| queue["delayed"].as_u64() > Some(0)).await;
     shows(&http, "/v1/queues/daily-sales", |queue| queue["filling"]["missing"] == json!(["south"])).await;
     shows(&http, "/v1/services/checkout/instances", |page| {

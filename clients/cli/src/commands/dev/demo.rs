@@ -7,6 +7,7 @@
 mod claims;
 mod keys;
 mod queues;
+mod rates;
 mod schedules;
 mod services;
 mod topics;
@@ -32,6 +33,7 @@ pub async fn run(client: &Coracle) -> Infallible {
         claims::run(client),
         keys::run(client),
         queues::run(client),
+        rates::run(client),
         schedules::run(client),
         services::run(client),
         topics::run(client),
