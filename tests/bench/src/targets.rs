@@ -101,7 +101,7 @@ pub async fn run(mut options: Targets) -> Result<()> {
     outcomes.sort_by_key(|outcome| outcome.row);
     let method = options.method(&setting, &programs)?;
     let results = Results { method, stored: options.stored, outcomes };
-    println!("\n{}", results.table());
+    println!("\n{}{}", results.table(), results.targets());
     if let Some(path) = &options.json {
         let text = serde_json::to_string_pretty(&results)? + "\n";
         std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;

@@ -1,4 +1,4 @@
-//! The results of a comparison with etcd, and their table.
+//! The results of a comparison with etcd, and their tables.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,12 @@ use crate::table::{self, largest, median, smallest};
 pub struct Report {
     /// The file that `targets --json` wrote
     file: PathBuf,
-    /// Write the table between `<!-- targets:begin -->` and `<!-- targets:end -->` in this file instead
+    /// Write the measurements between `<!-- measurements:begin -->` and `<!-- measurements:end -->` in this file instead
     #[arg(long)]
     into: Option<PathBuf>,
+    /// Write the targets between `<!-- targets:begin -->` and `<!-- targets:end -->` in this file instead
+    #[arg(long)]
+    targets_into: Option<PathBuf>,
     /// Also write a bar chart to this file, as SVG
     #[arg(long)]
     chart: Option<PathBuf>,
@@ -51,11 +54,12 @@ pub struct Outcome {
 /// A round is invalid if the writers achieve less than this fraction of their target rate.
 const SHARE_OF_RATE_MIN: f64 = 0.9;
 
-pub fn run(Report { file, into, chart }: &Report) -> Result<()> {
+pub fn run(Report { file, into, targets_into, chart }: &Report) -> Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
     let results: Results =
         serde_json::from_str(&text).with_context(|| format!("parse {}", file.display()))?;
-    table::print_or_insert(&results.table(), into.as_deref(), "targets")?;
+    table::print_or_insert(&results.table(), into.as_deref(), "measurements")?;
+    table::print_or_insert(&results.targets(), targets_into.as_deref(), "targets")?;
     let write = |path: &Path| {
         std::fs::write(path, chart::svg(&results)).with_context(|| format!("write {}", path.display()))
     };
@@ -89,29 +93,36 @@ impl Outcome {
         self.coracle.iter().zip(&self.etcd).map(|(ours, theirs)| ours / theirs).collect()
     }
 
-    fn cells(&self) -> [String; 5] {
-        let (ratios, ours) = (self.ratios(), median(&self.coracle));
+    /// The values of Coracle and etcd, and their ratio.
+    fn cells(&self) -> [String; 3] {
+        let ratios = self.ratios();
         let ratio = median(&ratios);
-        let (target, is_met) = match self.row.target() {
-            Target::AtLeast(bound) => (format!("≥ {bound}"), ratio >= bound),
-            Target::AtMost(bound) => (format!("≤ {bound}"), ratio <= bound),
-            Target::Bytes(bound) => (format!("≤ {bound} B"), ours <= bound),
-        };
         [
-            self.row.with_unit(ours),
+            self.row.with_unit(median(&self.coracle)),
             if self.etcd.is_empty() { "–".to_owned() } else { self.row.with_unit(median(&self.etcd)) },
-            match ratios[..] {
-                [] => "–".to_owned(),
-                [_] => format!("{ratio:.2}"),
-                _ => format!("{ratio:.2} ({:.2} … {:.2})", smallest(&ratios), largest(&ratios)),
-            },
-            target,
-            match &self.invalid {
-                Some(reason) => format!("**invalid**: {reason}"),
-                None if is_met => "met".to_owned(),
-                None => "missed".to_owned(),
+            match (&self.invalid, ratios.len()) {
+                (Some(reason), _) => format!("**invalid**: {reason}"),
+                (None, 0) => "–".to_owned(),
+                (None, 1) => format!("{ratio:.2}"),
+                (None, _) => format!("{ratio:.2} ({:.2} … {:.2})", smallest(&ratios), largest(&ratios)),
             },
         ]
+    }
+
+    /// The measured value, its target and the result.
+    fn target_cells(&self) -> String {
+        let (ratio, ours) = (median(&self.ratios()), median(&self.coracle));
+        let (cells, is_met) = match self.row.target() {
+            Target::AtLeast(bound) => (format!("{ratio:.2} | ≥ {bound}"), ratio >= bound),
+            Target::AtMost(bound) => (format!("{ratio:.2} | ≤ {bound}"), ratio <= bound),
+            Target::Bytes(bound) => (format!("{} | ≤ {bound} B", self.row.with_unit(ours)), ours <= bound),
+        };
+        let result = match self.invalid {
+            Some(_) => "**invalid**",
+            None if is_met => "met",
+            None => "missed",
+        };
+        format!("{cells} | {result}")
     }
 }
 
@@ -135,11 +146,21 @@ impl Results {
         let noise = self.outcomes.iter().map(|outcome| outcome.noise).fold(0.0, f64::max);
         let mut text = format!(
             "{}\n- CPU noise: the hypervisor and other processes took at most {noise:.0} % in a round.\n\n\
-             | Measurement | Coracle | etcd | Coracle ÷ etcd | Target | Result |\n|---|--:|--:|---|---|---|\n",
+             | Measurement | Coracle | etcd | Coracle ÷ etcd |\n|---|--:|--:|---|\n",
             self.method
         );
         for outcome in &self.outcomes {
             writeln!(text, "| {} | {} |", outcome.row.title(self.stored), outcome.cells().join(" | "))
+                .expect("writing to a String cannot fail");
+        }
+        text
+    }
+
+    /// The comparison of each row with its target, as Markdown.
+    pub fn targets(&self) -> String {
+        let mut text = "\n| Measurement | Measured | Target | Result |\n|---|--:|---|---|\n".to_owned();
+        for outcome in &self.outcomes {
+            writeln!(text, "| {} | {} |", outcome.row.title(self.stored), outcome.target_cells())
                 .expect("writing to a String cannot fail");
         }
         text

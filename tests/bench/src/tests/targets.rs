@@ -15,34 +15,40 @@ fn results(outcomes: Vec<Outcome>) -> Results {
     serde_json::from_str(&serde_json::to_string(&results).unwrap()).unwrap()
 }
 
-fn lines(outcomes: Vec<Outcome>) -> Vec<String> {
-    results(outcomes)
-        .table()
-        .lines()
-        .filter(|line| line.starts_with('|'))
-        .skip(2)
-        .map(str::to_owned)
-        .collect()
+fn lines(table: &str) -> Vec<&str> {
+    table.lines().filter(|line| line.starts_with('|')).skip(2).collect()
 }
 
 #[test]
-fn rows_are_compared_with_their_targets() {
+fn measurements_and_targets_have_separate_tables() {
+    let results = results(vec![
+        Outcome::new(Row::HttpPut, vec![30_000.0, 40_000.0, 5_000.0], vec![10_000.0, 10_000.0, 1_000.0]),
+        Outcome::new(Row::GrpcGet, vec![290.0], vec![100.0]),
+        Outcome::new(Row::Watch, vec![3000.0], vec![10_000.0]),
+        Outcome::new(Row::KeysMemory, vec![120.0], vec![200.0]),
+        Outcome::new(Row::KeyBytes, vec![460.0], vec![920.0]),
+        Outcome::new(Row::MessageBytes, vec![650.0], Vec::new()),
+    ]);
     assert_eq!(
-        lines(vec![
-            Outcome::new(Row::HttpPut, vec![30_000.0, 40_000.0, 5_000.0], vec![10_000.0, 10_000.0, 1_000.0]),
-            Outcome::new(Row::GrpcGet, vec![290.0], vec![100.0]),
-            Outcome::new(Row::Watch, vec![3000.0], vec![10_000.0]),
-            Outcome::new(Row::KeysMemory, vec![120.0], vec![200.0]),
-            Outcome::new(Row::KeyBytes, vec![460.0], vec![920.0]),
-            Outcome::new(Row::MessageBytes, vec![650.0], Vec::new()),
-        ]),
+        lines(&results.table()),
         [
-            "| HTTP put | 30 000/s | 10 000/s | 4.00 (3.00 … 5.00) | ≥ 4 | met |",
-            "| gRPC linearizable get | 290/s | 100/s | 2.90 | ≥ 3 | missed |",
-            "| p99 of watch delivery, 100 watchers, 200 writes/s | 3.00 ms | 10.00 ms | 0.30 | ≤ 0.33 | met |",
-            "| Peak memory with 300 000 keys | 120 MiB | 200 MiB | 0.60 | ≤ 0.5 | missed |",
-            "| Memory per key | 460 B | 920 B | 0.50 | ≤ 450 B | missed |",
-            "| Memory per queued message | 650 B | – | – | ≤ 700 B | met |",
+            "| HTTP put | 30 000/s | 10 000/s | 4.00 (3.00 … 5.00) |",
+            "| gRPC linearizable get | 290/s | 100/s | 2.90 |",
+            "| p99 of watch delivery, 100 watchers, 200 writes/s | 3.00 ms | 10.00 ms | 0.30 |",
+            "| Peak memory with 300 000 keys | 120 MiB | 200 MiB | 0.60 |",
+            "| Memory per key | 460 B | 920 B | 0.50 |",
+            "| Memory per queued message | 650 B | – | – |",
+        ]
+    );
+    assert_eq!(
+        lines(&results.targets()),
+        [
+            "| HTTP put | 4.00 | ≥ 4 | met |",
+            "| gRPC linearizable get | 2.90 | ≥ 3 | missed |",
+            "| p99 of watch delivery, 100 watchers, 200 writes/s | 0.30 | ≤ 0.33 | met |",
+            "| Peak memory with 300 000 keys | 0.60 | ≤ 0.5 | missed |",
+            "| Memory per key | 460 B | ≤ 450 B | missed |",
+            "| Memory per queued message | 650 B | ≤ 700 B | met |",
         ]
     );
 }
@@ -61,7 +67,8 @@ fn one_bad_round_invalidates_a_row() {
         let mut outcome = Outcome::new(Row::Watch, Vec::new(), Vec::new());
         outcome.add_round(&good, &bad);
         outcome.add_round(&good, &good);
-        lines(vec![outcome])[0].split_once("**invalid**: ").map(|(_, reason)| reason.to_owned())
+        let table = results(vec![outcome]).table();
+        lines(&table)[0].split_once("**invalid**: ").map(|(_, reason)| reason.to_owned())
     };
     let etcd = || measured("etcd", 2000.0);
     assert_eq!(reason(Record { clients: 2, rate: Some(1000.0), ..etcd() }), None);
