@@ -47,7 +47,7 @@ pub async fn events(
         ensure!((event.revision, event.version) == (revision, version), "the last change differs: {key}");
     }
     for node in &cluster.nodes {
-        let kept = history(&node.url, before).await.with_context(|| format!("history of {}", node.name))?;
+        let kept = history(&node.url(), before).await.with_context(|| format!("history of {}", node.name))?;
         if let Some((one, other)) = kept.iter().zip(seen).find(|(one, other)| one != other) {
             bail!("{}: its history has {one:?} where the follower saw {other:?}", node.name);
         }

@@ -134,21 +134,21 @@ async fn start_follower(cluster: &Cluster, target: &Path, log: &Path) -> Result<
 async fn kill_the_leader_midway(cluster: &mut Cluster, client: &Coracle, files: usize) -> Result<()> {
     let files = u64::try_from(files)?;
     let end = Instant::now() + Duration::from_mins(2);
-    let leader = cluster.leader().await?;
+    let leader = cluster.leader().await;
     while client.kv().list(FILES).stale().count().await?.0 < files / 3 {
         ensure!(Instant::now() < end, "a third of the import took longer than 120 s");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    leader.kill()?;
+    leader.kill9();
     let killed = Instant::now();
     let (there, _) = client.kv().list(FILES).count().await?;
     println!("leader    {} killed with kill -9 when {there} of {files} files were imported", leader.name);
     ensure!(there < files, "the import was over before the leader was killed: use a larger tree");
     println!("leader    a new leader responded after {:.1?}", killed.elapsed());
-    leader.start()?;
+    leader.start();
     let restarted = Instant::now();
     // Generous: the import goes on meanwhile, perhaps with debug builds on a busy machine.
-    leader.ready(Duration::from_mins(2)).await?;
+    leader.ready_within(Duration::from_mins(2)).await;
     println!("leader    {} restarted and ready again after {:.1?}", leader.name, restarted.elapsed());
     Ok(())
 }

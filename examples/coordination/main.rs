@@ -104,12 +104,11 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
 
     client.topic(SETTINGS).publish("5ms").key("pace").await?;
     console.order(orders - orders / 2).await?;
-    let leader = cluster.leader().await?;
-    leader.kill()?;
+    let leader = cluster.leader().await;
+    leader.kill9();
     println!("killed    the leader, {}", leader.name);
     console.until("all goods are there", |seen| seen.goods.len() == orders).await?;
-    leader.start()?;
-    leader.ready(Duration::from_secs(30)).await?;
+    leader.restart().await;
     let living = ["fetch-2", "fetch-3", "press-1", "press-2"];
     console
         .until("all work by the new setting", |seen| living.iter().all(|name| seen.works_by(name, "5ms")))

@@ -9,9 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use coracle_examples::{
-    Cluster, Process, Signal, coracle_binary, free_ports, get, installed, run_with_backends,
-};
+use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, ports, run_with_backends};
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
@@ -22,11 +20,11 @@ async fn main() -> ExitCode {
 }
 
 async fn play(folder: &Path, sample: usize) -> Result<()> {
-    let (started, dns_ports) = (Instant::now(), free_ports(3)?);
+    let (started, dns_ports) = (Instant::now(), [ports::reserve(), ports::reserve(), ports::reserve()]);
     let mut cluster =
         Cluster::start_each(folder, |node| vec![format!("--dns-listen={}", dns_ports[node])]).await?;
     println!("cluster   {}, DNS on the ports {dns_ports:?}", cluster.urls());
-    let mut site = Site { urls: cluster.urls(), port: free_ports(1)?[0], sample, backends: BTreeMap::new() };
+    let mut site = Site { urls: cluster.urls(), port: ports::reserve(), sample, backends: BTreeMap::new() };
     for id in ["old-1", "old-2", "old-3"] {
         site.start_backend(id)?;
     }
@@ -38,7 +36,7 @@ async fn play(folder: &Path, sample: usize) -> Result<()> {
     // From here on, every request must succeed.
     println!("spread    {:?}", site.until_settled().await?);
 
-    cluster.leader().await?.kill()?;
+    cluster.leader().await.kill9();
     println!("killed    the leader of the cluster: {:?}", site.until_settled().await?);
 
     for n in 1..=3 {
@@ -78,7 +76,7 @@ struct Site {
 
 impl Site {
     fn start_backend(&mut self, id: &str) -> Result<()> {
-        let port = free_ports(1)?[0];
+        let port = ports::reserve();
         let mut command = Command::new(coracle_binary()?);
         command
             .args(["service", "register", "web", "--address", "127.0.0.1", "--port", &port.to_string()])

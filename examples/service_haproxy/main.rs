@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use coracle_client::api;
-use coracle_examples::{
-    Cluster, Process, Signal, coracle_binary, free_ports, get, installed, run_with_backends,
-};
+use coracle_examples::{Cluster, Process, Signal, coracle_binary, get, installed, ports, run_with_backends};
 
 const SERVICE: &str = "web";
 /// The TTL is short so that the example does not wait long for a dead backend to expire.
@@ -34,13 +32,13 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     let started = Instant::now();
     let mut cluster = Cluster::start(folder, &[]).await?;
     println!("cluster   {}", cluster.urls());
-    let stage = Stage { urls: cluster.urls(), port: free_ports(1)?[0], requests };
+    let stage = Stage { urls: cluster.urls(), port: ports::reserve(), requests };
     let service = cluster.client().await?.service(SERVICE);
     let config = api::ServiceConfig { deregister_after: Some("1h".parse()?), ..Default::default() };
     service.configure(&config).await?;
 
     let mut backends = BTreeMap::new();
-    for (n, port) in free_ports(3)?.into_iter().enumerate() {
+    for (n, port) in std::iter::repeat_with(ports::reserve).take(3).enumerate() {
         let id = format!("b{n}");
         backends.insert(id.clone(), stage.backend(&id, port)?);
     }
@@ -60,7 +58,7 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     }
     println!("spread    {requests} requests: {spread:?}");
 
-    cluster.leader().await?.kill()?;
+    cluster.leader().await.kill9();
     println!("killed    the leader of the cluster");
     stage.only(&["b0", "b1", "b2"]).await?;
 
@@ -76,7 +74,7 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     stage.only(&["b2"]).await?;
     println!("stopped   b1: deregistered as its process ended, no more requests {took:.1?} later");
 
-    backends.insert("b3".to_owned(), stage.backend("b3", free_ports(1)?[0])?);
+    backends.insert("b3".to_owned(), stage.backend("b3", ports::reserve())?);
     let took = stage.until_only(&["b2", "b3"]).await?;
     println!("new       b3: gets its share {took:.1?} later");
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use coracle_client::{Coracle, Instance, api};
 use coracle_examples::{
-    Cluster, Process, Signal, check_arguments, flag, free_ports, get, installed, option, serve,
+    Cluster, Process, Signal, check_arguments, flag, get, installed, option, ports, serve,
 };
 use serde::Deserialize;
 
@@ -69,15 +69,14 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
     service.configure(&config).await?;
 
     // Prometheus asks one node; the leader, which will be killed, is another.
-    let leader = cluster.leader().await?.name.clone();
-    let queried_node =
-        cluster.nodes.iter().find(|node| node.name != leader).context("three nodes")?.url.clone();
-    let port = free_ports(1)?[0];
+    let leader = cluster.leader().await.name.clone();
+    let queried_node = cluster.nodes.iter().find(|node| node.name != leader).context("three nodes")?.url();
+    let port = ports::reserve();
     let _prometheus = prometheus(&program, folder, &queried_node, port)?;
     println!("prometheus  http://127.0.0.1:{port}, discovers at {queried_node}/v1/services/{SERVICE}");
 
     let mut all = BTreeMap::new();
-    for (n, port) in free_ports(exporters)?.into_iter().enumerate() {
+    for (n, port) in std::iter::repeat_with(ports::reserve).take(exporters).enumerate() {
         let id = format!("e{n}");
         all.insert(id.clone(), start(&id, port, &cluster.urls())?);
     }
@@ -86,7 +85,7 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
     let took = until(port, "all exporters up", &up(&ids)).await?;
     println!("up          {exporters} exporters scraped, {took:.1?} after the last was started");
 
-    cluster.leader().await?.kill()?;
+    cluster.leader().await.kill9();
     println!("killed      the leader of the cluster");
 
     // One says goodbye, one dies, one is new.
@@ -106,7 +105,7 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
     println!("gone        {dead}, {took:.1?} later");
 
     let fresh = "fresh".to_owned();
-    all.insert(fresh.clone(), start(&fresh, free_ports(1)?[0], &cluster.urls())?);
+    all.insert(fresh.clone(), start(&fresh, ports::reserve(), &cluster.urls())?);
     let last: Vec<String> = ids[2..].iter().cloned().chain([fresh]).collect();
     let took = until(port, "the new one up", &up(&last)).await?;
     println!("up          the new one {took:.1?} after it was started");

@@ -53,15 +53,7 @@ impl Cluster {
     #[must_use]
     pub fn prepare(count: usize) -> Self {
         let folder = TempDir::with_prefix("coracle-test-").expect("a temporary folder");
-        let mut nodes: Vec<Node> = (1..=count).map(|n| Node::new(&format!("n{n}"), folder.path())).collect();
-        if count > 1 {
-            let initial_member = |node: &Node| format!("{}={}", node.name, node.peer_address());
-            let initial_members = nodes.iter().map(initial_member).collect::<Vec<_>>().join(",");
-            for node in &mut nodes {
-                node.add_args(&["--initial-cluster", &initial_members]);
-            }
-        }
-        Self { nodes, folder }
+        Self { nodes: initial_members(count, folder.path()), folder }
     }
 
     #[must_use]
@@ -85,22 +77,7 @@ impl Cluster {
 
     /// Waits until all running nodes agree on a running leader, and returns its index.
     pub async fn leader(&mut self) -> usize {
-        let running: Vec<usize> =
-            (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
-        let nodes = &self.nodes;
-        wait::until("all agree on a leader", START_TIMEOUT, || async {
-            let (mut leaders, mut found) = (BTreeSet::new(), None);
-            for &index in &running {
-                let status = nodes[index].status().await?;
-                leaders.insert((status["leader"].to_string(), status["term"].as_u64()));
-                if status["leader"] == status["member_id"] {
-                    found = Some(index);
-                }
-            }
-            ensure!(leaders.len() == 1, "{leaders:?}");
-            found.ok_or_else(|| anyhow!("the leader is not running: {leaders:?}"))
-        })
-        .await
+        leader_of(&mut self.nodes).await
     }
 
     /// Returns the index of a running follower.
@@ -148,4 +125,37 @@ impl Cluster {
         })
         .await
     }
+}
+
+/// Configures the `count` nodes of a new cluster, with their data and logs in `folder`, without starting them.
+#[must_use]
+pub fn initial_members(count: usize, folder: &Path) -> Vec<Node> {
+    let mut nodes: Vec<Node> = (1..=count).map(|n| Node::new(&format!("n{n}"), folder)).collect();
+    if count > 1 {
+        let member = |node: &Node| format!("{}={}", node.name, node.peer_address());
+        let members = nodes.iter().map(member).collect::<Vec<_>>().join(",");
+        for node in &mut nodes {
+            node.add_args(&["--initial-cluster", &members]);
+        }
+    }
+    nodes
+}
+
+/// Like [`Cluster::leader`], for nodes that the caller owns.
+pub async fn leader_of(nodes: &mut [Node]) -> usize {
+    let running: Vec<usize> = (0..nodes.len()).filter(|&index| nodes[index].is_running()).collect();
+    let nodes = &*nodes;
+    wait::until("all agree on a leader", START_TIMEOUT, || async {
+        let (mut leaders, mut found) = (BTreeSet::new(), None);
+        for &index in &running {
+            let status = nodes[index].status().await?;
+            leaders.insert((status["leader"].to_string(), status["term"].as_u64()));
+            if status["leader"] == status["member_id"] {
+                found = Some(index);
+            }
+        }
+        ensure!(leaders.len() == 1, "{leaders:?}");
+        found.ok_or_else(|| anyhow!("the leader is not running: {leaders:?}"))
+    })
+    .await
 }

@@ -185,11 +185,16 @@ impl Node {
     }
 
     /// Waits until `/readyz` returns 200.
+    pub async fn ready(&mut self) {
+        self.ready_within(START_TIMEOUT).await;
+    }
+
+    /// Like [`Self::ready`], with another timeout.
     ///
     /// # Panics
-    /// If that takes too long.
-    pub async fn ready(&mut self) {
-        let end = Instant::now() + START_TIMEOUT;
+    /// If the process exits, or is not ready in time.
+    pub async fn ready_within(&mut self, timeout: Duration) {
+        let end = Instant::now() + timeout;
         loop {
             if let Some(status) = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
             {
@@ -198,11 +203,9 @@ impl Node {
             let answer = self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await;
             match answer {
                 Ok(reply) if reply.status == 200 => return,
-                other => assert!(
-                    Instant::now() < end,
-                    "{} not ready within {START_TIMEOUT:?}: {other:?}",
-                    self.name
-                ),
+                other => {
+                    assert!(Instant::now() < end, "{} not ready within {timeout:?}: {other:?}", self.name)
+                }
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

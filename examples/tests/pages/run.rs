@@ -1,9 +1,10 @@
 //! Runs the commands of a page in order and compares their output with what the page promises.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use coracle_examples::{coracle_binary, free_ports};
+use coracle_examples::coracle_binary;
 
 use crate::page::{Block, Expectation, PageCommand, blocks};
 use crate::terminal::{RunningCommand, Terminal, eventually};
@@ -56,11 +57,17 @@ pub fn page(root: &Path, name: &str) -> Result<(), String> {
 
 /// Returns the first port for three nodes, which are 100 apart and each have a peer port. Pages never share ports.
 fn ports() -> u16 {
+    /// The last slot ends below the ephemeral port range.
+    const SLOTS: u16 = 73;
+    static NEXT: AtomicU16 = AtomicU16::new(0);
     let free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let mut candidates = std::iter::repeat_with(|| free_ports(1).expect("a free port")[0]);
-    let all =
-        |port: &u16| port.is_multiple_of(300) && [1, 100, 101, 200, 201].iter().all(|step| free(port + step));
-    candidates.find(all).expect("it goes on for ever")
+    let slots = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed)).take(SLOTS.into());
+    // Test runs that overlap begin at different slots.
+    let start = u16::from(std::process::id().to_le_bytes()[0]);
+    slots
+        .map(|slot| 10_200 + (start + slot) % SLOTS * 300)
+        .find(|port| [0, 1, 100, 101, 200, 201].iter().all(|step| free(port + step)))
+        .expect("free ports")
 }
 
 /// Whether the command prints something or finishes in time.

@@ -61,7 +61,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),
     ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
-    ("examples", &["coracle-client"]),
+    ("examples", &["coracle-client", "coracle-tests"]),
     // The load generator is no client of ours: it costs the same on both sides of a comparison.
     ("tests/bench", &[]),
     ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
