@@ -144,6 +144,7 @@ fn method_and_target(line: &str) -> (&str, &str) {
 }
 
 #[test]
+#[ignore = "slow tier: starts a process for each example in the help"]
 fn every_command_prints_its_curl_or_reports_that_it_has_none() {
     let mut tried = 0;
     let folder = tempfile::tempdir().unwrap();

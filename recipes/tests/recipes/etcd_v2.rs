@@ -182,6 +182,7 @@ fn keys_that_expire_together_get_distinct_indexes() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn event_history_is_limited_by_count_and_bytes_but_not_by_age() {
     let mut driver = Driver::new();
     let first = set(&mut driver, "/k", None).index;

@@ -115,6 +115,7 @@ fn check_recordings(levels: impl IntoIterator<Item = u8>) {
 /// For every recorded operation, a user with all verbs gets the same reply as with authentication disabled, a user with
 /// none is denied, and the bytes counted for a role survive a restart.
 #[test]
+#[ignore = "slow tier: replays a whole recording"]
 fn every_recorded_operation_is_authorized() {
     let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
     let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
@@ -210,6 +211,7 @@ fn every_recorded_operation_is_authorized() {
 
 /// A store whose feature level is raised in the middle of a run continues with its existing state.
 #[test]
+#[ignore = "slow tier: replays a whole recording"]
 fn raising_the_level_works_on_existing_state() {
     let raise = Command {
         principal: Principal("cluster".into()),
@@ -258,6 +260,7 @@ fn append_generated(tape: &mut Vec<u8>) {
 
 /// A recording pins only the rules that its entries reach.
 #[test]
+#[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
     let tape = read(FeatureLevel::ACCESS_CONTROL);
     let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
@@ -304,6 +307,7 @@ fn kind_at_level_7(command: &Command) -> Option<&'static str> {
 }
 
 #[test]
+#[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
     let tape = read(FeatureLevel::WAITER_EVICTION);
     let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();

@@ -136,6 +136,7 @@ fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
 
 /// Runs `cluster replace` for a live member, then for a dead one. The joining node takes its place and becomes a voter.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn a_dead_member_is_replaced_by_one_command() {
     let mut cluster = Cluster::start_stable(3).await;
     let gone = cluster.follower().await;

@@ -29,7 +29,6 @@ fn seed_is_deterministic_across_processes() {
 }
 
 #[test]
-#[ignore = "slow tier: minimizing repeats the run for a minute"]
 fn failing_run_is_minimized() {
     let (code, story) =
         sim("run --from 1 --runs 20 --threads 1 --bug GuardTakesOldToken --loads locks,counters");

@@ -264,6 +264,7 @@ fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn user_keeps_its_newest_logins_and_cannot_log_in_with_an_old_password() {
     let mut store = closed(FeatureLevel::NEWEST).0;
     let password = password();

@@ -72,6 +72,7 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn historical_reads_count_created_and_deleted_keys_toward_the_scan_limit() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     apply(&mut store, Action::One(put("a", 1))).unwrap();

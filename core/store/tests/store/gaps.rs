@@ -69,6 +69,8 @@ fn is_unchanged(store: &Store, selection: &Selection, from: Revision) -> bool {
 }
 
 proptest! {
+    #![proptest_config(crate::runs::runs(256))]
+
     #[test]
     fn a_check_agrees_with_the_complete_history(entries in entries(60), kept in 0..5_u64) {
         let (mut store, mut all) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), BTreeMap::<_, Change>::new());
@@ -102,6 +104,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn busy_prefixes_are_merged_without_hiding_a_deletion_or_ending_a_quiet_watch() {
     let (mut store, mut disk) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), Disk::new());
     put(&mut store, "app/prod/eu/config/a");

@@ -145,6 +145,7 @@ fn many_or_large_other_replies_do_not_evict_an_idempotency_key() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn full_cache_evicts_the_oldest_replies_and_rejects_their_retries() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let action = Action::Configure(Settings { quota_bytes: 1, ..Settings::default() });

@@ -120,6 +120,7 @@ fn a_prefix_cannot_be_versioned_again_until_its_old_versions_are_removed() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn limits_reject_the_whole_command() {
     let limit_of = |result| match result {
         Err(Rejection::OutOfBounds { what, .. }) => what.into_string(),

@@ -50,6 +50,7 @@ fn readers() -> Driver {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn thousands_of_readers_are_granted_step_by_step() {
     let mut driver = readers();
     let before = driver.store.revision();
@@ -67,6 +68,7 @@ fn thousands_of_readers_are_granted_step_by_step() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn breaking_thousands_of_holds_takes_effect_immediately() {
     let mut driver = readers();
     driver.expire(&[1]);
@@ -185,6 +187,7 @@ fn keys(driver: &Driver) -> usize {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn thousands_of_parties_pass_a_barrier_together_and_can_reenter() {
     let mut driver = Driver::new();
     meeting(&mut driver, barrier::Kind::Cyclic, false);
@@ -260,6 +263,7 @@ fn thousands_of_parties_enter_and_leave_a_double_barrier_together() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     let mut driver = Driver::new();
     let run = |driver: &mut Driver, operation| driver.run(&Operation::Latch(operation)).unwrap();

@@ -120,7 +120,8 @@ fn message_has_one_receiver_or_is_settled_in_every_ordering() {
     use Event::{Acknowledged, AskedByAnother, GivenUp, Renewed, Repeated, SessionClosed, TimedOut};
     let events = [GivenUp, Repeated, Renewed, TimedOut, SessionClosed, Acknowledged, AskedByAnother];
     let pairs = events.into_iter().flat_map(|one| events.map(|two| (one, two)));
-    for order in pairs.flat_map(|(one, two)| events.map(|three| [one, two, three, AskedByAnother])) {
+    let orders = pairs.flat_map(|(one, two)| events.map(|three| [one, two, three, AskedByAnother]));
+    for order in orders.step_by(crate::runs::stride()) {
         for (name, fill) in [("queue", queues as fn(&mut Driver) -> Receive), ("subscription", subscriptions)]
         {
             let mut driver = Driver::new();

@@ -181,6 +181,7 @@ fn an_etcd_lock_key_is_removed_only_while_it_waits() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn a_revocation_costs_only_the_positions_that_it_removes() {
     let cost = |revoked: u64, others: u64| {
         let mut driver = waiting_at(FeatureLevel::NEWEST);

@@ -405,6 +405,7 @@ proptest! {
 
 /// A change at the head of a full wait queue touches only a few keys, regardless of the queue's length.
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn change_at_the_head_of_a_full_wait_queue_touches_few_keys() {
     let mut driver = Driver::new();
     let newest = |driver: &Driver| {

@@ -37,6 +37,7 @@ const COMMANDS: [&str; 25] = [
 ];
 
 #[test]
+#[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn each_command_of_level_8_is_recorded_with_an_effect() {
     let tape = read(RELEASED);
     let (mut counts, mut throttled) = (BTreeMap::from(COMMANDS.map(|name| (name, 0))), 0);

@@ -230,6 +230,7 @@ fn slot_assignment_is_stable_across_versions() {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn group_is_limited_in_size_and_its_members_can_expire_together() {
     let mut driver = Driver::new();
     let join = |driver: &mut Driver, id: u64| {

@@ -60,6 +60,7 @@ fn newest(store: &Store) -> &Change {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn full_wait_queue_advances_without_touching_later_waiters() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 1..=MAX_WAITERS + 1 {

@@ -54,6 +54,8 @@ fn index_keys(driver: &Driver) -> usize {
 type Block = (u64, Vec<(Box<str>, Mode)>);
 
 proptest! {
+    #![proptest_config(crate::runs::runs(256))]
+
     /// Each caller enters a block, or leaves its innermost one if a step has no locks.
     #[test]
     fn nested_sessions_deadlock_exactly_when_one_session_does(

@@ -158,6 +158,7 @@ fn take(driver: &mut Driver, session: u64, count: usize) {
 
 /// A deleted queue is empty for all readers at once, and none of its messages returns, whatever happens during cleanup.
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn a_large_queue_is_deleted_at_once() {
     let mut driver = Driver::new();
     let deleted = |driver: &mut Driver| run(driver, Operation::Delete(QUEUE.into()));
@@ -189,6 +190,7 @@ fn a_large_queue_is_deleted_at_once() {
 
 /// A worker crashes with many large messages on their last attempt. Several entries dead-letter them, and none is lost.
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn large_messages_are_dead_lettered_over_several_entries() {
     let mut driver = Driver::new();
     assert!(driver.open(1));

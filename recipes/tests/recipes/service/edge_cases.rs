@@ -54,6 +54,7 @@ fn newest(store: &Store) -> &Change {
 }
 
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn a_service_is_full_at_its_limit() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     for id in 0..MAX_INSTANCES {

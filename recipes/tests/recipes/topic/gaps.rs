@@ -64,6 +64,7 @@ fn quiet_pattern_gets_no_gap_for_unrelated_deleted_topics() {
 
 /// The lost keys of a deleted topic are remembered for a while, in bounded space.
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn filter_gets_a_gap_only_for_its_own_keys_of_deleted_topics() {
     let mut driver = Driver::new();
     let mine = subscribe(&mut driver, "orders.*", filtered("mine"));

@@ -108,6 +108,7 @@ fn refused_as(found: u32) {
 
 /// Flips one bit at many offsets of the database. It must load exactly what was written, or fail to load.
 #[test]
+#[ignore = "slow tier: repeats the recovery for many faults"]
 fn a_damaged_database_is_never_served() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();

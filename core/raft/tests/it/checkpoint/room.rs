@@ -16,6 +16,7 @@ fn large(count: u8) -> Vec<Row> {
 
 /// Regression test: 300 MB that were written and deleted stayed allocated until a clean shutdown.
 #[test]
+#[ignore = "slow tier: needs a large state"]
 fn a_file_that_is_mostly_empty_gets_smaller() {
     let dir = TempDir::new().unwrap();
     let (checkpoint, _) = open(dir.path()).unwrap();

@@ -210,6 +210,7 @@ fn log_recovers_from_power_loss_that_drops_all_unsynced_data() {
 }
 
 #[test]
+#[ignore = "slow tier: repeats the recovery for many faults"]
 fn log_recovers_from_power_loss_that_drops_random_sectors() {
     for seed in 3..6 {
         crash_everywhere(seed, DataLoss::Some, &options());

@@ -290,8 +290,9 @@ macro_rules! families {
 }
 
 families!(
-    fast: keys versions sessions fences;
-    slow: locks semaphores elections queues topics barriers latches counters groups services rates schedules
+    fast: keys sessions;
+    slow: versions fences locks semaphores elections queues topics barriers latches counters groups
+        services rates schedules
 );
 
 async fn fill(crowd: &Dataset, family: &str) {

@@ -143,6 +143,7 @@ async fn sessions_are_listed_by_id_prefix() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
     let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;

@@ -149,6 +149,7 @@ async fn every_list_shows_an_archived_revision_while_writes_continue() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn a_large_object_is_read_from_the_archive() {
     let running = start_with_tail("0").await;
     let session = running.session().await;

@@ -134,6 +134,7 @@ async fn assert_lag(running: &TestServer, name: &str, lag: u64, is_more: bool) {
 
 /// The larger size exceeds the limit for counting messages one by one.
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
     let running = start_in_real_time(|_| {}).await;
     let (path, message) = ("/v1/topics/t/subscriptions/all", json!({"value": "x", "key": "k"}));

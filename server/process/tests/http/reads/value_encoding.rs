@@ -122,6 +122,7 @@ async fn responses_after_a_wait_use_base64() {
 
 /// Large objects and transaction results are serialized on another thread.
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn large_responses_use_base64() {
     let running = start(|_| {}).await;
     let session = running.session().await;

@@ -9,6 +9,7 @@ fn batch(count: usize, value: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn limits_are_published_and_enforced() {
     let running = start(|config| {
         // An entry of a megabyte, and a machine that may have much else to do.
@@ -71,6 +72,7 @@ async fn limits_are_published_and_enforced() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn in_flight_messages_are_limited() {
     let running = start(|config| config.request_timeout = "15s".parse().unwrap()).await;
     let mut client = Client::connect(running.address).await;
@@ -123,6 +125,7 @@ async fn bad_input_changes_nothing() {
 
 /// A stalled reader is told which messages retention deleted, and no messages are retained for it.
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn a_slow_reader_is_notified_of_missed_messages() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;

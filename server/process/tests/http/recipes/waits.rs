@@ -66,6 +66,7 @@ async fn a_disconnected_caller_leaves_the_wait_queue() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn a_private_claim_is_renewed_while_it_waits() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;

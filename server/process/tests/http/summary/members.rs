@@ -37,6 +37,7 @@ fn member<'a>(summary: &'a Value, name: &str) -> &'a Value {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn the_fault_tolerance_follows_the_members() {
     crate::clock::start(1);
     let directory = tempfile::tempdir().unwrap();

@@ -42,6 +42,7 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn a_busy_cluster_that_makes_progress_has_no_problems() {
     // The rules use log time, which would outrun the stepped clock on a busy machine.
     let running = start_in_real_time(|config| config.attention_after = PATIENCE.into()).await;
@@ -100,6 +101,7 @@ async fn a_busy_cluster_that_makes_progress_has_no_problems() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
     let running = start_impatient().await;
     for queue in ["unread", "paused", "slow", "slow"] {
@@ -126,6 +128,7 @@ async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: waits for real deadlines"]
 async fn a_hung_delivery_is_reported_without_any_write_and_can_be_requeued() {
     let running = start_impatient().await;
     let configure = r#"PUT queues/q {"visibility":"1s"}"#;

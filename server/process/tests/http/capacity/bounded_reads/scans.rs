@@ -35,6 +35,7 @@ fn acquire(name: &str, session: usize) -> recipes::Operation {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn locks_are_filtered_and_counted_across_the_scan_limit() {
     let running = start_in_real_time(|_| {}).await;
     let dataset = Dataset { node: running.server.node().clone(), many: 0, backlog: 0 };

@@ -78,6 +78,7 @@ async fn messages_and_dead_letters_are_found_by_id_group_and_text() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: needs a large state"]
 async fn a_search_examines_a_bounded_number_of_messages() {
     let server = start(|_| {}).await;
     let batch = json!({ "items": vec![json!({ "value": "hay" }); 1_000] }).to_string();
