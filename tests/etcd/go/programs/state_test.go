@@ -32,7 +32,7 @@ func curl(t *testing.T, verb, url, body string) string {
 	return fmt.Sprint(response.StatusCode, " ", string(text))
 }
 
-func TestOneStateBehindBothDoors(t *testing.T) {
+func TestOneStateBehindBothAPIs(t *testing.T) {
 	if nodes.SubjectIsEtcd() {
 		t.Skip("etcd has no /v1")
 	}

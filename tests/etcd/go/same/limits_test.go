@@ -18,7 +18,7 @@ func puts(prefix string, count int) (requests []proto.Message) {
 }
 
 func TestANewStore(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		p.each("a new store", everything(), &pb.RangeRequest{Key: zero, Revision: 1}, &pb.RangeRequest{Key: zero, Revision: 2},
 			txn(), remove("a", ""), &pb.LeaseLeasesRequest{}, &pb.HashKVRequest{},
 			txn(&pb.RangeRequest{Key: zero, Revision: -1}))
@@ -31,7 +31,7 @@ func TestANewStore(t *testing.T) {
 }
 
 func TestSizes(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		for _, size := range []int{512, 513, 4096, 70_000} {
 			key := strings.Repeat("k", size)
 			p.each(fmt.Sprintf("a key of %d bytes", size), put(key, "v"), get(key), txn(get(key)), remove(key, key+"z"))
@@ -41,13 +41,13 @@ func TestSizes(t *testing.T) {
 		}
 		half := strings.Repeat("v", 700_000)
 		p.each("large values together", txn(put("a", half), put("b", half)), txn(put("c", half), put("d", half), put("e", half)))
-		p.each("an answer of 5 MB", put("a", half), put("b", half), put("c", half), put("d", half), put("e", half), put("f", half),
+		p.each("a reply of 5 MB", put("a", half), put("b", half), put("c", half), put("d", half), put("e", half), put("f", half),
 			put("g", half), everything(), txn(everything(), put("h", "")), remove("a", "z"))
 	})
 }
 
 func TestCounts(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		for _, count := range []int{128, 129} {
 			all := txn(puts("k", count)...)
 			compares := &pb.TxnRequest{}
@@ -65,9 +65,9 @@ func TestCounts(t *testing.T) {
 			}
 			p.each(fmt.Sprint("transactions ", depth, " deep"), nested)
 		}
-		p.tell("12 000 keys", func() {
+		p.runCase("12 000 keys", func() {
 			for i := range 100 {
-				p.ask(txn(puts(fmt.Sprintf("k%03d/", i), 120)...))
+				p.callBoth(txn(puts(fmt.Sprintf("k%03d/", i), 120)...))
 			}
 			all := everything()
 			all.KeysOnly = true
@@ -78,7 +78,7 @@ func TestCounts(t *testing.T) {
 			p.same(&pb.DeleteRangeRequest{Key: zero, RangeEnd: zero})
 			p.same(&pb.RangeRequest{Key: zero, RangeEnd: zero, CountOnly: true, Revision: p.revision - 1})
 		})
-		p.tell("2 400 keys on a lease", func() {
+		p.runCase("2 400 keys on a lease", func() {
 			p.same(grant(1, 600))
 			for i := range 20 {
 				all := txn(puts(fmt.Sprintf("k%03d/", i), 120)...)
@@ -95,7 +95,7 @@ func TestCounts(t *testing.T) {
 }
 
 func TestBadRequests(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		a := []byte("a")
 		p.each("no key", get(""), put("", "v"), remove("", "z"), txn(get("")), &pb.TxnRequest{Compare: []*pb.Compare{{}}})
 		p.each("unknown ways to sort", &pb.RangeRequest{Key: a, SortOrder: 3}, &pb.RangeRequest{Key: a, SortTarget: 5},
@@ -113,11 +113,11 @@ func TestBadRequests(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		for i, ttl := range []int64{math.MinInt64, -1, 0, 1, 2, 86_401, 365 * 86_400, 9_000_000_000, 9_000_000_001, math.MaxInt64} {
-			p.tell(fmt.Sprint("a lease of ", ttl, " s"), func() {
+			p.runCase(fmt.Sprint("a lease of ", ttl, " s"), func() {
 				p.same(grant(int64(i+1), ttl))
-				p.ask(revoke(int64(i + 1)))
+				p.callBoth(revoke(int64(i + 1)))
 			})
 		}
 		for _, id := range []int64{-5, math.MinInt64} {
@@ -126,7 +126,7 @@ func TestLeases(t *testing.T) {
 		}
 		p.each("lease 0", revoke(0), &pb.LeaseTimeToLiveRequest{})
 		p.each("an id twice, and again after its end", grant(20, 600), grant(20, 700), revoke(20), revoke(20), grant(20, 800), revoke(20))
-		p.tell("keep-alives on one stream", func() {
+		p.runCase("keep-alives on one stream", func() {
 			p.same(grant(21, 600))
 			s := p.open(&pb.LeaseKeepAliveRequest{ID: 21}, &pb.LeaseKeepAliveRequest{ID: 22}, &pb.LeaseKeepAliveRequest{},
 				&pb.LeaseKeepAliveRequest{ID: 21})
@@ -142,7 +142,7 @@ func TestLeases(t *testing.T) {
 			s.same()
 			p.same(revoke(21))
 		})
-		p.tell("a lease runs out", func() {
+		p.runCase("a lease runs out", func() {
 			p.same(grant(23, 8))
 			p.same(txn(leased("c", 23), leased("a", 23), leased("b", 23)))
 			s := p.open(create(&pb.WatchCreateRequest{Key: zero, RangeEnd: zero, PrevKv: true}))

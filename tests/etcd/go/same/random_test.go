@@ -10,28 +10,28 @@ import (
 )
 
 func TestRandomRequestsOnFewKeys(t *testing.T) {
-	byBothDoors(t, func(p *pair) { randomRequests(newDice(p, fewKeys), 4000) })
+	overBothTransports(t, func(p *pair) { randomRequests(newGenerator(p, fewKeys), 4000) })
 }
 
 func TestRandomRequestsOnManyKeys(t *testing.T) {
-	byBothDoors(t, func(p *pair) { randomRequests(newDice(p, manyKeys()), 1500) })
+	overBothTransports(t, func(p *pair) { randomRequests(newGenerator(p, manyKeys()), 1500) })
 }
 
-func randomRequests(d *dice, steps int) {
-	p := d.p
+func randomRequests(g *generator, steps int) {
+	p := g.p
 	steps *= setting(p.t, "LONG", 1)
 	for range steps {
-		switch n := d.IntN(100); {
+		switch n := g.IntN(100); {
 		case n < 1:
-			p.same(d.compaction())
+			p.same(g.compaction())
 		case n < 2:
-			s := p.open(&pb.LeaseKeepAliveRequest{ID: pick(d, leases...)})
+			s := p.open(&pb.LeaseKeepAliveRequest{ID: pick(g, leases...)})
 			s.same()
 			s.close()
 		case n < 5:
 			p.same(everything())
 		default:
-			p.same(d.request())
+			p.same(g.request())
 		}
 	}
 	if p.revision < int64(steps/5) || p.compacted == 0 {
@@ -40,17 +40,17 @@ func randomRequests(d *dice, steps int) {
 }
 
 func TestRandomWatches(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
-		d, w := newDice(p, fewKeys), &watches{p: p}
+	overBothTransports(t, func(p *pair) {
+		g, w := newGenerator(p, fewKeys), &watches{p: p}
 		for range 25 * setting(p.t, "LONG", 1) {
 			for range 40 {
-				switch n := d.IntN(100); {
+				switch n := g.IntN(100); {
 				case n < 14:
-					w.create(d.watch())
+					w.create(g.watch())
 				case n < 18:
-					w.askProgress()
+					w.requestProgress()
 				default:
-					if request := d.request(); !mayChangeAKeyTwice(request) {
+					if request := g.request(); !mayChangeAKeyTwice(request) {
 						p.same(request)
 					}
 				}
@@ -58,10 +58,10 @@ func TestRandomWatches(t *testing.T) {
 			// Let the watches catch up, because what a lagging watch sees of a compaction or a cancel depends on timing.
 			w.settle()
 			for len(w.live) > 3 {
-				w.cancel(pick(d, w.live...))
+				w.cancel(pick(g, w.live...))
 			}
-			if d.oneIn(2) {
-				p.same(d.compaction())
+			if g.oneIn(2) {
+				p.same(g.compaction())
 			}
 		}
 		if w.events < 300 {
@@ -78,7 +78,7 @@ func mayChangeAKeyTwice(request proto.Message) bool {
 	look = func(r *pb.TxnRequest, nested bool) {
 		for _, one := range slices.Concat(r.GetSuccess(), r.GetFailure()) {
 			puts = puts || one.GetRequestPut() != nil
-			if d := one.GetRequestDeleteRange(); d != nil && (nested || bytes.Equal(d.RangeEnd, zero)) {
+			if g := one.GetRequestDeleteRange(); g != nil && (nested || bytes.Equal(g.RangeEnd, zero)) {
 				missed = true
 			}
 			look(one.GetRequestTxn(), true)

@@ -11,8 +11,8 @@ import (
 )
 
 // watching is a directed case with a watch that has been created.
-func (p *pair) watching(story string, request *pb.WatchCreateRequest, run func(*streams)) {
-	p.tell(story, func() {
+func (p *pair) watching(caseName string, request *pb.WatchCreateRequest, run func(*streams)) {
+	p.runCase(caseName, func() {
 		s := p.open(create(request))
 		defer s.close()
 		s.same()
@@ -20,10 +20,10 @@ func (p *pair) watching(story string, request *pb.WatchCreateRequest, run func(*
 	})
 }
 
-func TestWatchAnswers(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+func TestWatchResponses(t *testing.T) {
+	overBothTransports(t, func(p *pair) {
 		a := []byte("a")
-		p.watching("whole answers", &pb.WatchCreateRequest{Key: a, RangeEnd: zero, PrevKv: true}, func(s *streams) {
+		p.watching("whole replies", &pb.WatchCreateRequest{Key: a, RangeEnd: zero, PrevKv: true}, func(s *streams) {
 			p.same(grant(1, 600))
 			for _, change := range []proto.Message{
 				put("a", "1"), put("a", ""), txn(put("c", "1"), remove("a", ""), put("b", "1")), remove("a", "z"),
@@ -47,7 +47,7 @@ func TestWatchAnswers(t *testing.T) {
 			p.same(put("a", "1"))
 			s.same()
 		})
-		p.tell("several requests at once", func() {
+		p.runCase("several requests at once", func() {
 			both := []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT, pb.WatchCreateRequest_NODELETE}
 			s := p.open(create(&pb.WatchCreateRequest{Key: a, WatchId: 1, Filters: both}), &pb.WatchRequest{},
 				create(&pb.WatchCreateRequest{Key: zero}), create(&pb.WatchCreateRequest{Key: a}), cancel(77),
@@ -71,7 +71,7 @@ func TestWatchAnswers(t *testing.T) {
 		})
 		// Kubernetes relies on the event at the compacted revision having no prev_kv.
 		for _, last := range []proto.Message{put("a", "2"), remove("a", "")} {
-			p.tell("from the compacted revision, "+string(methodOf(last, false).Name()), func() {
+			p.runCase("from the compacted revision, "+string(methodOf(last, false).Name()), func() {
 				p.same(put("a", "1"))
 				p.same(last)
 				p.same(&pb.CompactionRequest{Revision: p.revision, Physical: true})
@@ -84,7 +84,7 @@ func TestWatchAnswers(t *testing.T) {
 			})
 		}
 		for _, fragment := range []bool{false, true} {
-			p.tell(fmt.Sprint("a revision of 5 MB, fragment ", fragment), func() {
+			p.runCase(fmt.Sprint("a revision of 5 MB, fragment ", fragment), func() {
 				for i := range 10 {
 					p.same(put(fmt.Sprint("a", i), strings.Repeat("v", 500_000)))
 				}
@@ -92,7 +92,7 @@ func TestWatchAnswers(t *testing.T) {
 				defer s.close()
 				s.same()
 				p.same(&pb.DeleteRangeRequest{Key: a, RangeEnd: zero})
-				var whole [2]answer
+				var whole [2]reply
 				for side := range whole {
 					var events []any
 					parts := 0
@@ -104,7 +104,7 @@ func TestWatchAnswers(t *testing.T) {
 							p.t.Errorf("a fragment of %s has %d events, more than 2 MiB", names[side], len(told))
 						}
 					}
-					whole[side] = answer{"events": events, "in parts": parts > 1}
+					whole[side] = reply{"events": events, "in parts": parts > 1}
 				}
 				p.compare("Watch", s.first, whole)
 			})
@@ -114,17 +114,17 @@ func TestWatchAnswers(t *testing.T) {
 
 func TestRangeStream(t *testing.T) {
 	p := newPair(t, byGRPC)
-	p.tell("a range as a stream", func() {
+	p.runCase("a range as a stream", func() {
 		p.same(txn(puts("k", 100)...))
 		for _, request := range []*pb.RangeRequest{
 			everything(), get("none"), get(""), {Key: zero, RangeEnd: zero, Limit: 30}, {Key: zero, RangeEnd: zero, CountOnly: true},
 			{Key: zero, RangeEnd: zero, Revision: 1}, {Key: zero, RangeEnd: zero, Revision: 99},
 		} {
 			s := p.open(request)
-			var whole [2]answer
+			var whole [2]reply
 			for side := range whole {
 				// Clients merge the chunks, however they are cut.
-				whole[side] = answer{}
+				whole[side] = reply{}
 				var kvs []any
 				for !whole[side].is("end") {
 					chunk := s.next(side)

@@ -12,23 +12,23 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// tokenDoor is a door that sends an auth token.
-type tokenDoor struct {
-	door
+// tokenTransport is a transport that sends an auth token.
+type tokenTransport struct {
+	transport
 	token string
 }
 
-func (d tokenDoor) call(ctx context.Context, request proto.Message) answer {
-	return d.door.call(metadata.AppendToOutgoingContext(ctx, "token", d.token), request)
+func (d tokenTransport) call(ctx context.Context, request proto.Message) reply {
+	return d.transport.call(metadata.AppendToOutgoingContext(ctx, "token", d.token), request)
 }
 
-func (d tokenDoor) open(ctx context.Context, requests ...proto.Message) *stream {
-	return d.door.open(metadata.AppendToOutgoingContext(ctx, "token", d.token), requests...)
+func (d tokenTransport) open(ctx context.Context, requests ...proto.Message) *stream {
+	return d.transport.open(metadata.AppendToOutgoingContext(ctx, "token", d.token), requests...)
 }
 
 func (p *pair) with(etcd, ours string) *pair {
 	other := *p
-	other.doors = [2]door{tokenDoor{p.doors[0], etcd}, tokenDoor{p.doors[1], ours}}
+	other.transports = [2]transport{tokenTransport{p.transports[0], etcd}, tokenTransport{p.transports[1], ours}}
 	return &other
 }
 
@@ -36,15 +36,15 @@ func (p *pair) with(etcd, ours string) *pair {
 func (p *pair) as(user string) *pair {
 	p.t.Helper()
 	request := &pb.AuthenticateRequest{Name: user, Password: user}
-	answers := p.ask(request)
-	p.compare("Authenticate", request, answers)
-	return p.with(fmt.Sprint(answers[0]["token"]), fmt.Sprint(answers[1]["token"]))
+	replies := p.callBoth(request)
+	p.compare("Authenticate", request, replies)
+	return p.with(fmt.Sprint(replies[0]["token"]), fmt.Sprint(replies[1]["token"]))
 }
 
-// says is like each, but leaves keys and revisions as they are.
-func (p *pair) says(story string, requests ...proto.Message) {
+// eachKeepingState is like each, but leaves keys and revisions as they are.
+func (p *pair) eachKeepingState(caseName string, requests ...proto.Message) {
 	p.t.Helper()
-	p.story = "users: " + story
+	p.caseName = "users: " + caseName
 	for _, request := range requests {
 		p.same(request)
 	}
@@ -71,19 +71,19 @@ func between(key, end string) *pb.RangeRequest {
 }
 
 func TestUsersAndRoles(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		enable, role := &pb.AuthEnableRequest{}, &pb.AuthRoleGetRequest{Role: "r"}
-		p.says("adding", addUser(""), addRole(""), addUser("root"), addUser("root"), enable, addRole("root"), grantRole("root", "root"),
+		p.eachKeepingState("adding", addUser(""), addRole(""), addUser("root"), addUser("root"), enable, addRole("root"), grantRole("root", "root"),
 			addUser("ann"), addRole("r"), addRole("r"), grantRole("ann", "none"), grantRole("ann", "r"), grantRole("ann", "r"),
 			&pb.AuthUserAddRequest{Name: "cert", Options: &authpb.UserAddOptions{NoPassword: true}},
 			&pb.AuthUserListRequest{}, &pb.AuthRoleListRequest{}, &pb.AuthUserGetRequest{Name: "ann"}, &pb.AuthRoleGetRequest{Role: "root"})
-		p.says("permissions", &pb.AuthRoleGrantPermissionRequest{Name: "r"}, permit("r", authpb.Permission_READ, "", ""),
+		p.eachKeepingState("permissions", &pb.AuthRoleGrantPermissionRequest{Name: "r"}, permit("r", authpb.Permission_READ, "", ""),
 			permit("r", authpb.Permission_READ, "b", "a"), permit("r", authpb.Permission_READ, "b", "b"),
 			permit("r", authpb.Permission_READ, "x", "\x00"), permit("r", authpb.Permission_WRITE, "w/", "w0"),
 			permit("r", authpb.Permission_READ, "a/", "a0"), permit("r", authpb.Permission_READWRITE, "a/", "a0"),
 			permit("r", authpb.Permission_READ, "k", ""), permit("r", authpb.Permission_READ, "\x00", "\x00"), role,
 			forbid("r", "\x00", "\x00"), forbid("r", "\x00", "\x00"), forbid("r", "a/", ""), role)
-		p.says("closing", &pb.AuthenticateRequest{Name: "ann", Password: "ann"}, enable, &pb.AuthStatusRequest{})
+		p.eachKeepingState("closing", &pb.AuthenticateRequest{Name: "ann", Password: "ann"}, enable, &pb.AuthStatusRequest{})
 
 		everything := []proto.Message{
 			between("a/1", ""), between("a/", "a0"), between("a/", "a1"), between("y", "\x00"), put("a/1", "1"), put("k", "1"), put("w/1", "1"),
@@ -97,68 +97,68 @@ func TestUsersAndRoles(t *testing.T) {
 			role, &pb.AuthRoleGetRequest{Role: "root"}, &pb.AuthRoleGetRequest{Role: "none"},
 		}
 		root, ann, stale := p.as("root"), p.as("ann"), p.with("none.1", "cor_none")
-		for story, who := range map[string]*pair{"nobody": p, "an unknown token": stale, "ann": ann} {
-			who.says(story, everything...)
+		for caseName, who := range map[string]*pair{"nobody": p, "an unknown token": stale, "ann": ann} {
+			who.eachKeepingState(caseName, everything...)
 			watch := who.open(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w/1")}}})
 			if !watch.same().is("canceled") {
-				t.Errorf("%s may watch", story)
+				t.Errorf("%s may watch", caseName)
 			}
 			watch.close()
 		}
-		p.says("wrong passwords", &pb.AuthenticateRequest{Name: "ann", Password: "x"}, &pb.AuthenticateRequest{Name: "none", Password: "x"},
+		p.eachKeepingState("wrong passwords", &pb.AuthenticateRequest{Name: "ann", Password: "x"}, &pb.AuthenticateRequest{Name: "none", Password: "x"},
 			&pb.StatusRequest{})
-		p.says("no password", &pb.AuthenticateRequest{Name: "cert", Password: "x"})
-		p.says("members for strangers", &pb.MemberListRequest{})
-		ann.says("a blind range delete", &pb.DeleteRangeRequest{Key: []byte("w/"), RangeEnd: []byte("w0")})
-		ann.says("an own lease", &pb.MemberListRequest{}, &pb.LeaseGrantRequest{ID: 5, TTL: 600}, &pb.PutRequest{Key: []byte("a/2"), Lease: 5},
+		p.eachKeepingState("no password", &pb.AuthenticateRequest{Name: "cert", Password: "x"})
+		p.eachKeepingState("members for strangers", &pb.MemberListRequest{})
+		ann.eachKeepingState("a blind range delete", &pb.DeleteRangeRequest{Key: []byte("w/"), RangeEnd: []byte("w0")})
+		ann.eachKeepingState("an own lease", &pb.MemberListRequest{}, &pb.LeaseGrantRequest{ID: 5, TTL: 600}, &pb.PutRequest{Key: []byte("a/2"), Lease: 5},
 			&pb.LeaseTimeToLiveRequest{ID: 5, Keys: true}, &pb.LeaseLeasesRequest{}, &pb.LeaseRevokeRequest{ID: 5})
 
-		root.says("root stays", enable, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthRoleDeleteRequest{Role: "root"},
+		root.eachKeepingState("root stays", enable, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthRoleDeleteRequest{Role: "root"},
 			&pb.AuthUserRevokeRoleRequest{Name: "root", Role: "root"}, &pb.AuthUserRevokeRoleRequest{Name: "ann", Role: "root"})
-		root.says("a role goes", &pb.AuthRoleDeleteRequest{Role: "r"}, &pb.AuthUserGetRequest{Name: "ann"})
-		ann.says("without a role", between("a/1", ""))
-		root.says("a password goes", &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "other"})
-		ann.says("with an old password", between("a/1", ""))
-		root.says("opening", &pb.AuthUserDeleteRequest{Name: "ann"}, &pb.AuthDisableRequest{})
-		ann.says("open again", between("a/1", ""), &pb.AuthStatusRequest{}, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthUserListRequest{})
+		root.eachKeepingState("a role goes", &pb.AuthRoleDeleteRequest{Role: "r"}, &pb.AuthUserGetRequest{Name: "ann"})
+		ann.eachKeepingState("without a role", between("a/1", ""))
+		root.eachKeepingState("a password goes", &pb.AuthUserChangePasswordRequest{Name: "ann", Password: "other"})
+		ann.eachKeepingState("with an old password", between("a/1", ""))
+		root.eachKeepingState("opening", &pb.AuthUserDeleteRequest{Name: "ann"}, &pb.AuthDisableRequest{})
+		ann.eachKeepingState("open again", between("a/1", ""), &pb.AuthStatusRequest{}, &pb.AuthUserDeleteRequest{Name: "root"}, &pb.AuthUserListRequest{})
 	})
 }
 
 // Adds and removes rules while two users access keys inside, outside and across the permitted ranges.
 func TestRandomRules(t *testing.T) {
 	p := newPair(t, byGRPC)
-	p.says("at random", addUser("root"), addUser("u0"), addUser("u1"), addRole("root"), grantRole("root", "root"), &pb.AuthEnableRequest{})
+	p.eachKeepingState("at random", addUser("root"), addUser("u0"), addUser("u1"), addRole("root"), grantRole("root", "root"), &pb.AuthEnableRequest{})
 	root, users := p.as("root"), []*pair{p.as("u0"), p.as("u1")}
-	dice := rand.New(rand.NewPCG(uint64(setting(t, "SEED", 1)), 0))
+	random := rand.New(rand.NewPCG(uint64(setting(t, "SEED", 1)), 0))
 	// No two ranges start with the same key, because etcd lists those in arbitrary order.
 	spans := [][2]string{{"a", ""}, {"a/", "a0"}, {"a/1", "b"}, {"b", "c"}, {"c", "\x00"}, {"c/1", ""}, {"\x00", "\x00"}}
 	keys := []string{"a", "a/", "a/1", "a0", "b", "c", "c/1", "d"}
-	key := func() []byte { return []byte(keys[dice.IntN(len(keys))]) }
+	key := func() []byte { return []byte(keys[random.IntN(len(keys))]) }
 	look := func() *pb.RangeRequest {
-		first := dice.IntN(len(keys))
+		first := random.IntN(len(keys))
 		ends := append([]string{"", "", "\x00"}, keys[first+1:]...)
-		return between(keys[first], ends[dice.IntN(len(ends))])
+		return between(keys[first], ends[random.IntN(len(ends))])
 	}
 	refused := 0
 	const rounds = 400
 	for range rounds {
-		user, role, span := fmt.Sprint("u", dice.IntN(2)), fmt.Sprint("r", dice.IntN(3)), spans[dice.IntN(len(spans))]
-		permission := permit(role, authpb.Permission_Type(dice.IntN(3)), span[0], span[1])
+		user, role, span := fmt.Sprint("u", random.IntN(2)), fmt.Sprint("r", random.IntN(3)), spans[random.IntN(len(spans))]
+		permission := permit(role, authpb.Permission_Type(random.IntN(3)), span[0], span[1])
 		changes := []proto.Message{
 			addRole(role), addRole(role), permission, permission, permission, permission, forbid(role, span[0], span[1]), grantRole(user, role), grantRole(user, role),
 			&pb.AuthUserRevokeRoleRequest{Name: user, Role: role}, &pb.AuthRoleGetRequest{Role: role}, &pb.AuthUserGetRequest{Name: user},
 		}
-		if dice.IntN(20) == 0 {
+		if random.IntN(20) == 0 {
 			changes = []proto.Message{&pb.AuthRoleDeleteRequest{Role: role}}
 		}
-		root.says("at random", changes[dice.IntN(len(changes))])
-		write := &pb.PutRequest{Key: key(), PrevKv: dice.IntN(2) == 0}
+		root.eachKeepingState("at random", changes[random.IntN(len(changes))])
+		write := &pb.PutRequest{Key: key(), PrevKv: random.IntN(2) == 0}
 		inner := &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: look()}}}}
 		tries := []proto.Message{
-			look(), write, &pb.DeleteRangeRequest{Key: key(), PrevKv: dice.IntN(2) == 0}, &pb.AuthRoleGetRequest{Role: role},
+			look(), write, &pb.DeleteRangeRequest{Key: key(), PrevKv: random.IntN(2) == 0}, &pb.AuthRoleGetRequest{Role: role},
 			&pb.TxnRequest{Compare: []*pb.Compare{{Key: key()}}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}},
 		}
-		if users[dice.IntN(2)].same(tries[dice.IntN(len(tries))]).failed() {
+		if users[random.IntN(2)].same(tries[random.IntN(len(tries))]).failed() {
 			refused++
 		}
 	}

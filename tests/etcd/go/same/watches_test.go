@@ -29,9 +29,9 @@ type watch struct {
 }
 
 // until reads one server's stream until a response is neither an event nor progress, or until enough returns true.
-func (w *watches) until(s *streams, side int, enough func() bool) answer {
+func (w *watches) until(s *streams, side int, enough func() bool) reply {
 	for enough == nil || !enough() {
-		if a := s.next(side); !w.hear(s, side, a) {
+		if a := s.next(side); !w.record(s, side, a) {
 			if enough != nil {
 				w.p.t.Fatalf("%s says without being asked: %s", names[side], a)
 			}
@@ -41,7 +41,7 @@ func (w *watches) until(s *streams, side int, enough func() bool) answer {
 	return nil
 }
 
-func (w *watches) hear(s *streams, side int, a answer) bool {
+func (w *watches) record(s *streams, side int, a reply) bool {
 	if a.is("created") || a.is("canceled") || a["header"] == nil {
 		return false
 	}
@@ -72,12 +72,12 @@ func (w *watches) hear(s *streams, side int, a answer) bool {
 	return true
 }
 
-func (w *watches) control(s *streams, request *pb.WatchRequest) answer {
-	answers := [2]answer{w.until(s, 0, nil), w.until(s, 1, nil)}
-	if !w.p.compare("Watch", request, answers) && answers[0]["watch_id"] != answers[1]["watch_id"] {
+func (w *watches) control(s *streams, request *pb.WatchRequest) reply {
+	replies := [2]reply{w.until(s, 0, nil), w.until(s, 1, nil)}
+	if !w.p.compare("Watch", request, replies) && replies[0]["watch_id"] != replies[1]["watch_id"] {
 		w.p.t.FailNow()
 	}
-	return answers[0]
+	return replies[0]
 }
 
 func (w *watches) create(request *pb.WatchCreateRequest) {
@@ -116,7 +116,7 @@ func (w *watches) cancel(one *watch) {
 	w.live = slices.DeleteFunc(w.live, func(other *watch) bool { return other == one })
 }
 
-func (w *watches) askProgress() {
+func (w *watches) requestProgress() {
 	if w.shared != nil {
 		w.shared.send(progress())
 	}
@@ -145,13 +145,13 @@ func (w *watches) settle() {
 	}
 	for _, one := range w.live {
 		// Events after the marker are kept for the next comparison.
-		var told [2]answer
+		var told [2]reply
 		for side, events := range one.events {
 			count := len(events)
-			for count > 0 && answer(events[count-1].(map[string]any)).number("kv.mod_revision") > marks[one] {
+			for count > 0 && reply(events[count-1].(map[string]any)).number("kv.mod_revision") > marks[one] {
 				count--
 			}
-			told[side], one.events[side] = answer{"events": events[:count]}, events[count:]
+			told[side], one.events[side] = reply{"events": events[:count]}, events[count:]
 			w.events += count * side
 		}
 		w.p.compare("Watch", create(one.request), told)
@@ -163,7 +163,7 @@ func (w *watches) progressReachesNow() {
 	if w.shared == nil || len(w.live) == 0 {
 		return
 	}
-	w.askProgress()
+	w.requestProgress()
 	for side := range 2 {
 		w.until(w.shared, side, func() bool {
 			return !slices.ContainsFunc(w.live, func(one *watch) bool { return one.through[side] < w.p.revision })

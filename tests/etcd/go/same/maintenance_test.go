@@ -9,9 +9,9 @@ import (
 )
 
 func TestMaintenance(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		p.each("a look", put("a", "1"), &pb.StatusRequest{}, &pb.AlarmRequest{}, &pb.HashRequest{}, &pb.DefragmentRequest{})
-		p.tell("hashes of revisions", func() {
+		p.runCase("hashes of revisions", func() {
 			for _, request := range puts("k", 5) {
 				p.same(request)
 			}
@@ -25,9 +25,9 @@ func TestMaintenance(t *testing.T) {
 			}
 		})
 		p.each("an alarm that is not there ends", &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
-		p.tell("an alarm is raised by hand", func() {
+		p.runCase("an alarm is raised by hand", func() {
 			p.same(&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
-			p.ask(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
+			p.callBoth(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
 		})
 		p.each("the lead goes to nobody", &pb.MoveLeaderRequest{TargetID: 77})
 		p.each("a downgrade", &pb.DowngradeRequest{Action: pb.DowngradeRequest_CANCEL})
@@ -35,7 +35,7 @@ func TestMaintenance(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		p.each("the members", &pb.MemberListRequest{}, &pb.MemberListRequest{Linearizable: true})
 		p.each("an unknown member", &pb.MemberRemoveRequest{ID: 77}, &pb.MemberPromoteRequest{ID: 77},
 			&pb.MemberUpdateRequest{ID: 77, PeerURLs: []string{"http://127.0.0.1:1"}})
@@ -44,7 +44,7 @@ func TestCluster(t *testing.T) {
 }
 
 func TestAuthWithoutUsers(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		p.each("nobody is there", &pb.AuthStatusRequest{}, &pb.AuthenticateRequest{Name: "u", Password: "p"},
 			&pb.AuthUserListRequest{}, &pb.AuthRoleListRequest{}, &pb.AuthEnableRequest{}, &pb.AuthDisableRequest{})
 		for _, request := range []proto.Message{

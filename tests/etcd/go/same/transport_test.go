@@ -22,23 +22,23 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// door is a connection to one server over one protocol. A request's type selects the method.
-type door interface {
-	call(ctx context.Context, request proto.Message) answer
+// transport is a connection to one server over one protocol. A request's type selects the method.
+type transport interface {
+	call(ctx context.Context, request proto.Message) reply
 	// open begins a stream with these requests.
 	open(ctx context.Context, requests ...proto.Message) *stream
 }
 
 // stream is a response stream. It ends with a response that has "end", or with its context.
 type stream struct {
-	answers chan answer
+	replies chan reply
 	// more is nil if all requests must be sent before the first response.
 	more grpc.ClientStream
 }
 
-func (s *stream) tell(ctx context.Context, a answer) {
+func (s *stream) deliver(ctx context.Context, a reply) {
 	select {
-	case s.answers <- a:
+	case s.replies <- a:
 	case <-ctx.Done():
 	}
 }
@@ -56,31 +56,31 @@ func methodOf(request proto.Message, streams bool) protoreflect.MethodDescriptor
 	panic("no method takes " + message.FullName())
 }
 
-type grpcDoor struct{ connection *grpc.ClientConn }
+type grpcTransport struct{ connection *grpc.ClientConn }
 
-func byGRPC(t *testing.T, node *nodes.Node) door {
+func byGRPC(t *testing.T, node *nodes.Node) transport {
 	connection, err := grpc.NewClient(node.Address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	nodes.Must(t, err)
 	t.Cleanup(func() { _ = connection.Close() })
-	return grpcDoor{connection}
+	return grpcTransport{connection}
 }
 
 func grpcPath(method protoreflect.MethodDescriptor) string {
 	return fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name())
 }
 
-func (d grpcDoor) call(ctx context.Context, request proto.Message) answer {
+func (d grpcTransport) call(ctx context.Context, request proto.Message) reply {
 	method := methodOf(request, false)
 	response := dynamicpb.NewMessage(method.Output())
-	return answerOf(response, d.connection.Invoke(ctx, grpcPath(method), request, response))
+	return replyOf(response, d.connection.Invoke(ctx, grpcPath(method), request, response))
 }
 
-func (d grpcDoor) open(ctx context.Context, requests ...proto.Message) *stream {
+func (d grpcTransport) open(ctx context.Context, requests ...proto.Message) *stream {
 	method := methodOf(requests[0], true)
 	kind := &grpc.StreamDesc{ServerStreams: true, ClientStreams: method.IsStreamingClient()}
 	more, err := d.connection.NewStream(ctx, kind, grpcPath(method))
-	s := &stream{answers: make(chan answer, 4096), more: more}
+	s := &stream{replies: make(chan reply, 4096), more: more}
 	for _, request := range requests {
 		if err == nil {
 			// If this fails, the next receive returns the error.
@@ -91,35 +91,35 @@ func (d grpcDoor) open(ctx context.Context, requests ...proto.Message) *stream {
 		for err == nil {
 			response := dynamicpb.NewMessage(method.Output())
 			if err = more.RecvMsg(response); err == nil {
-				s.tell(ctx, answerOf(response, nil))
+				s.deliver(ctx, replyOf(response, nil))
 			}
 		}
-		last := answer{}
+		last := reply{}
 		if !errors.Is(err, io.EOF) {
-			last = answerOf(nil, err)
+			last = replyOf(nil, err)
 		}
 		last["end"] = true
-		s.tell(ctx, last)
+		s.deliver(ctx, last)
 	}()
 	return s
 }
 
-type jsonDoor struct {
+type jsonTransport struct {
 	url    string
 	client *http.Client
 }
 
-func byJSON(t *testing.T, node *nodes.Node) door {
+func byJSON(t *testing.T, node *nodes.Node) transport {
 	client := &http.Client{Transport: &http.Transport{}}
 	t.Cleanup(client.CloseIdleConnections)
-	return jsonDoor{node.URL(), client}
+	return jsonTransport{node.URL(), client}
 }
 
 func jsonPath(method protoreflect.MethodDescriptor) string {
 	return proto.GetExtension(method.Options(), annotations.E_Http).(*annotations.HttpRule).GetPost()
 }
 
-func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*http.Response, error) {
+func (d jsonTransport) send(ctx context.Context, verb, path string, body []byte) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, verb, d.url+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -132,39 +132,39 @@ func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*ht
 	return d.client.Do(request)
 }
 
-func withHead(a answer, response *http.Response) answer {
+func withHead(a reply, response *http.Response) reply {
 	a["http"] = map[string]any{"status": response.StatusCode, "type": response.Header.Get("Content-Type")}
 	return a
 }
 
-func (d jsonDoor) raw(ctx context.Context, verb, path string, body []byte) answer {
+func (d jsonTransport) raw(ctx context.Context, verb, path string, body []byte) reply {
 	response, err := d.send(ctx, verb, path, body)
 	if err != nil {
-		return answerOf(nil, err)
+		return replyOf(nil, err)
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
-		return answerOf(nil, err)
+		return replyOf(nil, err)
 	}
 	return withHead(parse(text), response)
 }
 
-func (d jsonDoor) call(ctx context.Context, request proto.Message) answer {
-	return d.raw(ctx, http.MethodPost, jsonPath(methodOf(request, false)), spell(request))
+func (d jsonTransport) call(ctx context.Context, request proto.Message) reply {
+	return d.raw(ctx, http.MethodPost, jsonPath(methodOf(request, false)), marshal(request))
 }
 
-func (d jsonDoor) open(ctx context.Context, requests ...proto.Message) *stream {
+func (d jsonTransport) open(ctx context.Context, requests ...proto.Message) *stream {
 	var body []byte
 	for _, request := range requests {
-		body = append(body, spell(request)...)
+		body = append(body, marshal(request)...)
 	}
-	s := &stream{answers: make(chan answer, 4096)}
+	s := &stream{replies: make(chan reply, 4096)}
 	go func() {
-		defer s.tell(ctx, answer{"end": true})
+		defer s.deliver(ctx, reply{"end": true})
 		response, err := d.send(ctx, http.MethodPost, jsonPath(methodOf(requests[0], true)), body)
 		if err != nil {
-			s.tell(ctx, answerOf(nil, err))
+			s.deliver(ctx, replyOf(nil, err))
 			return
 		}
 		defer response.Body.Close()
@@ -174,9 +174,9 @@ func (d jsonDoor) open(ctx context.Context, requests ...proto.Message) *stream {
 			line := parse(lines.Bytes())
 			result, isResult := line["result"].(map[string]any)
 			if !isResult || len(line) > 1 {
-				result = answer{"not a result": line}
+				result = reply{"not a result": line}
 			}
-			s.tell(ctx, withHead(result, response))
+			s.deliver(ctx, withHead(result, response))
 		}
 	}()
 	return s

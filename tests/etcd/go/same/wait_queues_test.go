@@ -21,7 +21,7 @@ type waiter struct {
 	key      string
 	lease    int64
 	revision int64
-	answers  [2]chan answer
+	replies  [2]chan reply
 	leave    context.CancelFunc
 	answered bool
 }
@@ -30,8 +30,8 @@ type waiter struct {
 func (p *pair) await(key string, count int64) {
 	p.t.Helper()
 	nodes.Until(p.t, fmt.Sprintf("%s is there %d times", key, count), func(context.Context) error {
-		if answers := p.ask(get(key)); answers[0].number("count") != count || answers[1].number("count") != count {
-			return errors.New(fmt.Sprint(answers))
+		if replies := p.callBoth(get(key)); replies[0].number("count") != count || replies[1].number("count") != count {
+			return errors.New(fmt.Sprint(replies))
 		}
 		return nil
 	})
@@ -40,9 +40,9 @@ func (p *pair) await(key string, count int64) {
 func (p *pair) queue(request proto.Message, name string, lease int64) *waiter {
 	ctx, leave := context.WithCancel(p.t.Context())
 	w := &waiter{request: request, key: fmt.Sprintf("%s/%x", name, lease), lease: lease, leave: leave}
-	for side, door := range p.doors {
-		w.answers[side] = make(chan answer, 1)
-		go func() { w.answers[side] <- door.call(ctx, request) }()
+	for side, transport := range p.transports {
+		w.replies[side] = make(chan reply, 1)
+		go func() { w.replies[side] <- transport.call(ctx, request) }()
 	}
 	p.await(w.key, 1)
 	w.revision = p.revision
@@ -51,29 +51,29 @@ func (p *pair) queue(request proto.Message, name string, lease int64) *waiter {
 
 func (p *pair) served(w *waiter) {
 	p.t.Helper()
-	var answers [2]answer
-	for side := range answers {
-		answers[side] = nodes.Next(p.t, "the turn of "+w.key+" at "+names[side], w.answers[side])
+	var replies [2]reply
+	for side := range replies {
+		replies[side] = nodes.Next(p.t, "the turn of "+w.key+" at "+names[side], w.replies[side])
 	}
-	p.compare(string(methodOf(w.request, false).Name()), w.request, answers)
+	p.compare(string(methodOf(w.request, false).Name()), w.request, replies)
 	w.answered = true
 }
 
 // Mixes locks, campaigns and directly written keys in one wait queue.
-func TestRandomLines(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
-		d, name := newDice(p, fewKeys), []byte("line")
+func TestRandomWaitQueues(t *testing.T) {
+	overBothTransports(t, func(p *pair) {
+		g, name := newGenerator(p, fewKeys), []byte("line")
 		for _, id := range leases {
 			p.same(grant(id, 3600))
 		}
 		var line []*waiter
 		turns := 0
 		for range 300 * setting(p.t, "LONG", 1) {
-			lease := pick(d, leases...)
+			lease := pick(g, leases...)
 			place := slices.IndexFunc(line, func(w *waiter) bool { return w.lease == lease })
 			if place < 0 {
-				line = append(line, joinLine(d, lease))
-			} else if actInLine(d, line[place]) {
+				line = append(line, joinWaitQueue(g, lease))
+			} else if actAsWaiter(g, line[place]) {
 				line = slices.Delete(line, place, place+1)
 			}
 			if len(line) > 0 && !line[0].answered {
@@ -81,11 +81,11 @@ func TestRandomLines(t *testing.T) {
 				turns++
 			}
 			for _, w := range line {
-				if len(w.answers[1]) > 0 {
-					p.t.Fatalf("%s is answered before its turn: %s", w.key, <-w.answers[1])
+				if len(w.replies[1]) > 0 {
+					p.t.Fatalf("%s is answered before its turn: %s", w.key, <-w.replies[1])
 				}
 			}
-			p.same(pick[proto.Message](d, everything(), &election.LeaderRequest{Name: name}, put("other", "")))
+			p.same(pick[proto.Message](g, everything(), &election.LeaderRequest{Name: name}, put("other", "")))
 		}
 		if turns < 15 {
 			p.t.Errorf("only %d had their turn", turns)
@@ -93,27 +93,27 @@ func TestRandomLines(t *testing.T) {
 	})
 }
 
-func joinLine(d *dice, lease int64) *waiter {
-	switch name := []byte("line"); d.IntN(5) {
+func joinWaitQueue(g *generator, lease int64) *waiter {
+	switch name := []byte("line"); g.IntN(5) {
 	case 0:
 		key := fmt.Sprintf("line/%x", lease)
-		d.p.same(leased(key, lease))
-		return &waiter{key: key, lease: lease, revision: d.p.revision, answered: true}
+		g.p.same(leased(key, lease))
+		return &waiter{key: key, lease: lease, revision: g.p.revision, answered: true}
 	case 1, 2:
-		return d.p.queue(&lock.LockRequest{Name: name, Lease: lease}, "line", lease)
+		return g.p.queue(&lock.LockRequest{Name: name, Lease: lease}, "line", lease)
 	default:
-		return d.p.queue(&election.CampaignRequest{Name: name, Lease: lease, Value: d.value()}, "line", lease)
+		return g.p.queue(&election.CampaignRequest{Name: name, Lease: lease, Value: g.value()}, "line", lease)
 	}
 }
 
-// actInLine performs a random action for a waiter, and reports whether it has left the wait queue.
-func actInLine(d *dice, w *waiter) bool {
-	p := d.p
+// actAsWaiter performs a random action for a waiter, and reports whether it has left the wait queue.
+func actAsWaiter(g *generator, w *waiter) bool {
+	p := g.p
 	leader := &election.LeaderKey{Name: []byte("line"), Key: []byte(w.key), Lease: w.lease, Rev: w.revision}
-	switch n := d.IntN(6); {
+	switch n := g.IntN(6); {
 	case n == 0:
-		leader.Rev += seldom[int64](d, 3, 1)
-		p.same(&election.ProclaimRequest{Leader: leader, Value: d.value()})
+		leader.Rev += seldom[int64](g, 3, 1)
+		p.same(&election.ProclaimRequest{Leader: leader, Value: g.value()})
 		return false
 	case n == 1:
 		leader.Rev--
@@ -128,13 +128,13 @@ func actInLine(d *dice, w *waiter) bool {
 		p.same(revoke(w.lease))
 		p.same(grant(w.lease, 3600))
 	default:
-		p.same(pick[proto.Message](d, &lock.UnlockRequest{Key: leader.Key}, &election.ResignRequest{Leader: leader}, remove(w.key, "")))
+		p.same(pick[proto.Message](g, &lock.UnlockRequest{Key: leader.Key}, &election.ResignRequest{Leader: leader}, remove(w.key, "")))
 	}
 	return true
 }
 
 func TestLocksAndElections(t *testing.T) {
-	byBothDoors(t, func(p *pair) {
+	overBothTransports(t, func(p *pair) {
 		name := []byte("n")
 		locking := func(lease int64) proto.Message { return &lock.LockRequest{Name: name, Lease: lease} }
 		campaign := func(lease int64, value string) proto.Message {
@@ -144,11 +144,11 @@ func TestLocksAndElections(t *testing.T) {
 		p.each("an unknown lease", locking(99), campaign(99, "v"), everything())
 		p.each("the holder asks again", locking(1), put("other", ""), locking(1), everything())
 		p.each("the leader campaigns again", campaign(1, "a"), campaign(1, "a"), everything())
-		p.tell("the leader campaigns again", func() {
+		p.runCase("the leader campaigns again", func() {
 			p.same(campaign(1, "a"))
-			p.story = "the leader campaigns with another value"
+			p.caseName = "the leader campaigns with another value"
 			p.same(campaign(1, "b"))
-			p.story = "the other value"
+			p.caseName = "the other value"
 			p.same(everything())
 		})
 		p.each("no name", &lock.LockRequest{Lease: 1}, &election.LeaderRequest{}, everything())
@@ -156,27 +156,27 @@ func TestLocksAndElections(t *testing.T) {
 			&election.ProclaimRequest{}, &election.ResignRequest{},
 			&election.ProclaimRequest{Leader: &election.LeaderKey{Name: name, Key: []byte("n/1"), Rev: 5, Lease: 1}},
 			&election.ResignRequest{Leader: &election.LeaderKey{Name: name, Lease: 1}})
-		p.tell("a name below a name", func() {
+		p.runCase("a name below a name", func() {
 			p.same(&lock.LockRequest{Name: []byte("n/inner"), Lease: 1})
 			w := p.queue(locking(2), "n", 2)
 			p.same(&lock.UnlockRequest{Key: []byte("n/inner/1")})
 			p.served(w)
 		})
-		p.tell("the lease of a waiter ends", func() {
+		p.runCase("the lease of a waiter ends", func() {
 			p.same(locking(1))
 			w := p.queue(locking(3), "n", 3)
 			p.same(revoke(3))
 			p.same(&lock.UnlockRequest{Key: []byte("n/1")})
 			p.served(w)
 		})
-		p.tell("the lease of a candidate ends", func() {
+		p.runCase("the lease of a candidate ends", func() {
 			p.same(campaign(1, "a"))
 			w := p.queue(campaign(4, "b"), "n", 4)
 			p.same(revoke(4))
 			p.same(remove("n/1", ""))
 			p.served(w)
 		})
-		p.tell("an observer", func() {
+		p.runCase("an observer", func() {
 			first := p.same(campaign(1, "a")).number("leader.rev")
 			s := p.open(&election.LeaderRequest{Name: name})
 			defer s.close()

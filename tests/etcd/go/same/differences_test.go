@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// wanted lists all intended differences. `where` matches the name of the method or of the directed case.
-var wanted = []struct {
+// intendedDifferences lists all intended differences. `where` matches the name of the method or of the directed case.
+var intendedDifferences = []struct {
 	where, field string
 	when         func(difference) bool
 	why          string
@@ -31,7 +31,7 @@ var wanted = []struct {
 	{".*", "error", repeatsMessage, "clients of etcd up to 3.5 read `error`"},
 	{"GET /version ", "version|api", onlyOurs, "Coracle's own fields"},
 	{"Range|Txn", `.*kvs\.\d+\.lease`, leaseOfKeysOnly, "keys_only keeps the lease, as etcd did up to 3.6"},
-	{"HashKV", "compact_revision", atTheCompactedRevision, "etcd answers with what it noted before the compaction"},
+	{"HashKV", "compact_revision", atTheCompactedRevision, "etcd replies with what it noted before the compaction"},
 	{"GET /health.*", "http.type", ours(`"application/json"`), "it is JSON"},
 	{"no such call", "http.status", ours("405"), "the status for a wrong method"},
 
@@ -59,7 +59,7 @@ var wanted = []struct {
 	// Users.
 	{"users: .*", `.*[rR]evision`, always, "a login or a change of access takes a revision, and strangers are told none"},
 	{"Authenticate", "token", inBoth, "each server has its own"},
-	{"users: .*", "header", onlyOurs, "every answer has one"},
+	{"users: .*", "header", onlyOurs, "every reply has one"},
 	{"users: no password", `code|message|http\.status`, refused(3), "etcd tells anybody that this user is there"},
 	{"users: members for strangers", ".*", refused(0), "older clients ask before they log in"},
 	{"users: a blind range delete", ".*", refused(7), "it tells how many keys there were"},
@@ -67,9 +67,9 @@ var wanted = []struct {
 
 // difference is one field that differs between the two responses.
 type difference struct {
-	story, method string
-	request       proto.Message
-	answers       [2]answer
+	caseName, method string
+	request          proto.Message
+	replies          [2]reply
 	// field is a path such as kvs.0.key; etcd and ours are the values there as JSON, or empty.
 	field, etcd, ours string
 	compacted         int64
@@ -86,9 +86,9 @@ func matches(pattern, text string) bool {
 	return compiled.(*regexp.Regexp).MatchString(text)
 }
 
-func isWanted(d difference) bool {
-	for _, w := range wanted {
-		if (matches(w.where, d.method) || matches(w.where, d.story)) && matches(w.field, d.field) && w.when(d) {
+func isIntended(d difference) bool {
+	for _, w := range intendedDifferences {
+		if (matches(w.where, d.method) || matches(w.where, d.caseName)) && matches(w.field, d.field) && w.when(d) {
 			return true
 		}
 	}
@@ -106,24 +106,24 @@ func ours(value string) func(difference) bool {
 }
 
 func refused(codes ...int64) func(difference) bool {
-	return func(d difference) bool { return slices.Contains(codes, d.answers[1].number("code")) }
+	return func(d difference) bool { return slices.Contains(codes, d.replies[1].number("code")) }
 }
 
 func repeatsMessage(d difference) bool {
-	return onlyOurs(d) && d.answers[1]["error"] == d.answers[1]["message"]
+	return onlyOurs(d) && d.replies[1]["error"] == d.replies[1]["message"]
 }
 
 func tooLargeByJSON(d difference) bool {
-	return d.answers[0].number("http.status") == 429 && d.answers[1]["message"] == "etcdserver: request is too large"
+	return d.replies[0].number("http.status") == 429 && d.replies[1]["message"] == "etcdserver: request is too large"
 }
 
 func near(d difference) bool {
-	etcd, ours := d.answers[0].number(d.field), d.answers[1].number(d.field)
+	etcd, ours := d.replies[0].number(d.field), d.replies[1].number(d.field)
 	return etcd > 0 && ours > 0 && max(etcd-ours, ours-etcd) < 30
 }
 
 func atTheCompactedRevision(d difference) bool {
-	return d.request.(*pb.HashKVRequest).Revision == d.compacted && d.answers[1].number(d.field) == d.compacted
+	return d.request.(*pb.HashKVRequest).Revision == d.compacted && d.replies[1].number(d.field) == d.compacted
 }
 
 func leaseOfKeysOnly(d difference) bool { return onlyOurs(d) && d.rangeRequest().GetKeysOnly() }
@@ -137,7 +137,7 @@ func sortedWithoutOrder(d difference) bool {
 func (d difference) rangeRequest() *pb.RangeRequest {
 	found, _ := d.request.(*pb.RangeRequest)
 	request, _ := d.request.(*pb.TxnRequest)
-	a := d.answers[0]
+	a := d.replies[0]
 	for path := strings.Split(d.field, "."); request != nil && len(path) > 3; path = path[3:] {
 		branch := request.Failure
 		if a.is("succeeded") {

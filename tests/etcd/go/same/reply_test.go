@@ -1,5 +1,5 @@
 // Package same sends the same raw requests to a new etcd and a new Coracle, over gRPC and JSON, and compares all
-// responses. wanted_test.go lists the allowed differences.
+// responses. differences_test.go lists the allowed differences.
 package same
 
 import (
@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// answer is a response or an error in JSON form, so that both protocols are compared in the same way.
-type answer map[string]any
+// reply is a response or an error in JSON form, so that both protocols are compared in the same way.
+type reply map[string]any
 
-func spell(message proto.Message) []byte {
+func marshal(message proto.Message) []byte {
 	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
 	if err != nil {
 		panic(err)
@@ -27,25 +27,25 @@ func spell(message proto.Message) []byte {
 	return text
 }
 
-func parse(text []byte) answer {
+func parse(text []byte) reply {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
-	var a answer
+	var a reply
 	if err := decoder.Decode(&a); err != nil || a == nil {
-		return answer{"text": string(text)}
+		return reply{"text": string(text)}
 	}
 	return a
 }
 
-func answerOf(message proto.Message, err error) answer {
+func replyOf(message proto.Message, err error) reply {
 	if err != nil {
-		return answer{"code": json.Number(fmt.Sprint(int(status.Code(err)))), "message": status.Convert(err).Message()}
+		return reply{"code": json.Number(fmt.Sprint(int(status.Code(err)))), "message": status.Convert(err).Message()}
 	}
-	return parse(spell(message))
+	return parse(marshal(message))
 }
 
 // at returns the value at a path such as header.revision, or nil.
-func (a answer) at(path string) any {
+func (a reply) at(path string) any {
 	var here any = map[string]any(a)
 	for name := range strings.SplitSeq(path, ".") {
 		object, _ := here.(map[string]any)
@@ -54,16 +54,16 @@ func (a answer) at(path string) any {
 	return here
 }
 
-func (a answer) number(path string) int64 {
+func (a reply) number(path string) int64 {
 	number, _ := strconv.ParseInt(fmt.Sprint(a.at(path)), 10, 64)
 	return number
 }
 
-func (a answer) is(path string) bool { return a.at(path) == true }
+func (a reply) is(path string) bool { return a.at(path) == true }
 
-func (a answer) failed() bool { return a["code"] != nil }
+func (a reply) failed() bool { return a["code"] != nil }
 
-func (a answer) list(path string) (items []answer) {
+func (a reply) list(path string) (items []reply) {
 	list, _ := a.at(path).([]any)
 	for _, item := range list {
 		items = append(items, item.(map[string]any))
@@ -71,7 +71,7 @@ func (a answer) list(path string) (items []answer) {
 	return items
 }
 
-func (a answer) String() string {
+func (a reply) String() string {
 	text, _ := json.Marshal(a)
 	return short(string(text))
 }
@@ -84,7 +84,7 @@ func short(text string) string {
 }
 
 // fields returns all leaf values as JSON, by paths such as kvs.0.key.
-func (a answer) fields() map[string]string {
+func (a reply) fields() map[string]string {
 	fields := map[string]string{}
 	flatten(fields, "", "", map[string]any(a))
 	return fields
@@ -93,7 +93,7 @@ func (a answer) fields() map[string]string {
 func flatten(fields map[string]string, path, name string, value any) {
 	below := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
 	switch value := value.(type) {
-	case answer:
+	case reply:
 		flatten(fields, path, name, map[string]any(value))
 	case map[string]any:
 		fields[path] = "{}"

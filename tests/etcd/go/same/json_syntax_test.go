@@ -8,21 +8,21 @@ import (
 )
 
 // written is a directed case of lines such as `POST /v3/kv/range {}`, as people and small clients write them.
-func (p *pair) written(story string, lines ...string) {
-	p.tell(story, func() {
+func (p *pair) written(caseName string, lines ...string) {
+	p.runCase(caseName, func() {
 		for _, line := range lines {
 			verb, rest, _ := strings.Cut(line, " ")
 			path, body, _ := strings.Cut(rest, " ")
-			var answers [2]answer
-			for side, door := range p.doors {
-				answers[side] = door.(jsonDoor).raw(p.t.Context(), verb, path, []byte(body))
+			var replies [2]reply
+			for side, transport := range p.transports {
+				replies[side] = transport.(jsonTransport).raw(p.t.Context(), verb, path, []byte(body))
 			}
-			p.compare(line, wrapperspb.String(line), answers)
+			p.compare(line, wrapperspb.String(line), replies)
 		}
 	})
 }
 
-func TestSpellingsOfJSON(t *testing.T) {
+func TestJSONSyntax(t *testing.T) {
 	p := newPair(t, byJSON)
 	const write, read, txn = "POST /v3/kv/put ", "POST /v3/kv/range ", "POST /v3/kv/txn "
 	two := txn + `{"success":[{"requestPut":{"key":"YQ==","value":"MQ=="}},{"request_put":{"key":"Yg==","value":"Mg=="}}]}`
