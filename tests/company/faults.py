@@ -5,9 +5,10 @@ import contextlib
 import functools
 import signal
 from random import Random
+from subprocess import Popen
 
-from runner.cluster import Node
 from runner.matching import Failure
+from runner.nodes import Node
 
 from .programs import Programs
 from .servers import PATIENCE, Servers
@@ -55,7 +56,7 @@ class Faults:
                 assert node.process
                 node.is_up = False
                 node.process.terminate()
-                await asyncio.wait_for(node.process.wait(), PATIENCE)
+                await asyncio.wait_for(asyncio.to_thread(node.process.wait), PATIENCE)
                 await self._servers.resume(node)
 
     async def replace(self, random: Random) -> None:
@@ -121,7 +122,9 @@ def _some(nodes: list[Node], random: Random) -> list[Node]:
     return chosen
 
 
-async def _pause(processes: list[asyncio.subprocess.Process | None], seconds: float) -> None:
+async def _pause(
+    processes: list[asyncio.subprocess.Process | Popen[bytes] | None], seconds: float
+) -> None:
     print(f"  for {seconds:.0f} s")
     for number, duration in (signal.SIGSTOP, seconds), (signal.SIGCONT, 0):
         for process in processes:

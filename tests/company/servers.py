@@ -7,9 +7,10 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from runner import processes, wire
-from runner.cluster import Cluster, ClusterError, Node
+from runner import wire
+from runner.cluster import Cluster, ClusterError
 from runner.matching import Failure
+from runner.nodes import Node
 
 # The most seconds that a recovery may take. It allows for a call timeout, a TTL and a redelivery.
 PATIENCE = 150
@@ -45,18 +46,17 @@ class Servers(Cluster):
         draft.write_text(f"{offset:+}\n")
         draft.replace(self._directory / f"{node.name}.clock")
 
-    async def _launch(self, node: Node, data: str) -> None:
-        await super()._launch(node, f"{data}/data")
+    def _launch(self, node: Node, data: str) -> None:
+        super()._launch(node, f"{data}/data")
 
     async def kill(self, node: Node) -> None:
-        assert node.process
         self.check_running()
         node.is_up = False
-        await processes.kill(node.process)
+        await asyncio.to_thread(node.kill)
 
     async def resume(self, node: Node) -> None:
         """Starts a stopped node, and waits until it is ready."""
-        await self._launch(node, node.name)
+        self._launch(node, node.name)
         node.is_up = True
         await self.request("GET", "/readyz", node=node)
 
@@ -67,14 +67,14 @@ class Servers(Cluster):
         (member,) = (each["id"] for each in members if each["name"] == node.name)
         await self.request("DELETE", f"/v1/members/{member}", also=404)
         shutil.rmtree(self.disk(node) / "data")
-        node.peer_port = self.reserve_port()
+        node.peer_port = self.ports.reserve()
         # The members that have data ignore this.
         self._flags = ["--join", self.urls]
         await self.resume(node)
 
     def check_running(self) -> None:
         for node in self.nodes:
-            if node.is_up and node.process and node.process.returncode is not None:
+            if node.is_up and node.process and not node.is_running():
                 raise Failure(f"{node.name} has exited with code {node.process.returncode}")
 
     async def request(

@@ -2,13 +2,12 @@
 
 import asyncio
 import secrets
-import socket
 import ssl
-from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 
 from . import processes, wire
+from .nodes import SMALL, Node, Ports, initial_cluster, new_nodes
 from .timeline import DEADLINE
 from .wire import Message
 
@@ -17,40 +16,16 @@ class ClusterError(Exception):
     """The nodes could not be set up. This is never the client's fault."""
 
 
-@dataclass
-class Node:
-    name: str
-    port: int
-    peer_port: int
-    process: asyncio.subprocess.Process | None = None
-    is_up: bool = True
-    environment: dict[str, str] = field(default_factory=dict)
-
-
 class Cluster:
     def __init__(self, binary: str, kind: str, directory: Path) -> None:
         self.token = f"cor_{secrets.token_hex(32)}"
         self.is_tls = kind.startswith("tls")
         self._binary, self._kind, self._directory = binary, kind, directory
-        self._reserved: list[socket.socket] = []
-        self._flags = ["--threads", "1", "--segment-bytes", "4MiB", "--log-level", "warn"]
+        self.ports = Ports()
+        self._flags = [*SMALL, "--log-level", "warn"]
         self._tls: ssl.SSLContext | None = None
         count = {"three": 3, "separate": 2}.get(kind, 1)
-        self.nodes = [
-            Node(f"n{number + 1}", self.reserve_port(), self.reserve_port())
-            for number in range(count)
-        ]
-
-    def reserve_port(self) -> int:
-        """Returns a port that refuses connections unless one of these nodes listens on it.
-
-        While this socket is open, Linux lets a node bind the port but assigns it to no one else.
-        """
-        holder = socket.socket()
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        self._reserved.append(holder)
-        return int(holder.getsockname()[1])
+        self.nodes = new_nodes(count, directory, self.ports)
 
     def url(self) -> str:
         return f"{'https' if self.is_tls else 'http'}://127.0.0.1:{self.nodes[0].port}"
@@ -58,8 +33,7 @@ class Cluster:
     async def start(self) -> None:
         """Starts the nodes and waits until they are ready. The leader is then first in `nodes`."""
         if self._kind == "three":
-            members = ",".join(f"{node.name}=127.0.0.1:{node.peer_port}" for node in self.nodes)
-            self._flags += ["--initial-cluster", members]
+            self._flags += initial_cluster(self.nodes)
         elif self._kind == "auth":
             (self._directory / "admin.token").touch(0o600)
             (self._directory / "admin.token").write_text(self.token)
@@ -67,7 +41,7 @@ class Cluster:
         elif self.is_tls:
             await self._set_up_tls("127.0.0.1" if self._kind == "tls" else "other.invalid")
         for node in self.nodes:
-            await self._launch(node, node.name)
+            self._launch(node, node.name)
         for node in self.nodes:
             await self._wait_until_ready(node)
         leader = await self.leader()
@@ -75,10 +49,8 @@ class Cluster:
 
     async def close(self) -> None:
         for node in self.nodes:
-            if node.process:
-                await processes.kill(node.process)
-        for holder in self._reserved:
-            holder.close()
+            node.kill()
+        self.ports.close()
 
     async def leader(self) -> Node:
         for _ in range(int(DEADLINE * 10)):
@@ -99,12 +71,11 @@ class Cluster:
     async def restore(self) -> None:
         """Replaces the single node with one that is restored from the backup, on the same port."""
         (node,) = self.nodes
-        assert node.process
-        await processes.kill(node.process)
+        node.kill()
         await self._run(
             "snapshot", "restore", "backup.snap", "--data", "restored", "--name", node.name
         )
-        await self._launch(node, "restored")
+        self._launch(node, "restored")
         await self._wait_until_ready(node)
 
     async def call(
@@ -144,39 +115,19 @@ class Cluster:
         self._tls.load_verify_locations(self._directory / "nodes-ca.pem")
         self._tls.load_cert_chain(self._directory / "ann.pem", self._directory / "ann.key")
 
-    async def _launch(self, node: Node, data: str) -> None:
-        command = [self._binary, "serve", "--name", node.name, "--data", data, *self._flags]
-        command += [
-            "--listen",
-            f"127.0.0.1:{node.port}",
-            "--peer-listen",
-            f"127.0.0.1:{node.peer_port}",
-        ]
-        with (self._directory / f"{node.name}.log").open("ab") as log:
-            node.process = await processes.spawn(
-                command,
-                node.environment,
-                cwd=self._directory,
-                stdin=DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+    def _launch(self, node: Node, data: str) -> None:
+        node.serve(self._binary, *self._flags, data=data)
 
     async def _wait_until_ready(self, node: Node) -> None:
         end = asyncio.get_running_loop().time() + DEADLINE
-        while (
-            node.process
-            and node.process.returncode is None
-            and asyncio.get_running_loop().time() < end
-        ):
+        while node.is_running() and asyncio.get_running_loop().time() < end:
             await asyncio.sleep(0.05)
             try:
                 if (await self.call("GET", "/readyz", node=node)).status == 200:
                     return
             except wire.CONNECTION_ERRORS:
                 continue
-        log = (self._directory / f"{node.name}.log").read_text()
-        raise ClusterError(f"node {node.name} did not become ready:\n{log}")
+        raise ClusterError(f"node {node.name} did not become ready:\n{node.log.read_text()}")
 
     async def _run(self, *arguments: str) -> None:
         command = [self._binary, *arguments]

@@ -8,18 +8,20 @@ import signal
 from typing import Any
 
 # With setpriv, the kernel kills the children if the runner itself is killed.
-_DIE_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
+DIE_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
+
+
+def environment(settings: dict[str, str]) -> dict[str, str]:
+    """Returns this process's environment, with `settings` as its only `CORACLE_*` variables."""
+    return {k: v for k, v in os.environ.items() if not k.startswith("CORACLE_")} | settings
 
 
 async def spawn(
     command: list[str], settings: dict[str, str], **streams: Any
 ) -> asyncio.subprocess.Process:
     """Starts a command in a new process group. `settings` are its only `CORACLE_*` variables."""
-    inherited = {
-        name: value for name, value in os.environ.items() if not name.startswith("CORACLE_")
-    }
     return await asyncio.create_subprocess_exec(
-        *_DIE_WITH_PARENT, *command, env=inherited | settings, start_new_session=True, **streams
+        *DIE_WITH_PARENT, *command, env=environment(settings), start_new_session=True, **streams
     )
 
 

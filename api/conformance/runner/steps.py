@@ -41,7 +41,7 @@ class Steps:
             "url": {
                 **proxy.urls,
                 "node": cluster.url(),
-                "refused": f"http://127.0.0.1:{cluster.reserve_port()}",
+                "refused": f"http://127.0.0.1:{cluster.ports.reserve()}",
             },
         }
 

@@ -1,11 +1,14 @@
 """Starts real nodes on loopback, for the tests that need three of them, TLS or tokens."""
 
 import json
-import os
-import socket
 import subprocess
+import sys
 import time
+from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
+
+from runner.nodes import SMALL, Ports, initial_cluster, new_nodes
+from runner.processes import environment
 
 from coracle_client.testing.server import find_binary
 
@@ -23,33 +26,22 @@ def wait_for(condition):
 
 class Cluster:
     def __init__(self, directory):
-        self.directory, self.nodes, self._reserved = directory, {}, []
-        self._environment = {k: v for k, v in os.environ.items() if not k.startswith("CORACLE_")}
+        self.directory, self.nodes, self._ports = Path(directory), {}, Ports()
 
     def start(self, count, *flags):
-        """Starts the nodes without waiting for them. `nodes` has their processes by address."""
-        peers = {f"n{number + 1}": self.reserve_address() for number in range(count)}
-        members = ",".join(f"{name}={peer}" for name, peer in peers.items())
-        for name, peer in peers.items():
-            address = self.reserve_address()
-            command = [find_binary(), "serve", "--name", name, "--data", name, *flags]
-            command += ["--listen", address, "--peer-listen", peer, "--initial-cluster", members]
-            command += ["--threads", "1", "--segment-bytes", "4MiB", "--log-level", "error"]
-            self.nodes[address] = subprocess.Popen(
-                command, cwd=self.directory, env=self._environment
-            )
+        """Starts the nodes without waiting for them. `nodes` has them by address."""
+        nodes = new_nodes(count, self.directory, self._ports)
+        flags = [*flags, *initial_cluster(nodes), *SMALL, "--log-level", "error"]
+        for node in nodes:
+            node.serve(find_binary(), *flags)
+            self.nodes[node.address] = node
 
     def reserve_address(self):
-        """While its socket is open, Linux lets a node bind the port but gives it to no one else."""
-        holder = socket.socket()
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        self._reserved.append(holder)
-        return f"127.0.0.1:{holder.getsockname()[1]}"
+        return f"127.0.0.1:{self._ports.reserve()}"
 
     def command(self, *arguments):
         command = [find_binary(), *arguments]
-        subprocess.run(command, cwd=self.directory, env=self._environment, check=True)
+        subprocess.run(command, cwd=self.directory, env=environment({}), check=True)
 
     def leader(self):
         """Returns the leader's address, or `None` if there is no leader yet."""
@@ -65,8 +57,7 @@ class Cluster:
         return None
 
     def close(self):
-        for process in self.nodes.values():
-            process.kill()
-            process.wait()
-        for holder in self._reserved:
-            holder.close()
+        for node in self.nodes.values():
+            node.kill()
+            sys.stderr.write(node.log.read_text())
+        self._ports.close()

@@ -125,7 +125,6 @@ def test_one_deadline_covers_sending(
     task = deployment.app.tasks["workload.echo"].si(1)
     task.delay()
     cluster.nodes[node].kill()
-    cluster.nodes[node].wait()
     unconnected = task.clone().set(connection=deployment.app.connection_for_write())
     chords = [chord([task], task)] if backend == "coracle://" else []
     for canvas in (task, unconnected, group(task, task), *chords):

@@ -7,7 +7,6 @@ import fcntl
 import os
 import random
 import socket
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import requests
+from runner.nodes import Node, initial_cluster
 
 T = TypeVar("T")
 
@@ -54,55 +54,35 @@ def reserve_port() -> int:
     raise AssertionError("no free port")
 
 
-class Node:
-    def __init__(self, name: str, folder: Path) -> None:
-        self.name = name
-        self.folder = folder
-        self.port = reserve_port()
-        self.address = f"127.0.0.1:{self.port}"
-        self.url = f"http://{self.address}"
-        self.peer = f"127.0.0.1:{reserve_port()}"
-        self.process: subprocess.Popen[bytes] | None = None
+def start_node(node: Node, members: list[Node]) -> None:
+    if os.environ.get("SUBJECT") == "etcd":
+        peer = f"http://{node.peer}"
+        line = [f"{os.environ['ETCD_BIN']}/etcd", "--name", node.name, "--data-dir", node.name]
+        line += ["--listen-client-urls", node.url, "--advertise-client-urls", node.url]
+        line += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        node.spawn(line + initial_cluster(members, "http://"))
+    else:
+        node.serve(os.environ["CORACLE_BIN"], *initial_cluster(members))
 
-    def start(self, founders: list["Node"]) -> None:
-        data = str(self.folder / self.name)
-        if os.environ.get("SUBJECT") == "etcd":
-            etcd = f"{os.environ['ETCD_BIN']}/etcd"
-            scheme = "http://"
-            line = [etcd, "--data-dir", data, "--listen-client-urls", self.url, "--advertise-client-urls", self.url]
-            line += ["--listen-peer-urls", scheme + self.peer, "--initial-advertise-peer-urls", scheme + self.peer]
-        else:
-            scheme = ""
-            line = [os.environ["CORACLE_BIN"], "serve", "--data", data]
-            line += ["--listen", self.address, "--peer-listen", self.peer]
-        line += ["--name", self.name, "--initial-cluster", ",".join(f"{n.name}={scheme}{n.peer}" for n in founders)]
-        with (self.folder / f"{self.name}.log").open("ab") as log:
-            self.process = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-            self.process = None
-
-    def ids(self) -> tuple[str, str | None]:
-        """Returns the node's ID and its leader's ID, once it serves a linearizable read."""
-        assert self.process and self.process.poll() is None, f"{self.name} has ended"
-        requests.post(f"{self.url}/v3/kv/range", json={"key": "AA=="}, timeout=5).raise_for_status()
-        answer = requests.post(f"{self.url}/v3/maintenance/status", json={}, timeout=5)
-        answer.raise_for_status()
-        return answer.json()["header"]["member_id"], answer.json().get("leader")
+def member_ids(node: Node) -> tuple[str, str | None]:
+    """Returns the node's ID and its leader's ID, once it serves a linearizable read."""
+    assert node.is_running(), f"{node.name} has ended"
+    requests.post(f"{node.url}/v3/kv/range", json={"key": "AA=="}, timeout=5).raise_for_status()
+    response = requests.post(f"{node.url}/v3/maintenance/status", json={}, timeout=5)
+    response.raise_for_status()
+    return response.json()["header"]["member_id"], response.json().get("leader")
 
 
 class Cluster:
     def __init__(self, folder: Path) -> None:
-        self.nodes = [Node(f"n{number}", folder) for number in (1, 2, 3)]
+        self.nodes = [Node(f"n{number}", folder, reserve_port(), reserve_port()) for number in (1, 2, 3)]
 
     def start(self) -> None:
         """Starts the stopped nodes, and puts the leader first in `nodes`, where most clients connect."""
         for node in self.nodes:
             if not node.process:
-                node.start(self.nodes)
+                start_node(node, self.nodes)
         leader = self.leader()
         self.nodes.sort(key=lambda node: node is not leader)
 
@@ -110,7 +90,7 @@ class Cluster:
         """Returns the leader that all running nodes agree on."""
 
         def agreed() -> Node | None:
-            told = {node: node.ids() for node in self.nodes if node.process}
+            told = {node: member_ids(node) for node in self.nodes if node.process}
             leaders = {leader for _, leader in told.values()}
             return next((node for node, (own, _) in told.items() if leaders == {own}), None)
 
