@@ -1,5 +1,6 @@
 package coracle.benchmark;
 
+import coracle.client.testing.TestServer;
 import java.io.File;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -15,7 +16,8 @@ import java.util.concurrent.CopyOnWriteArrayList;
 
 /** One Coracle node and one etcd node on loopback. Both sync each write to a temporary directory. */
 final class Servers implements AutoCloseable {
-    final String coracleUrl = freeUrl();
+    private final TestServer node = TestServer.start();
+    final String coracleUrl = node.url();
     final String etcdUrl = freeUrl();
     private final Path data = Files.createTempDirectory("coracle-bench");
     private final List<Process> processes = new CopyOnWriteArrayList<>();
@@ -23,15 +25,6 @@ final class Servers implements AutoCloseable {
     Servers() throws IOException, InterruptedException {
         Runtime.getRuntime().addShutdownHook(new Thread(this::close));
         String peer = freeUrl();
-        start(
-                System.getenv().getOrDefault("CORACLE_BIN", "coracle"),
-                "serve",
-                "--data",
-                data.resolve("coracle").toString(),
-                "--listen",
-                URI.create(coracleUrl).getAuthority(),
-                "--peer-listen",
-                URI.create(freeUrl()).getAuthority());
         start(
                 System.getenv("ETCD_BIN"),
                 "--data-dir",
@@ -46,14 +39,13 @@ final class Servers implements AutoCloseable {
                 peer,
                 "--initial-cluster",
                 "default=" + peer);
-        awaitReady(coracleUrl + "/readyz");
         awaitReady(etcdUrl + "/health");
     }
 
     private void start(String... command) throws IOException {
         var builder =
                 new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.DISCARD);
-        builder.environment().keySet().removeIf(name -> name.startsWith("CORACLE_") || name.startsWith("ETCD_"));
+        builder.environment().keySet().removeIf(name -> name.startsWith("ETCD_"));
         processes.add(builder.start());
     }
 
@@ -80,6 +72,7 @@ final class Servers implements AutoCloseable {
 
     @Override
     public synchronized void close() {
+        node.close();
         processes.forEach(process -> process.destroyForcibly().onExit().join());
         if (Files.exists(data)) {
             try (var files = Files.walk(data)) {
