@@ -86,6 +86,25 @@ withoutAuth('suggests commands that work as printed, for any name', async ({ t, 
   await seesNo(problems(page), 'is paused', 'dead letter', 'The lock');
 });
 
+withoutAuth('links from the Overview to the retry of dead letters', async ({ t, open }) => {
+  const cluster = await impatientCluster(t);
+  const api = cluster.api();
+  // A queue without a configuration disappears with its last message, so its dead-letter queue is reported instead.
+  await api.put('/v1/queues/configured', { max_length: 9 });
+  const page = await open('#/overview', { url: cluster.url });
+  for (const queue of ['configured', 'orphan']) {
+    await api.post(path`/v1/queues/${queue}/messages`, 'x');
+    const [{ receipt }] = (await api.post(path`/v1/queues/${queue}/receive?visibility=1h`)).items;
+    await api.post(path`/v1/queues/${queue}/nack?fatal=true&receipt=${receipt}`);
+    const row = problems(page).getByRole('listitem').filter({ hasText: queue });
+    await row.getByRole('link', { name: 'Review and retry' }).click();
+    await click(page, 'Retry all');
+    await confirm(page, 'Retry all');
+    await sees(page, 'Retried 1 dead letter');
+    await go(page, '#/overview');
+  }
+});
+
 inBothModes('requeues a delivery without counting it as failed', async ({ api, open }) => {
   await api.post('/v1/queues/p-hung/messages', 'x');
   await api.post('/v1/queues/p-hung/receive?visibility=1h');

@@ -54,7 +54,7 @@ export function problemList(items) {
         badge(toneOf(item), item.severity),
         item.since && h('span.muted', null, ' ', age(item.since)),
       ),
-      h('span', null, linkedMessage(item)),
+      h('span', null, linkedMessage(item), remedyLink(item)),
     );
   return h('ul.attention', null, items.map(row));
 }
@@ -87,6 +87,14 @@ function linkedMessage({ message, family = '', name: object }) {
   }
   const list = objectHref(family, '') !== null && href([family], { show: 'attention' });
   return [withCode(message), list && [' ', h('a', { href: list }, `List the ${family}`)]];
+}
+
+/** Links to the screen that has the buttons for a remedy. @type {(item: Problem) => View} */
+function remedyLink({ kind, family, name: queue }) {
+  if (kind !== 'dead_letters' || family !== 'queues' || !queue) return null;
+  // A dead-letter queue that is reported under its own name lists them as its messages.
+  const target = href(['queues', queue], queue.endsWith('.dead') ? {} : { state: 'dead' });
+  return [' ', h('a', { href: target }, 'Review and retry in the console')];
 }
 
 /** Shows the commands and names between backticks as code. @type {(text: string) => View} */
