@@ -57,6 +57,7 @@ step_lint_scripts() {
 	git grep -lE '^#!.*(bash|/sh)|^# shellcheck shell' -- ':!*.rs' ':!*.md' ':!examples' | xargs shellcheck --external-sources
 	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators
 	with_tool actionlint 1.7.12 actionlint
+	with_tool just 1.48.1 just --summary
 	clients/check tools
 }
 
@@ -194,6 +195,7 @@ cargo_deny() { with_tool cargo-deny 0.19.0 cargo deny --locked check "$@"; }
 
 install_packages() {
 	local missing=() package as_root=()
+	command -v apt-get >/dev/null || { echo "note: without apt-get, these must already be installed: $*" && return; }
 	for package; do
 		[ "$(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
 	done
