@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use coracle_store::window::{AttachedLoad, Attempt, Load, Window};
 use coracle_store::{HistoryError, Key, Revision, Selection, View};
+use futures::future::BoxFuture;
 
 use crate::node::{KeyCount, Node};
 
@@ -117,10 +118,19 @@ impl PinnedReader {
                 Attempt::Done(result) => return Ok(result),
                 Attempt::Needs(load) => load,
             };
-            // Boxed, because most reads never get here and their futures should stay small.
-            Box::pin(complete_load(&self.node, window, *load)).await?;
+            complete_load_boxed(&self.node, window, *load).await?;
         }
     }
+}
+
+/// Most reads never load anything. Boxing keeps their futures small, and the archive's code out of their crates.
+#[inline(never)]
+fn complete_load_boxed<'a>(
+    node: &'a Node,
+    window: &'a mut Window,
+    load: Load,
+) -> BoxFuture<'a, Result<(), HistoryError>> {
+    Box::pin(complete_load(node, window, load))
 }
 
 async fn complete_load(node: &Node, window: &mut Window, load: Load) -> Result<(), HistoryError> {

@@ -217,7 +217,17 @@ impl NodeInner {
     }
 
     /// Handles a query on this node. Queries that need the leader return `Failed(NotLeader)` on other nodes.
-    pub async fn handle_query(self: &Arc<Self>, query: PeerQuery, deadline: Instant) -> PeerResponse {
+    // Boxed and not inlined, because otherwise every crate that sends a query would compile all handlers again.
+    #[inline(never)]
+    pub fn handle_query(
+        self: &Arc<Self>,
+        query: PeerQuery,
+        deadline: Instant,
+    ) -> futures::future::BoxFuture<'_, PeerResponse> {
+        Box::pin(self.dispatch_query(query, deadline))
+    }
+
+    async fn dispatch_query(self: &Arc<Self>, query: PeerQuery, deadline: Instant) -> PeerResponse {
         match query {
             PeerQuery::Hashes => return PeerResponse::Hashes(self.shared.hashes()),
             PeerQuery::FeatureLevel => {

@@ -1,41 +1,59 @@
 //! Spawns async tasks and blocking work.
+//!
+//! Work and its result are boxed, so that Tokio's task code is compiled once instead of once for each caller.
 
+use std::any::Any;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
-use futures::future::{AbortHandle, abortable};
+use futures::future::{AbortHandle, BoxFuture, abortable};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 
 use super::{simulated, simulated_disk_delay};
 
 /// A handle to a task, and a future of its result. Dropping it does not cancel the task.
-pub struct Task<T>(Handle<T>);
+pub struct Task<T>(Handle, PhantomData<fn() -> T>);
 
-enum Handle<T> {
-    Native(JoinHandle<T>),
-    Simulated(oneshot::Receiver<T>, AbortHandle),
+enum Handle {
+    Native(JoinHandle<AnyOutput>),
+    Simulated(oneshot::Receiver<AnyOutput>, AbortHandle),
+}
+
+type AnyOutput = Box<dyn Any + Send>;
+
+fn box_output<T: Send + 'static>(output: T) -> AnyOutput {
+    Box::new(output)
 }
 
 /// Spawns a task.
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
-    let Some(process) = simulated() else { return Task(Handle::Native(tokio::spawn(work))) };
+    Task(spawn_boxed(Box::pin(work.map(box_output::<T>))), PhantomData)
+}
+
+fn spawn_boxed(work: BoxFuture<'static, AnyOutput>) -> Handle {
+    let Some(process) = simulated() else { return Handle::Native(tokio::spawn(work)) };
     let (done, result) = oneshot::channel();
     let (work, abort) = abortable(work.map(|output| drop(done.send(output))));
     process.spawn(work.map(drop).boxed());
-    Task(Handle::Simulated(result, abort))
+    Handle::Simulated(result, abort)
 }
 
 /// Spawns blocking work on a thread that does not serve requests.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    Task(spawn_blocking_boxed(Box::new(move || box_output(work()))), PhantomData)
+}
+
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> Handle {
     if simulated().is_none() {
-        return Task(Handle::Native(tokio::task::spawn_blocking(work)));
+        return Handle::Native(tokio::task::spawn_blocking(work));
     }
-    spawn(async move {
+    spawn_boxed(Box::pin(async move {
         simulated_disk_delay().await;
         work()
-    })
+    }))
 }
 
 /// Runs blocking work on another thread and returns its result. A panic is propagated to the caller.
@@ -80,14 +98,21 @@ impl<T> Task<T> {
     }
 }
 
-impl<T> Future for Task<T> {
+impl<T: 'static> Future for Task<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            Handle::Native(task) => task.poll_unpin(context),
+        let output = ready!(self.0.poll_output(context));
+        Poll::Ready(output.map(|output| *output.downcast::<T>().expect("a `Task<T>` returns a `T`")))
+    }
+}
+
+impl Handle {
+    fn poll_output(&mut self, context: &mut Context<'_>) -> Poll<Result<AnyOutput, JoinError>> {
+        match self {
+            Self::Native(task) => task.poll_unpin(context),
             // A simulated task lacks a result only if its process has ended, which also ends the waiter.
-            Handle::Simulated(result, _) => {
+            Self::Simulated(result, _) => {
                 ready!(result.poll_unpin(context)).map_or(Poll::Pending, |output| Poll::Ready(Ok(output)))
             }
         }

@@ -81,11 +81,17 @@ impl Link {
             let stop = Arc::new(Notify::new());
             state.phase = LinkPhase::Connecting(stop.clone());
             let _entered = runtime.enter();
-            runtime::spawn(self.clone().run(dial.clone(), stop));
+            self.clone().spawn(dial.clone(), stop);
         }
         drop(state);
         self.counters.queued();
         self.wake.notify_one();
+    }
+
+    // Not inlined, because otherwise every crate that sends a request would compile dialing and the handshake again.
+    #[inline(never)]
+    fn spawn(self: Arc<Self>, dial: Arc<PeerDialer>, stop: Arc<Notify>) {
+        runtime::spawn(self.run(dial, stop));
     }
 
     /// Queues a frame that has no response. Returns `false` if the connection is not open.
