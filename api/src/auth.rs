@@ -1,8 +1,8 @@
 //! Request and response bodies for authentication and authorization: roles, users and access tokens.
 
-mod inspect;
-mod roles;
-mod tokens;
+pub(crate) mod inspect;
+pub(crate) mod roles;
+pub(crate) mod tokens;
 
 use std::io::{self, Read};
 
@@ -10,10 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2, Rule};
-pub use self::roles::RoleConfigV2;
-pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenV2};
-use crate::{Instant, Span};
+pub use self::inspect::{CallerInfo, Check, DryRun, Rejection, RoleDeleted, RoleInfo, Rule};
+pub use self::roles::RoleSpec;
+pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenInfo};
+use crate::Span;
+#[doc(hidden)]
+pub use crate::compat::auth::*;
 
 /// A password or access token. It is redacted in debug output.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,21 +125,6 @@ pub struct Status {
     pub closed: bool,
 }
 
-/// The caller's identity and permissions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Me {
-    /// The authenticated principal, such as `user:ann` or `token:ci`. It can be `anonymous` if authentication is
-    /// disabled.
-    pub principal: String,
-    /// Whether authentication is enabled.
-    pub closed: bool,
-    /// The names of the principal's roles.
-    pub roles: Vec<String>,
-    /// The permission rules of all those roles.
-    pub allow: Vec<String>,
-}
-
 /// Resource limits for each principal that has a role. An absent field means no limit. If a principal has several
 /// roles, the highest limit applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,35 +147,6 @@ pub struct Limits {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::size::or_text")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::bytes"))]
     pub bytes: Option<u64>,
-}
-
-/// Body of `PUT /v1/auth/roles/{name}`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct RoleConfig {
-    /// Permission rules, such as `write locks/team-a.*` and `read,write kv/app/*`.
-    pub allow: Vec<String>,
-    /// Resource limits for the principals that have this role.
-    pub limits: Limits,
-}
-
-/// A role: a named set of permission rules and limits.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRole"))]
-pub struct Role {
-    /// The role's name.
-    pub name: String,
-    /// Permission rules, such as `write locks/team-a.*`.
-    pub allow: Vec<String>,
-    /// Resource limits for the principals that have this role.
-    #[serde(deserialize_with = "crate::known_fields::deserialize")]
-    pub limits: Limits,
-    /// The current usage that counts toward `limits.bytes`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
-    /// The revision at which the role was last changed.
-    pub revision: u64,
 }
 
 /// Body of `PUT /v1/auth/users/{name}`. Absent fields keep their current values.
@@ -238,29 +196,6 @@ pub struct TokenConfig {
     /// request is safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
-}
-
-/// An access token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Token {
-    /// The token's name.
-    pub name: String,
-    /// The secret. Only the response that creates or rotates the token has it: the cluster stores a hash.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token: Option<Secret>,
-    /// The names of the token's own roles.
-    pub roles: Vec<String>,
-    /// The user that the token acts as. Absent if the token has its own roles.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    /// When the token's lifetime started.
-    pub made: Instant,
-    /// When the token expires. Absent for a permanent token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<Instant>,
-    /// The revision at which the token was last changed.
-    pub revision: u64,
 }
 
 /// Body of `POST /v1/auth/init`.

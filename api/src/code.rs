@@ -1,9 +1,7 @@
 //! Error codes: every reason for which a request can fail, with its HTTP status and retry advice.
 //!
-//! A released code keeps its text and meaning. [`Code`] is exhaustive, so it never gains a variant: a new code belongs
-//! in its successor [`CodeV2`], as ADR 0032 describes, and needs a line in the golden list and a page
-//! `docs/reference/errors/<code>.md`. A program that uses [`Code`] sees a new code as [`Code::Unrecognised`], with the
-//! server's status, `retry` and `effect`, and can get it from [`crate::Problem::code_v2`].
+//! A released code keeps its text and meaning. A new code needs a row at the end of the table, a line in the golden
+//! list, and a page `docs/reference/errors/<code>.md`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -121,26 +119,21 @@ macro_rules! code_enum {
     };
 }
 
-/// Generates [`Code`] from the first group of rows, and [`CodeV2`] from both.
+pub(crate) use code_enum;
+
+/// Generates [`ErrorCode`] from all rows. The first group is frozen, because `compat` makes an exhaustive enum of it.
 macro_rules! codes {
-    ([$($variant:ident $text:literal $status:literal $retry:ident $effect:ident $title:literal;)*] [$($added:tt)*]) => {
-        code_enum! {
-            /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
-            ///
-            /// These are the codes of version 0.1.2. [`CodeV2`] also has the later ones.
-            Code: $($variant $text $status $retry $effect $title;)*
-        }
+    ([$($frozen:tt)*] [$($added:tt)*]) => {
         code_enum! {
             /// Why a request failed. The text form is `snake_case` and the last part of the problem's `type`.
             #[non_exhaustive]
-            CodeV2: $($variant $text $status $retry $effect $title;)* $($added)*
+            ErrorCode: $($frozen)* $($added)*
         }
 
-        impl From<Code> for CodeV2 {
-            fn from(code: Code) -> Self {
-                match code { $(Code::$variant => Self::$variant,)* Code::Unrecognised => Self::Unrecognised }
-            }
+        macro_rules! with_frozen_codes {
+            ($callback:ident) => { $callback! { $($frozen)* } };
         }
+        pub(crate) use with_frozen_codes;
     };
 }
 
@@ -330,7 +323,7 @@ schedule_not_found 404 after_change none
     fn codes_are_append_only() {
         let word = |value: serde_json::Value| value.as_str().unwrap().to_owned();
         let mut listed = String::new();
-        for code in CodeV2::ALL {
+        for code in ErrorCode::ALL {
             let retry = word(serde_json::to_value(code.retry()).unwrap());
             let effect = word(serde_json::to_value(code.effect()).unwrap());
             writeln!(listed, "{code} {} {retry} {effect}", code.status()).unwrap();
@@ -340,12 +333,12 @@ schedule_not_found 404 after_change none
 
     #[test]
     fn every_code_is_found_by_its_text_and_has_a_title() {
-        for code in CodeV2::ALL {
+        for code in ErrorCode::ALL {
             assert_eq!(code.as_str().parse(), Ok(*code));
             assert!((400..600).contains(&code.status()), "{code}");
             assert!(!code.title().is_empty() && !code.title().ends_with('.'), "{code}");
         }
-        assert_eq!("unrecognised".parse::<CodeV2>(), Err(UnknownCode("unrecognised".into())));
-        assert_eq!(serde_json::from_str::<CodeV2>("\"of_the_future\"").unwrap(), CodeV2::Unrecognised);
+        assert_eq!("unrecognised".parse::<ErrorCode>(), Err(UnknownCode("unrecognised".into())));
+        assert_eq!(serde_json::from_str::<ErrorCode>("\"of_the_future\"").unwrap(), ErrorCode::Unrecognised);
     }
 }

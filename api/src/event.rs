@@ -3,103 +3,69 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::shared_fields::shared_fields;
 use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, Mode, Progress, SessionId, SessionState, Status, Value};
 
-/// One change to a key or to another object, such as a lock.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(into = "EventWire", try_from = "EventWire")]
-pub struct Event {
-    /// The resource type, such as `kv`, `sessions` or `locks`.
-    #[doc(alias = "resource type")]
-    pub family: String,
-    /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
-    pub op: String,
-    /// The key. Only present for the resource type `kv`.
-    pub key: Option<Key>,
-    /// The object's name, for all resource types except `kv`.
-    pub name: Option<String>,
-    /// The affected part of the object, such as a message, service instance or group member.
-    pub item: Option<String>,
-    /// The new value, if the event has one.
-    pub value: Option<Value>,
-    /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
-    pub version: u64,
-    /// The revision of the previous change. It is 0 or absent if the key did not exist.
-    pub previous_revision: u64,
-    /// True if the key did not exist before.
-    pub create: bool,
-    /// The reason for a change that no request asked for directly, such as `session_expired`.
-    pub cause: Option<String>,
-    /// The session that the key is attached to, or the session of the holder or waiter.
-    pub session: Option<SessionId>,
-    /// The fencing token, if the event is a grant.
-    pub token: Option<u64>,
-    /// The lock mode, if applicable.
-    pub mode: Option<Mode>,
-    /// Free-form text with which the client identified itself, if any.
-    pub owner: Option<String>,
-    /// The session's state, for an event about a live session.
-    pub state: Option<SessionState>,
-    /// The session's progress, if it reports any.
-    pub progress: Option<Progress>,
-    /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
-    pub traceparent: Option<String>,
-}
-
-/// One change to a key or to another object, such as a lock. The successor of [`Event`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Event"))]
-#[serde(into = "EventWire", try_from = "EventWire")]
-#[non_exhaustive]
-pub struct EventV2 {
-    /// The resource type, such as `kv`, `sessions` or `locks`.
-    #[doc(alias = "resource type")]
-    pub family: String,
-    /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
-    pub op: String,
-    /// The key. Only present for the resource type `kv`.
-    pub key: Option<Key>,
-    /// The object's name, for all resource types except `kv`.
-    pub name: Option<String>,
-    /// The affected part of the object, such as a message, service instance or group member.
-    pub item: Option<String>,
-    /// The new value, if the event has one.
-    pub value: Option<Value>,
-    /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
-    pub version: u64,
-    /// The revision of the previous change. It is 0 or absent if the key did not exist.
-    pub previous_revision: u64,
-    /// True if the key did not exist before.
-    pub create: bool,
-    /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
-    /// message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
-    /// `timed_out`. Newer servers may add causes.
-    pub cause: Option<String>,
-    /// The session that the key is attached to, or the session of the holder or waiter.
-    pub session: Option<SessionId>,
-    /// The fencing token, if the event is a grant.
-    pub token: Option<u64>,
-    /// The lock mode, if applicable.
-    pub mode: Option<Mode>,
-    /// Free-form text with which the client identified itself, if any.
-    pub owner: Option<String>,
-    /// The session's state, for an event about a live session.
-    pub state: Option<SessionState>,
-    /// The session's progress, if it reports any.
-    pub progress: Option<Progress>,
-    /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
-    pub traceparent: Option<String>,
-    /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
-    /// delivery that another client's request caused, such as a release.
-    pub principal: Option<String>,
-    /// Why a hold or a barrier was broken, or why a delivery failed.
-    pub reason: Option<String>,
-    /// The status of a service instance after the event.
-    pub status: Option<Status>,
-    /// The size in bytes of a value that was left out.
-    pub size: Option<u64>,
+shared_fields! {
+    event_info_fields:
+    /// One change to a key or to another object, such as a lock.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Event"))]
+    #[serde(into = "EventWire", try_from = "EventWire")]
+    #[non_exhaustive]
+    pub struct EventInfo {
+        /// The resource type, such as `kv`, `sessions` or `locks`.
+        #[doc(alias = "resource type")]
+        pub family: String,
+        /// The operation: `put`, `delete`, or one specific to the resource type, such as `acquire`.
+        pub op: String,
+        /// The key. Only present for the resource type `kv`.
+        pub key: Option<Key>,
+        /// The object's name, for all resource types except `kv`.
+        pub name: Option<String>,
+        /// The affected part of the object, such as a message, service instance or group member.
+        pub item: Option<String>,
+        /// The new value, if the event has one.
+        pub value: Option<Value>,
+        /// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
+        pub version: u64,
+        /// The revision of the previous change. It is 0 or absent if the key did not exist.
+        pub previous_revision: u64,
+        /// True if the key did not exist before.
+        pub create: bool,
+        /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
+        /// message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
+        /// `timed_out`. Newer servers may add causes.
+        pub cause: Option<String>,
+        /// The session that the key is attached to, or the session of the holder or waiter.
+        pub session: Option<SessionId>,
+        /// The fencing token, if the event is a grant.
+        pub token: Option<u64>,
+        /// The lock mode, if applicable.
+        pub mode: Option<Mode>,
+        /// Free-form text with which the client identified itself, if any.
+        pub owner: Option<String>,
+        /// The session's state, for an event about a live session.
+        pub state: Option<SessionState>,
+        /// The session's progress, if it reports any.
+        pub progress: Option<Progress>,
+        /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
+        pub traceparent: Option<String>,
+        /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+        /// delivery that another client's request caused, such as a release.
+        #[added]
+        pub principal: Option<String>,
+        /// Why a hold or a barrier was broken, or why a delivery failed.
+        #[added]
+        pub reason: Option<String>,
+        /// The status of a service instance after the event.
+        #[added]
+        pub status: Option<Status>,
+        /// The size in bytes of a value that was left out.
+        #[added]
+        pub size: Option<u64>,
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -196,14 +162,24 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl From<EventV2> for EventWire {
-    fn from(event: EventV2) -> Self {
+impl From<EventInfo> for EventWire {
+    fn from(event: EventInfo) -> Self {
         let (key, key_base64) = event.key.as_ref().map_or((None, None), Key::to_fields);
         let ((value, value_base64, content_type), exact_base64) = response_fields(event.value.as_ref());
-        let EventV2 { family, op, name, item, version, previous_revision, create, cause, session, .. } =
+        let EventInfo { family, op, name, item, version, previous_revision, create, cause, session, .. } =
             event;
-        let EventV2 {
-            token, mode, owner, state, progress, traceparent, principal, reason, status, size, ..
+        let EventInfo {
+            token,
+            mode,
+            owner,
+            state,
+            progress,
+            traceparent,
+            principal,
+            reason,
+            status,
+            size,
+            ..
         } = event;
         Self {
             family,
@@ -237,7 +213,7 @@ impl From<EventV2> for EventWire {
     }
 }
 
-impl TryFrom<EventWire> for EventV2 {
+impl TryFrom<EventWire> for EventInfo {
     type Error = String;
 
     fn try_from(wire: EventWire) -> Result<Self, String> {
@@ -265,68 +241,5 @@ impl TryFrom<EventWire> for EventV2 {
             status: wire.status,
             size: wire.size,
         })
-    }
-}
-
-impl From<EventV2> for Event {
-    fn from(event: EventV2) -> Self {
-        Self {
-            family: event.family,
-            op: event.op,
-            key: event.key,
-            name: event.name,
-            item: event.item,
-            value: event.value,
-            version: event.version,
-            previous_revision: event.previous_revision,
-            create: event.create,
-            cause: event.cause,
-            session: event.session,
-            token: event.token,
-            mode: event.mode,
-            owner: event.owner,
-            state: event.state,
-            progress: event.progress,
-            traceparent: event.traceparent,
-        }
-    }
-}
-
-impl From<Event> for EventV2 {
-    fn from(event: Event) -> Self {
-        Self {
-            family: event.family,
-            op: event.op,
-            key: event.key,
-            name: event.name,
-            item: event.item,
-            value: event.value,
-            version: event.version,
-            previous_revision: event.previous_revision,
-            create: event.create,
-            cause: event.cause,
-            session: event.session,
-            token: event.token,
-            mode: event.mode,
-            owner: event.owner,
-            state: event.state,
-            progress: event.progress,
-            traceparent: event.traceparent,
-            ..Self::default()
-        }
-    }
-}
-
-impl From<Event> for EventWire {
-    fn from(event: Event) -> Self {
-        EventV2::from(event).into()
-    }
-}
-
-impl TryFrom<EventWire> for Event {
-    type Error = String;
-
-    fn try_from(wire: EventWire) -> Result<Self, String> {
-        EventV2::try_from(wire).map(Self::from)
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Entry, Event, EventV2, Instant, Problem};
+use crate::{Entry, EventInfo, Instant, Problem};
 
 /// Why the server ends a stream. In every case, resume on another node after the last revision received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,63 +35,8 @@ fn add_later_reasons(schema: &mut schemars::Schema) {
 
 /// One frame of a watch. `I` is the item type of the watched resource, such as [`Entry`] or [`crate::Lock`].
 #[derive(Debug, Clone, PartialEq)]
-pub enum Frame<I = Entry> {
-    /// The state at `revision`. A large snapshot is split into frames, of which all but the last have `more` set.
-    Snapshot { revision: u64, items: Vec<I>, more: bool },
-    /// The watch has caught up. Later frames are live changes.
-    Synced { revision: u64 },
-    /// All changes of one revision to the watched objects. A revision is never split across frames.
-    Change { revision: u64, time: Instant, events: Vec<Event> },
-    /// There are no further changes up to `revision`.
-    Progress { revision: u64 },
-    /// The changes after `from`, up to and including `to`, have been compacted. A snapshot follows.
-    Gap { from: u64, to: u64 },
-    /// The stream ends because the client read too slowly. Resume after `revision`.
-    Lagged { revision: u64 },
-    /// The server ends the stream. Resume after `revision`.
-    Bye { reason: ByeReason, revision: u64 },
-    /// The stream ends with an error.
-    Error { problem: Problem },
-    /// A frame type that this version does not know. Ignore it.
-    Other { kind: String },
-}
-
-impl<I> Frame<I> {
-    /// Returns the value of the JSON field `type`, which is also the name of the server-sent event.
-    #[must_use]
-    pub fn kind(&self) -> &str {
-        match self {
-            Frame::Snapshot { .. } => "snapshot",
-            Frame::Synced { .. } => "synced",
-            Frame::Change { .. } => "change",
-            Frame::Progress { .. } => "progress",
-            Frame::Gap { .. } => "gap",
-            Frame::Lagged { .. } => "lagged",
-            Frame::Bye { .. } => "bye",
-            Frame::Error { .. } => "error",
-            Frame::Other { kind } => kind,
-        }
-    }
-
-    /// Returns the revision after which to resume once this frame is processed. An incomplete snapshot has none.
-    #[must_use]
-    pub fn resume_after(&self) -> Option<u64> {
-        match self {
-            Frame::Snapshot { revision, more: false, .. }
-            | Frame::Synced { revision }
-            | Frame::Change { revision, .. }
-            | Frame::Progress { revision }
-            | Frame::Lagged { revision }
-            | Frame::Bye { revision, .. } => Some(*revision),
-            Frame::Snapshot { .. } | Frame::Gap { .. } | Frame::Error { .. } | Frame::Other { .. } => None,
-        }
-    }
-}
-
-/// One frame of a watch. The successor of [`Frame`], whose events are [`EventV2`].
-#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
-pub enum FrameV2<I = Entry> {
+pub enum WatchFrame<I = Entry> {
     /// The state at `revision`. A large snapshot is split into frames, of which all but the last have `more` set.
     #[non_exhaustive]
     Snapshot { revision: u64, items: Vec<I>, more: bool },
@@ -100,7 +45,7 @@ pub enum FrameV2<I = Entry> {
     Synced { revision: u64 },
     /// All changes of one revision to the watched objects. A revision is never split across frames.
     #[non_exhaustive]
-    Change { revision: u64, time: Instant, events: Vec<EventV2> },
+    Change { revision: u64, time: Instant, events: Vec<EventInfo> },
     /// There are no further changes up to `revision`.
     #[non_exhaustive]
     Progress { revision: u64 },
@@ -121,7 +66,7 @@ pub enum FrameV2<I = Entry> {
     Other { kind: String },
 }
 
-impl<I> FrameV2<I> {
+impl<I> WatchFrame<I> {
     /// Returns the value of the JSON field `type`, which is also the name of the server-sent event.
     #[must_use]
     pub fn kind(&self) -> &str {
@@ -162,7 +107,7 @@ struct FrameWire<I> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     time: Option<Instant>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    events: Option<Vec<EventV2>>,
+    events: Option<Vec<EventInfo>>,
     #[serde(default = "no_items", skip_serializing_if = "Option::is_none")]
     items: Option<Vec<I>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -182,7 +127,7 @@ fn no_items<I>() -> Option<Vec<I>> {
     None
 }
 
-impl<I: Serialize + Clone> Serialize for FrameV2<I> {
+impl<I: Serialize + Clone> Serialize for WatchFrame<I> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut wire = FrameWire {
             kind: self.kind().to_owned(),
@@ -215,7 +160,7 @@ impl<I: Serialize + Clone> Serialize for FrameV2<I> {
     }
 }
 
-impl<'de, I: Deserialize<'de>> Deserialize<'de> for FrameV2<I> {
+impl<'de, I: Deserialize<'de>> Deserialize<'de> for WatchFrame<I> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         use serde::de::Error as _;
 
@@ -245,53 +190,5 @@ impl<'de, I: Deserialize<'de>> Deserialize<'de> for FrameV2<I> {
             }
             _ => Self::Other { kind: wire.kind },
         })
-    }
-}
-
-impl<I: Serialize + Clone> Serialize for Frame<I> {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        FrameV2::from(self.clone()).serialize(serializer)
-    }
-}
-
-impl<'de, I: Deserialize<'de>> Deserialize<'de> for Frame<I> {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        FrameV2::deserialize(deserializer).map(Self::from)
-    }
-}
-
-impl<I> From<FrameV2<I>> for Frame<I> {
-    fn from(frame: FrameV2<I>) -> Self {
-        match frame {
-            FrameV2::Change { revision, time, events } => {
-                Self::Change { revision, time, events: events.into_iter().map(Into::into).collect() }
-            }
-            FrameV2::Snapshot { revision, items, more } => Self::Snapshot { revision, items, more },
-            FrameV2::Synced { revision } => Self::Synced { revision },
-            FrameV2::Progress { revision } => Self::Progress { revision },
-            FrameV2::Gap { from, to } => Self::Gap { from, to },
-            FrameV2::Lagged { revision } => Self::Lagged { revision },
-            FrameV2::Bye { reason, revision } => Self::Bye { reason, revision },
-            FrameV2::Error { problem } => Self::Error { problem },
-            FrameV2::Other { kind } => Self::Other { kind },
-        }
-    }
-}
-
-impl<I> From<Frame<I>> for FrameV2<I> {
-    fn from(frame: Frame<I>) -> Self {
-        match frame {
-            Frame::Change { revision, time, events } => {
-                Self::Change { revision, time, events: events.into_iter().map(Into::into).collect() }
-            }
-            Frame::Snapshot { revision, items, more } => Self::Snapshot { revision, items, more },
-            Frame::Synced { revision } => Self::Synced { revision },
-            Frame::Progress { revision } => Self::Progress { revision },
-            Frame::Gap { from, to } => Self::Gap { from, to },
-            Frame::Lagged { revision } => Self::Lagged { revision },
-            Frame::Bye { reason, revision } => Self::Bye { reason, revision },
-            Frame::Error { problem } => Self::Error { problem },
-            Frame::Other { kind } => Self::Other { kind },
-        }
     }
 }

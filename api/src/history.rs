@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::event::EventWire;
-use crate::{EventV2, Instant};
+use crate::{EventInfo, Instant};
 
 /// One page of past events, newest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct HistoryEvent {
     /// When the change was made.
     pub time: Instant,
     /// The event. It has the `size` of a stored value instead of the value.
-    pub event: EventV2,
+    pub event: EventInfo,
 }
 
 impl From<HistoryEvent> for EventWire {

@@ -3,27 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::shared_fields::shared_fields;
 use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, SessionId, Span, Value};
-
-/// A key with its value and revisions, as returned by a read with `format=json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(into = "EntryWire", try_from = "EntryWire")]
-pub struct Entry {
-    /// The key.
-    pub key: Key,
-    /// The value. Absent with `keys_only`.
-    pub value: Option<Value>,
-    /// The revision at which the key was created.
-    pub create_revision: u64,
-    /// The revision at which the key was last changed.
-    pub mod_revision: u64,
-    /// The number of writes to the key since it was created, starting at 1.
-    pub version: u64,
-    /// The session that the key is attached to, if any.
-    pub session: Option<SessionId>,
-}
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -97,46 +79,60 @@ impl TryFrom<EntryWire> for Entry {
     }
 }
 
-/// An [`Entry`] with the fields that were added after its release.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "EntryWire", try_from = "EntryWire")]
-#[non_exhaustive]
-pub struct EntryV2 {
-    /// The key.
-    pub key: Key,
-    /// The value. Absent with `keys_only`.
-    pub value: Option<Value>,
-    /// The size of the value in bytes. Only present in a list with `keys_only`.
-    pub size: Option<u64>,
-    /// The revision at which the key was created.
-    pub create_revision: u64,
-    /// The revision at which the key was last changed.
-    pub mod_revision: u64,
-    /// The number of writes to the key since it was created, starting at 1.
-    pub version: u64,
-    /// The session that the key is attached to, if any.
-    pub session: Option<SessionId>,
+shared_fields! {
+    listed_entry_fields:
+    /// An [`Entry`] in a list, where the size can stand in for the value.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(into = "EntryWire", try_from = "EntryWire")]
+    #[non_exhaustive]
+    pub struct ListedEntry {
+        /// The key.
+        pub key: Key,
+        /// The value. Absent with `keys_only`.
+        pub value: Option<Value>,
+        /// The size of the value in bytes. Only present in a list with `keys_only`.
+        #[added]
+        pub size: Option<u64>,
+        /// The revision at which the key was created.
+        pub create_revision: u64,
+        /// The revision at which the key was last changed.
+        pub mod_revision: u64,
+        /// The number of writes to the key since it was created, starting at 1.
+        pub version: u64,
+        /// The session that the key is attached to, if any.
+        pub session: Option<SessionId>,
+    }
 }
 
-impl From<Entry> for EntryV2 {
+listed_entry_fields!({
+    /// A key with its value and revisions, as returned by a read with `format=json`.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[serde(into = "EntryWire", try_from = "EntryWire")]
+    pub struct Entry
+});
+
+impl From<Entry> for ListedEntry {
     fn from(Entry { key, value, create_revision, mod_revision, version, session }: Entry) -> Self {
         Self { key, value, size: None, create_revision, mod_revision, version, session }
     }
 }
 
-impl From<EntryV2> for Entry {
-    fn from(EntryV2 { key, value, create_revision, mod_revision, version, session, .. }: EntryV2) -> Self {
+impl From<ListedEntry> for Entry {
+    fn from(
+        ListedEntry { key, value, create_revision, mod_revision, version, session, .. }: ListedEntry,
+    ) -> Self {
         Self { key, value, create_revision, mod_revision, version, session }
     }
 }
 
-impl From<EntryV2> for EntryWire {
-    fn from(entry: EntryV2) -> Self {
+impl From<ListedEntry> for EntryWire {
+    fn from(entry: ListedEntry) -> Self {
         Self { size: entry.size, ..Entry::from(entry).into() }
     }
 }
 
-impl TryFrom<EntryWire> for EntryV2 {
+impl TryFrom<EntryWire> for ListedEntry {
     type Error = String;
 
     fn try_from(wire: EntryWire) -> Result<Self, String> {
@@ -179,51 +175,35 @@ impl TryFrom<PrefixWire> for Prefix {
     }
 }
 
-/// One page of keys, in the requested order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct KvList {
-    /// The keys of this page. Empty with `count_only`.
-    pub items: Vec<Entry>,
-    /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
-    /// `items` in key order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub prefixes: Vec<Prefix>,
-    /// The number of keys in the whole range. Only present with `count_only`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub count: Option<u64>,
-    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
-    #[serde(default)]
-    pub next_cursor: Option<String>,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
-}
-
-/// One page of keys, in the requested order.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "KvList"))]
-#[non_exhaustive]
-pub struct KvListV2 {
-    /// The keys of this page. Empty with `count_only`. With `contains`, a page can be short or empty even if it is not
-    /// the last one.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<Entry>"))]
-    pub items: Vec<EntryV2>,
-    /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
-    /// `items` in key order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub prefixes: Vec<Prefix>,
-    /// The number of keys. Only present with `count_only`. It covers the whole range, unless `contains` is given and
-    /// there is a `next_cursor`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub count: Option<u64>,
-    /// The number of keys that were examined for this page. Only present with `contains` or `count_only`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub scanned: Option<u64>,
-    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
-    #[serde(default)]
-    pub next_cursor: Option<String>,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    kv_page_fields:
+    /// One page of keys, in the requested order.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "KvList"))]
+    #[non_exhaustive]
+    pub struct KvPage {
+        /// The keys of this page. Empty with `count_only`. With `contains`, a page can be short or empty even if it is not
+        /// the last one.
+        #[cfg_attr(feature = "schema", schemars(with = "Vec<Entry>"))]
+        pub items: Vec<ListedEntry>,
+        /// The common prefixes, if the request had a `delimiter`. They count toward `limit`, and are paged together with
+        /// `items` in key order.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub prefixes: Vec<Prefix>,
+        /// The number of keys. Only present with `count_only`. It covers the whole range, unless `contains` is given and
+        /// there is a `next_cursor`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub count: Option<u64>,
+        /// The number of keys that were examined for this page. Only present with `contains` or `count_only`.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub scanned: Option<u64>,
+        /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+        #[serde(default)]
+        pub next_cursor: Option<String>,
+        /// The revision at which the request was applied or read.
+        pub revision: u64,
+    }
 }
 
 /// One retained version of a key.

@@ -11,6 +11,8 @@ mod changes;
 mod cluster;
 mod cluster_status;
 mod code;
+#[doc(hidden)]
+mod compat;
 mod decimal;
 mod event;
 mod frame;
@@ -26,6 +28,7 @@ mod recipes;
 #[cfg(feature = "schema")]
 pub mod schema;
 mod session;
+mod shared_fields;
 mod size;
 mod span;
 mod summary;
@@ -36,27 +39,29 @@ mod versions;
 
 pub use changes::{ChangedNames, ChangesFrame};
 pub use cluster::{
-    Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, MemberChange, MemberState,
-    Role, SettingsChange, StateHash, Version,
+    HistoryCompacted, Member, MemberAdd, MemberAdded, MemberChange, MemberState, Role, StateHash, Version,
 };
-pub use cluster_status::{ClusterSettingsV2, ClusterV2, HistoryStatus, SettingsChangeV2};
-pub use code::{Code, CodeV2, Effect, Retry, UnknownCode};
-pub use event::{Event, EventV2};
-pub use frame::{ByeReason, Frame, FrameV2};
+pub use cluster_status::{ClusterInfo, HistoryStatus, SettingsInfo, SettingsUpdate};
+pub use code::{Effect, ErrorCode, Retry, UnknownCode};
+#[doc(hidden)]
+pub use compat::*;
+pub use event::EventInfo;
+pub use frame::{ByeReason, WatchFrame};
 pub use history::{History, HistoryEvent};
-pub use kv::{Deleted, Entry, EntryV2, KvHistory, KvList, KvListV2, KvVersion, Prefix, Put};
-pub use limits::{Limits, LimitsV2};
-pub use page::{Page, PageV2};
+pub use kv::{Deleted, Entry, KvHistory, KvPage, KvVersion, ListedEntry, Prefix, Put};
+pub use limits::ServerLimits;
+pub use page::ResultPage;
 pub use problem::{InvalidField, PROBLEM_JSON, Problem};
 pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,
 };
 pub use recipes::counter::{Counted, Counter};
-pub use recipes::delivery::{Overflow, Receipts, Settled, SettledMany, SettledManyV2, SettledV2};
+pub use recipes::delivery::{Overflow, ReceiptResult, ReceiptResults, Receipts};
 pub use recipes::election::{Candidate, Elected, Election, Leader, Resigned};
 pub use recipes::fence::{Fence, FencePassed};
 pub use recipes::group::{Group, GroupMember, Joined, Left};
 pub use recipes::hold::{Deliveries, Granted, HoldFrame};
+pub use recipes::instance::{INSTANCE_NOTE_BYTES, InstanceInfo, InstanceList, InstanceSpec, PickedInstances};
 pub use recipes::latch::{CountedDown, Latch, LatchConfig};
 pub use recipes::lock::{
     AcquireMany, Acquired, AcquiredMany, AcquiredOne, Blocker, Broken, Holder, Lock, LockConfig, LockRef,
@@ -71,17 +76,13 @@ pub use recipes::semaphore::{
     PermitHolder, PermitWaiter, PermitsAcquired, PermitsBroken, Semaphore, SemaphoreConfig,
 };
 pub use recipes::service::{
-    Instance, InstanceRenewed, InvalidRatio, Liveness, Picked, PrometheusGroup, Ratio, Registration, Service,
-    ServiceConfig, ServiceInstances, Status, authority,
-};
-pub use recipes::service_v2::{
-    DefaultStrategy, INSTANCE_NOTE_BYTES, InstanceV2, PickedV2, RegistrationV2, ServiceConfigV2,
-    ServiceInstancesV2, ServiceV2,
+    DefaultStrategy, InstanceRenewed, InvalidRatio, Liveness, PrometheusGroup, Ratio, ServiceInfo,
+    ServiceSpec, Status, authority,
 };
 pub use recipes::topic::{
     DeadLetter, Gap, PublishBatch, PublishItem, Published, Subscription, SubscriptionConfig,
-    SubscriptionMode, Topic, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryV2, TopicFrame,
-    TopicMessage, TopicMessages, TopicReceived, TopicReceivedV2,
+    SubscriptionMode, Topic, TopicBatch, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryInfo,
+    TopicFrame, TopicMessage, TopicMessages,
 };
 pub use session::{
     Attached, AttachmentCounts, Claim, Hold, Lost, OnExpire, Progress, Session, SessionBrief, SessionClosed,

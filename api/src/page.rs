@@ -5,21 +5,8 @@ use serde::{Deserialize, Serialize};
 /// One page of a list, at one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Page"))]
-pub struct Page<T> {
-    /// The items of this page.
-    pub items: Vec<T>,
-    /// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
-    #[serde(default = "none")]
-    pub next_cursor: Option<String>,
-    /// The revision at which all pages of this list are read.
-    pub revision: u64,
-}
-
-/// One page of a list, at one revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}Page"))]
 #[non_exhaustive]
-pub struct PageV2<T> {
+pub struct ResultPage<T> {
     /// The items of this page. A filtered page can be short or empty even if it is not the last one.
     pub items: Vec<T>,
     /// The number of matching objects among those scanned. Only present with `count_only`. If there is a `next_cursor`,
@@ -36,7 +23,7 @@ pub struct PageV2<T> {
     pub revision: u64,
 }
 
-impl<T> PageV2<T> {
+impl<T> ResultPage<T> {
     /// Creates a page of an unfiltered list.
     #[must_use]
     pub fn new(items: Vec<T>, next_cursor: Option<String>, revision: u64) -> Self {
@@ -45,6 +32,6 @@ impl<T> PageV2<T> {
 }
 
 // A plain `#[serde(default)]` would require `T: Default`.
-fn none() -> Option<String> {
+pub(crate) fn none() -> Option<String> {
     None
 }

@@ -6,7 +6,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::{Code, CodeV2, Effect, Retry};
+use crate::{Code, Effect, ErrorCode, Retry};
 
 /// Media type of a [`Problem`].
 pub const PROBLEM_JSON: &str = "application/problem+json";
@@ -18,7 +18,8 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 #[derive(Debug, Clone, PartialEq)]
 #[doc(alias("error response", "ApiError"))]
 pub struct Problem {
-    /// Identifies the error.
+    /// Superseded by [`Self::error_code`]. A code that the frozen enum lacks is in `extra`.
+    #[doc(hidden)]
     pub code: Code,
     /// HTTP status, 400..=599.
     pub status: u16,
@@ -55,15 +56,9 @@ pub struct InvalidField {
 impl Problem {
     /// Creates a problem with the status, title, retry advice and effect of `code`.
     #[must_use]
-    pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self::new_v2(code.into(), detail)
-    }
-
-    /// Like [`Self::new`], for any code. One that [`Code`] lacks is [`Code::Unrecognised`] in the field `code`.
-    #[must_use]
-    pub fn new_v2(code: CodeV2, detail: impl Into<String>) -> Self {
+    pub fn from_code(code: ErrorCode, detail: impl Into<String>) -> Self {
         let released = code.as_str().parse().unwrap_or(Code::Unrecognised);
-        let is_newer = CodeV2::from(released) != code;
+        let is_newer = ErrorCode::from(released) != code;
         Self {
             code: released,
             status: code.status(),
@@ -82,7 +77,7 @@ impl Problem {
     pub fn invalid(place: &str, name: &str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         let field = InvalidField { place: place.to_owned(), name: name.to_owned(), detail: detail.clone() };
-        Self::new(Code::InvalidArgument, format!("{detail} in={place} name={name}"))
+        Self::from_code(ErrorCode::InvalidArgument, format!("{detail} in={place} name={name}"))
             .with("errors", vec![field])
     }
 
@@ -108,7 +103,7 @@ impl Problem {
         self
     }
 
-    /// The code as the server sent it, such as `lock_held`, even if [`Code`] has no variant for it.
+    /// The code as the server sent it, such as `lock_held`, even if [`ErrorCode`] has no variant for it.
     /// It is `unrecognised` if the response had no code.
     #[must_use]
     pub fn code_name(&self) -> &str {
@@ -118,10 +113,13 @@ impl Problem {
         }
     }
 
-    /// The code, including those that [`Code`] lacks.
+    /// Returns the code that identifies the error.
     #[must_use]
-    pub fn code_v2(&self) -> CodeV2 {
-        self.code_name().parse().unwrap_or(CodeV2::Unrecognised)
+    pub fn error_code(&self) -> ErrorCode {
+        match self.code {
+            Code::Unrecognised => self.code_name().parse().unwrap_or(ErrorCode::Unrecognised),
+            code => code.into(),
+        }
     }
 
     /// Returns the problem's `type`, such as `/problems/lock_held`.
@@ -131,7 +129,7 @@ impl Problem {
     }
 
     /// Parses the body of an error response. A body that is not a problem, such as a proxy's error page or an empty
-    /// body, becomes [`Code::Unrecognised`] with the first 200 characters of the body in `detail`.
+    /// body, becomes [`ErrorCode::Unrecognised`] with the first 200 characters of the body in `detail`.
     #[must_use]
     pub fn parse(status: u16, body: &[u8]) -> Self {
         if let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(body)
@@ -140,7 +138,7 @@ impl Problem {
             return Self::from_fields(status, fields);
         }
         let text: String = String::from_utf8_lossy(body).chars().take(200).collect();
-        let mut problem = Self::new(Code::Unrecognised, format!("status={status} body={text:?}"));
+        let mut problem = Self::from_code(ErrorCode::Unrecognised, format!("status={status} body={text:?}"));
         problem.status = status;
         (problem.retry, problem.effect) = implied_by_status(status);
         problem
@@ -149,7 +147,7 @@ impl Problem {
     fn from_fields(status: u16, mut fields: Map<String, Value>) -> Self {
         let named = fields.get("code").and_then(Value::as_str).unwrap_or_default().to_owned();
         let code = named.parse().unwrap_or(Code::Unrecognised);
-        let mut problem = Self::new(code, "");
+        let mut problem = Self::from_code(code.into(), "");
         problem.status =
             fields.get("status").and_then(Value::as_u64).and_then(|s| s.try_into().ok()).unwrap_or(status);
         if code == Code::Unrecognised {
@@ -276,8 +274,8 @@ mod tests {
 
     #[test]
     fn a_code_of_the_successor_equals_its_parsed_form() {
-        let problem = Problem::new_v2(CodeV2::ScheduleNotFound, "schedule=nightly");
-        assert_eq!((problem.code, problem.code_v2()), (Code::Unrecognised, CodeV2::ScheduleNotFound));
+        let problem = Problem::from_code(ErrorCode::ScheduleNotFound, "schedule=nightly");
+        assert_eq!((problem.code, problem.error_code()), (Code::Unrecognised, ErrorCode::ScheduleNotFound));
         assert_eq!((problem.status, problem.retry), (404, Retry::AfterChange));
         assert_eq!(Problem::parse(404, &serde_json::to_vec(&problem).unwrap()), problem);
     }

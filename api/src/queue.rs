@@ -1,18 +1,21 @@
 //! Request and response bodies for queues: configuration, status and the results of operations.
 
 mod barrier;
-mod flow;
+pub(crate) mod flow;
 mod message;
-mod status;
+pub(crate) mod status;
 
 use serde::{Deserialize, Serialize};
 
 pub use barrier::{Barrier, BarrierMode, Delivery, Draining, Filling, Finalizer, Names, OnBreak, OnDeadline};
-pub use flow::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder, WaitingFor};
-pub use message::{DeadLetter, Message, MessageRole, MessageState, MessageV2, Send, SendMany};
-pub use status::{Consumer, ConsumerV2, Queue, QueueV2, Totals};
+pub use flow::{QueueDedup, QueueFlow, QueueOrder, QueueSpec, WaitingFor};
+pub use message::{DeadLetter, Message, MessageInfo, MessageRole, MessageState, Send, SendMany};
+pub use status::{ConsumerInfo, QueueInfo, Totals};
 
-use crate::{Overflow, SessionId, Settled, SettledV2, Span};
+#[doc(hidden)]
+pub use crate::compat::queue::*;
+use crate::shared_fields::shared_fields;
+use crate::{ReceiptResult, SessionId, Span};
 
 /// The order in which a queue delivers messages. The default is `fifo`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,47 +48,6 @@ pub struct QueueBackoff {
 
 fn two() -> u32 {
     2
-}
-
-/// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct QueueConfig {
-    /// The delivery order. The default is `fifo`.
-    pub kind: QueueKind,
-    /// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366 days,
-    /// default 30 seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub visibility: Option<Span>,
-    /// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_deliveries: Option<u32>,
-    /// The name of the dead-letter queue. The default is this queue's name followed by `.dead`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<String>,
-    /// The backoff after a failed delivery. If absent, the message is ready again immediately.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry: Option<QueueBackoff>,
-    /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
-    /// be shorter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retention: Option<Span>,
-    /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_length: Option<u64>,
-    /// What happens to a new message when `max_length` is reached. The default is `reject`.
-    pub overflow: Overflow,
-    /// How long a `dedup_id` is remembered. The default is 5 minutes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dedup_window: Option<Span>,
-    /// Whether only one consumer session may receive at a time.
-    pub single_active: bool,
-    /// Whether delivery is paused.
-    pub paused: bool,
-    /// The release condition and delivery mode. Only for a queue of kind `barrier`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub barrier: Option<Barrier>,
 }
 
 /// Response to sending one message.
@@ -157,83 +119,62 @@ pub enum SentOneOrMany {
     Many(SentMany),
 }
 
-/// Response to a receive.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "QueueReceived"))]
-pub struct Received {
-    /// The delivered messages. Empty if none were available.
-    pub items: Vec<Message>,
-    /// The results for the request's `acks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<Settled>,
-    /// The session that the deliveries are attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    /// Time until `session` expires unless it is renewed. Absent if there is no session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generation: Option<u64>,
-    /// True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub more: bool,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    received_batch_fields:
+    /// Response to a receive.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueReceived"))]
+    #[non_exhaustive]
+    pub struct ReceivedBatch {
+        /// The delivered messages. Empty if none were available.
+        #[cfg_attr(feature = "schema", schemars(with = "Vec<Message>"))]
+        pub items: Vec<MessageInfo>,
+        /// The results for the request's `acks`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub acks: Vec<ReceiptResult>,
+        /// The session that the deliveries are attached to, if any.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub session: Option<SessionId>,
+        /// Time until `session` expires unless it is renewed. Absent if there is no session.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub valid_for: Option<Span>,
+        /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub generation: Option<u64>,
+        /// True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub more: bool,
+        /// The revision at which the request was applied or read.
+        pub revision: u64,
+    }
 }
 
-/// Response to a receive.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueReceived"))]
-#[non_exhaustive]
-pub struct ReceivedV2 {
-    /// The delivered messages. Empty if none were available.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<Message>"))]
-    pub items: Vec<MessageV2>,
-    /// The results for the request's `acks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<SettledV2>,
-    /// The session that the deliveries are attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    /// Time until `session` expires unless it is renewed. Absent if there is no session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generation: Option<u64>,
-    /// True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub more: bool,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    redrive_result_fields:
+    /// Response to a redrive of chosen messages.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
+    #[cfg_attr(feature = "schema", schemars(description = "Response to a purge or redrive."))]
+    #[non_exhaustive]
+    pub struct RedriveResult {
+        /// The number of messages affected.
+        pub count: u64,
+        /// The revision at which the request was applied or read.
+        pub revision: u64,
+        /// The messages that a redrive named with `id` but did not move. Absent if there are none.
+        #[added]
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub skipped: Vec<Skipped>,
+    }
 }
 
-/// Response to a purge or redrive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "QueueCount"))]
-pub struct Count {
-    /// The number of messages affected.
-    pub count: u64,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
-}
-
-/// Response to a purge or redrive.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
-#[non_exhaustive]
-pub struct CountV2 {
-    /// The number of messages affected.
-    pub count: u64,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
-    /// The messages that a redrive named with `id` but did not move. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub skipped: Vec<Skipped>,
-}
+redrive_result_fields!({
+    /// Response to a purge or redrive.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[cfg_attr(feature = "schema", schemars(rename = "QueueCount"))]
+    pub struct Count
+});
 
 /// A message that a redrive named but did not move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
-    ByeReason, Code, CodeV2, DefaultStrategy, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry,
-    ServiceConfigV2, SessionId, Span,
+    ByeReason, DefaultStrategy, Effect, ErrorCode, EventInfo, InstanceInfo, Instant, Problem, Ratio, Retry,
+    ServiceSpec, SessionId, Span, WatchFrame,
 };
 
 /// The schema of a size in bytes, which a request may also give as a string such as `64MiB`.
@@ -72,10 +72,9 @@ schemas! {
         "description": "A number from 0 to 1, with at most three decimal places.",
         "type": "number", "minimum": 0, "maximum": 1, "examples": [0.25]
     });
-    Code, "Code", CodeV2::json_schema;
-    CodeV2, "Code", |_| json_schema!({
+    ErrorCode, "Code", |_| json_schema!({
         "description": "The error code, which is also the last segment of `type`. Codes are added but never removed.",
-        "type": "string", "enum": CodeV2::ALL
+        "type": "string", "enum": ErrorCode::ALL
     });
     Problem, "Problem", problem;
 }
@@ -102,7 +101,7 @@ fn problem(generator: &mut SchemaGenerator) -> Schema {
             "type": { "description": "The path of the error's documentation: `/problems/{code}`.", "type": "string" },
             "title": { "description": "A short, fixed summary of the code.", "type": "string" },
             "status": { "description": "The HTTP status.", "type": "integer", "minimum": 400, "maximum": 599 },
-            "code": generator.subschema_for::<CodeV2>(),
+            "code": generator.subschema_for::<ErrorCode>(),
             "retry": generator.subschema_for::<Retry>(),
             "effect": generator.subschema_for::<Effect>(),
             "detail": { "description": "A human-readable description of this failure.", "type": "string" },
@@ -114,7 +113,7 @@ fn problem(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
-impl<I: JsonSchema> JsonSchema for Frame<I> {
+impl<I: JsonSchema> JsonSchema for WatchFrame<I> {
     fn schema_name() -> Cow<'static, str> {
         format!("{}Frame", I::schema_name()).into()
     }
@@ -140,19 +139,16 @@ impl<I: JsonSchema> JsonSchema for Frame<I> {
         let flag = json_schema!({ "type": "boolean" });
         let at = [("revision", revision())];
         let items = ("items", generator.subschema_for::<Vec<I>>());
-        let events = ("events", generator.subschema_for::<Vec<Event>>());
+        let events = ("events", generator.subschema_for::<Vec<EventInfo>>());
         let time = ("time", generator.subschema_for::<Instant>());
         let reason = ("reason", generator.subschema_for::<ByeReason>());
         let degraded =
             "Only in a watch of a service: true if fewer instances are healthy than `protect` requires.";
         let degraded = ("degraded", described(flag.clone(), degraded));
         let mut of_snapshot = vec![("more", flag)];
-        // A successor has the name of the type that it replaces, but another ID.
-        if I::schema_name() == Instance::schema_name() {
-            let config = described(
-                generator.subschema_for::<ServiceConfigV2>(),
-                "The service's settings, if it has any.",
-            );
+        if I::schema_name() == InstanceInfo::schema_name() {
+            let config =
+                described(generator.subschema_for::<ServiceSpec>(), "The service's settings, if it has any.");
             let strategy = described(
                 generator.subschema_for::<DefaultStrategy>(),
                 "The strategy of picks that name none, if one was set.",

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use coracle_client::{Coracle, Update};
+use coracle_client::{Coracle, WatchUpdate};
 use coracle_examples::Cluster;
 use futures::StreamExt as _;
 
@@ -34,7 +34,7 @@ pub async fn events(
 ) -> Result<String> {
     in_order(seen)?;
     versions_are_dense(seen)?;
-    let now = client.kv().list(PREFIX).keys_only().limit(1000).all().await?;
+    let now = client.kv().list(PREFIX).keys_only().limit(1000).read_all().await?;
     let last = last_of_each_key(seen);
     ensure!(
         now.items.len() == last.values().filter(|event| event.op == "put").count(),
@@ -91,11 +91,11 @@ fn last_of_each_key(seen: &[RecordedEvent]) -> BTreeMap<&str, &RecordedEvent> {
 /// Returns one node's history after the revision `before`.
 async fn history(url: &str, before: u64) -> Result<Vec<RecordedEvent>> {
     let client = Coracle::connect([url]).await?;
-    let mut watch = client.kv().watch_prefix(PREFIX).error_on_gap().after(before);
+    let mut watch = client.kv().watch_prefix(PREFIX).error_on_gap().start_after(before);
     let mut kept = Vec::new();
     loop {
         let update = tokio::time::timeout(Duration::from_secs(30), watch.next()).await?;
-        if let Update::Change { revision, events, .. } = update.context("the stream ended")?? {
+        if let WatchUpdate::Change { revision, events, .. } = update.context("the stream ended")?? {
             kept.extend(
                 events.iter().enumerate().map(|(place, event)| RecordedEvent::new(revision, place, event)),
             );

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use coracle_client::api::{Event, Key};
-use coracle_client::{Coracle, Update};
+use coracle_client::api::{EventInfo, Key};
+use coracle_client::{Coracle, WatchUpdate};
 use coracle_examples::option;
 use futures::StreamExt as _;
 
@@ -20,17 +20,17 @@ pub async fn run() -> Result<()> {
     let mut mirror = Mirror { folder, files: option("--files")?, log: File::create(option("--log")?)? };
 
     let client = Coracle::connect([urls]).await?;
-    let mut watch = client.kv().watch_prefix(&prefix).from_snapshot();
+    let mut watch = client.kv().watch_prefix(&prefix).start_with_snapshot();
     while let Some(update) = watch.next().await {
         match update? {
-            Update::Snapshot { items, .. } => {
+            WatchUpdate::Snapshot { items, .. } => {
                 for entry in items {
                     let value = entry.value.context("a snapshot without values")?;
                     mirror.write(&entry.key, &value.bytes)?;
                 }
             }
-            Update::Synced { .. } => writeln!(mirror.log, "{SYNCED}")?,
-            Update::Change { revision, events, .. } => {
+            WatchUpdate::Synced { .. } => writeln!(mirror.log, "{SYNCED}")?,
+            WatchUpdate::Change { revision, events, .. } => {
                 for (place, event) in events.iter().enumerate() {
                     mirror.log.write_all(RecordedEvent::new(revision, place, event).line().as_bytes())?;
                     if event.key.as_ref().is_some_and(|key| key.as_bytes() == end.as_bytes()) {
@@ -40,9 +40,11 @@ pub async fn run() -> Result<()> {
                 }
             }
             // Never in this scenario: everything is kept. The driver fails when it reads this line.
-            Update::Gap { from, to } => writeln!(mirror.log, "gap from={from} to={to}")?,
+            WatchUpdate::Gap { from, to, .. } => writeln!(mirror.log, "gap from={from} to={to}")?,
             // Nothing is lost: the watch goes on by itself.
-            Update::Reconnecting { detail } => writeln!(mirror.log, "# {}", detail.replace('\n', " "))?,
+            WatchUpdate::Reconnecting { detail, .. } => {
+                writeln!(mirror.log, "# {}", detail.replace('\n', " "))?;
+            }
             _ => {}
         }
     }
@@ -57,7 +59,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn take(&self, event: &Event) -> Result<()> {
+    fn take(&self, event: &EventInfo) -> Result<()> {
         let key = event.key.as_ref().context("an event without a key")?;
         match (event.op.as_str(), &event.value) {
             ("put", Some(value)) => self.write(key, &value.bytes),

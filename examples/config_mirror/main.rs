@@ -71,7 +71,7 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
     let mut cluster = Cluster::start(folder, &flags).await?;
     let client = cluster.client().await?;
     println!("cluster   {}", cluster.urls());
-    let before = client.cluster().status().await?.revision;
+    let before = client.cluster().info().await?.revision;
 
     let (target, log) = (folder.join("target"), folder.join("events.log"));
     let follower = start_follower(&cluster, &target, &log).await?;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use coracle_client::api::Event;
+use coracle_client::api::EventInfo;
 
 /// The line that marks the watch as established.
 pub const SYNCED: &str = "synced";
@@ -25,7 +25,7 @@ pub struct RecordedEvent {
 }
 
 impl RecordedEvent {
-    pub fn new(revision: u64, place: usize, event: &Event) -> Self {
+    pub fn new(revision: u64, place: usize, event: &EventInfo) -> Self {
         let key = event.key.as_ref().map(|key| key.as_bytes().escape_ascii().to_string()).unwrap_or_default();
         let bytes = event.value.as_ref().map_or(0, |value| value.bytes.len());
         Self { revision, place, op: event.op.clone(), version: event.version, bytes, key }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use coracle_client::api::{Event, PublishItem, Value};
-use coracle_client::{Coracle, Error, MessageUpdate, Messages, Update, Watch};
+use coracle_client::api::{EventInfo, PublishItem, Value};
+use coracle_client::{Coracle, Error, MessageUpdate, Messages, WatchUpdate, Watcher};
 use futures::StreamExt;
 
 use crate::{GOODS, NOTES, ORDERS, PARTS, PLANT, PROGRAMS};
@@ -15,7 +15,7 @@ const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 pub struct Console {
     client: Coracle,
-    events: Watch<serde_json::Value>,
+    events: Watcher<serde_json::Value>,
     goods: Messages,
     notes: Messages,
     ordered: usize,
@@ -53,7 +53,7 @@ impl Observations {
         self.notes.get(name).is_some_and(|noted| noted == setting)
     }
 
-    fn event(&mut self, event: &Event) {
+    fn event(&mut self, event: &EventInfo) {
         if event.family == "topics" && event.op == "returned" {
             self.returned += 1;
         }
@@ -81,7 +81,7 @@ impl Console {
     pub fn open(client: &Coracle) -> Self {
         Self {
             client: client.clone(),
-            events: client.events(None).filter("prefix", PLANT).from_now(),
+            events: client.events(None).filter("prefix", PLANT).start_now(),
             goods: client.topic(GOODS).subscribe().from_first(),
             notes: client.topic(NOTES).subscribe().from_first(),
             ordered: 0,
@@ -143,7 +143,7 @@ impl Console {
             let counted = self.seen.told.get(*name).copied().unwrap_or(0);
             ensure!(counted > 0, "{name} never reported progress");
         }
-        let registered = self.client.kv().list(PROGRAMS).all().await?;
+        let registered = self.client.kv().list(PROGRAMS).read_all().await?;
         let registered: Vec<_> = registered.items.iter().filter_map(|entry| entry.key.as_str()).collect();
         let expected: Vec<String> = living.iter().map(|name| format!("{PROGRAMS}{name}")).collect();
         ensure!(registered == expected, "unexpected set of registered workers: {registered:?}");
@@ -173,11 +173,11 @@ impl Console {
 }
 
 impl Observations {
-    fn events(&mut self, update: Option<Result<Update<serde_json::Value>, Error>>) -> Result<()> {
+    fn events(&mut self, update: Option<Result<WatchUpdate<serde_json::Value>, Error>>) -> Result<()> {
         match update.context("the stream of events ended")?? {
-            Update::Synced { .. } => self.synced = true,
-            Update::Change { events, .. } => events.iter().for_each(|event| self.event(event)),
-            Update::Gap { from, to } => bail!("events after {from} up to {to} are missing"),
+            WatchUpdate::Synced { .. } => self.synced = true,
+            WatchUpdate::Change { events, .. } => events.iter().for_each(|event| self.event(event)),
+            WatchUpdate::Gap { from, to, .. } => bail!("events after {from} up to {to} are missing"),
             _ => {}
         }
         Ok(())

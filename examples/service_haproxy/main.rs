@@ -34,8 +34,9 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     println!("cluster   {}", cluster.urls());
     let stage = Stage { urls: cluster.urls(), port: ports::reserve(), requests };
     let service = cluster.client().await?.service(SERVICE);
-    let config = api::ServiceConfig { deregister_after: Some("1h".parse()?), ..Default::default() };
-    service.configure(&config).await?;
+    let mut config = api::ServiceSpec::default();
+    config.deregister_after = Some("1h".parse()?);
+    service.set_config(&config).await?;
 
     let mut backends = BTreeMap::new();
     for (n, port) in std::iter::repeat_with(ports::reserve).take(3).enumerate() {
@@ -63,7 +64,7 @@ async fn play(folder: &Path, requests: usize) -> Result<()> {
     stage.only(&["b0", "b1", "b2"]).await?;
 
     // From here on requests never stop, and none may fail: not while one leaves, not when one dies.
-    service.drain("b0", Duration::from_mins(1)).await?;
+    service.drain_instance("b0", Duration::from_mins(1)).await?;
     let took = stage.until_only(&["b1", "b2"]).await?;
     stage.only(&["b1", "b2"]).await?;
     println!("drained   b0: no more requests {took:.1?} later, though it still runs");

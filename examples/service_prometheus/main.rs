@@ -65,8 +65,9 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
     let mut cluster = Cluster::start(folder, &[]).await?;
     println!("cluster     {}", cluster.urls());
     let service = cluster.client().await?.service(SERVICE);
-    let config = api::ServiceConfig { deregister_after: Some(DEREGISTER_AFTER.into()), ..Default::default() };
-    service.configure(&config).await?;
+    let mut config = api::ServiceSpec::default();
+    config.deregister_after = Some(DEREGISTER_AFTER.into());
+    service.set_config(&config).await?;
 
     // Prometheus asks one node; the leader, which will be killed, is another.
     let leader = cluster.leader().await.name.clone();

@@ -2,76 +2,86 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Barrier, QueueBackoff, QueueConfig, QueueKind, QueueV2};
+use super::{Barrier, QueueBackoff, QueueInfo, QueueKind};
+use crate::shared_fields::shared_fields;
 use crate::{Limit, Overflow, Rate, Span};
 
-/// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except
-/// those of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
-/// their values, and require feature level 8.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueConfig"))]
-#[serde(deny_unknown_fields, default)]
-#[non_exhaustive]
-pub struct QueueConfigV2 {
-    /// The delivery order. The default is `fifo`.
-    pub kind: QueueKind,
-    /// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366 days,
-    /// default 30 seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub visibility: Option<Span>,
-    /// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_deliveries: Option<u32>,
-    /// The name of the dead-letter queue. The default is this queue's name followed by `.dead`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<String>,
-    /// The backoff after a failed delivery. If absent, the message is ready again immediately.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry: Option<QueueBackoff>,
-    /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
-    /// be shorter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retention: Option<Span>,
-    /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_length: Option<u64>,
-    /// What happens to a new message when `max_length` is reached. The default is `reject`.
-    pub overflow: Overflow,
-    /// How long a `dedup_id` is remembered. The default is 5 minutes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dedup_window: Option<Span>,
-    /// Whether only one consumer session may receive at a time.
-    pub single_active: bool,
-    /// Whether delivery is paused.
-    pub paused: bool,
-    /// The release condition and delivery mode. Only for a queue of kind `barrier`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub barrier: Option<Barrier>,
-    /// The order among message groups. The default is `arrival`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub order: Option<QueueOrder>,
-    /// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub group_concurrency: Option<u32>,
-    /// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub max_in_flight: Option<u32>,
-    /// The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub rate: Option<Limit<Rate>>,
-    /// How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub burst: Option<u64>,
-    /// How long a `dedup_id` lasts. The default is `window`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
-    pub dedup: Option<QueueDedup>,
+shared_fields! {
+    queue_spec_fields:
+    /// A queue's configuration, and the body of `PUT /v1/queues/{name}`. Absent fields take their defaults, except
+    /// those of flow control: `order`, `group_concurrency`, `max_in_flight`, `rate` with `burst`, and `dedup`. Those keep
+    /// their values, and require feature level 8.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueConfig"))]
+    #[serde(deny_unknown_fields, default)]
+    #[non_exhaustive]
+    pub struct QueueSpec {
+        /// The delivery order. The default is `fifo`.
+        pub kind: QueueKind,
+        /// The visibility timeout: the time from a delivery until the message can be delivered again. 1 second to 366 days,
+        /// default 30 seconds.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub visibility: Option<Span>,
+        /// The number of failed deliveries after which a message becomes a dead letter: 0 (never) to 1000, default 5.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_deliveries: Option<u32>,
+        /// The name of the dead-letter queue. The default is this queue's name followed by `.dead`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub dead_letter: Option<String>,
+        /// The backoff after a failed delivery. If absent, the message is ready again immediately.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub retry: Option<QueueBackoff>,
+        /// Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must
+        /// be shorter.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub retention: Option<Span>,
+        /// The maximum number of messages, including those in flight. If absent, only the storage quota applies.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub max_length: Option<u64>,
+        /// What happens to a new message when `max_length` is reached. The default is `reject`.
+        pub overflow: Overflow,
+        /// How long a `dedup_id` is remembered. The default is 5 minutes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub dedup_window: Option<Span>,
+        /// Whether only one consumer session may receive at a time.
+        pub single_active: bool,
+        /// Whether delivery is paused.
+        pub paused: bool,
+        /// The release condition and delivery mode. Only for a queue of kind `barrier`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub barrier: Option<Barrier>,
+        /// The order among message groups. The default is `arrival`.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub order: Option<QueueOrder>,
+        /// How many messages of one group can be in flight: 0 (any number) to 1,000,000, default 1.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub group_concurrency: Option<u32>,
+        /// How many messages can be in flight across all receivers: 0 (any number, the default) to 1,000,000.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub max_in_flight: Option<u32>,
+        /// The rate of deliveries across all receivers, such as `100/1m`, or `unlimited` (the default).
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub rate: Option<Limit<Rate>>,
+        /// How many deliveries an idle queue can make at once. It requires `rate`, and defaults to its count.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub burst: Option<u64>,
+        /// How long a `dedup_id` lasts. The default is `window`.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub dedup: Option<QueueDedup>,
+    }
 }
 
 /// Body of `POST /v1/queues/{name}/flow`. Absent fields keep their values.
@@ -101,7 +111,7 @@ pub struct QueueFlow {
     pub dedup: Option<QueueDedup>,
 }
 
-impl QueueConfigV2 {
+impl QueueSpec {
     /// Returns the settings of flow control.
     #[must_use]
     pub fn flow(&self) -> QueueFlow {
@@ -122,13 +132,13 @@ impl QueueConfigV2 {
     }
 }
 
-impl QueueV2 {
-    /// Returns the configuration that makes a new queue like this one. Unlike `config`, it includes flow control. That
+impl QueueInfo {
+    /// Returns the effective configuration, which makes a new queue like this one. A setting of flow control
     /// is absent where it has its default, so that an older server accepts it.
     #[must_use]
-    pub fn full_config(&self) -> QueueConfigV2 {
+    pub fn full_config(&self) -> QueueSpec {
         let Self { order, group_concurrency, max_in_flight, rate, burst, dedup, .. } = *self;
-        let mut config = QueueConfigV2::from(self.config.clone());
+        let mut config = QueueSpec::from(self.config.clone());
         config.set_flow(QueueFlow {
             order,
             group_concurrency,
@@ -138,40 +148,6 @@ impl QueueV2 {
             dedup,
         });
         config
-    }
-}
-
-impl From<QueueConfig> for QueueConfigV2 {
-    fn from(config: QueueConfig) -> Self {
-        let QueueConfig {
-            kind,
-            visibility,
-            max_deliveries,
-            dead_letter,
-            retry,
-            retention,
-            max_length,
-            overflow,
-            dedup_window,
-            single_active,
-            paused,
-            barrier,
-        } = config;
-        Self {
-            kind,
-            visibility,
-            max_deliveries,
-            dead_letter,
-            retry,
-            retention,
-            max_length,
-            overflow,
-            dedup_window,
-            single_active,
-            paused,
-            barrier,
-            ..Self::default()
-        }
     }
 }
 

@@ -201,11 +201,11 @@ pub struct Message {
     pub items: Option<Vec<Message>>,
 }
 
-/// A [`Message`] with the fields that were added after version 0.1.1.
+/// A [`Message`] with the details of its delivery, or the reason why it waits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 #[non_exhaustive]
-pub struct MessageV2 {
+pub struct MessageInfo {
     pub message: Message,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
     /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
@@ -220,21 +220,23 @@ pub struct MessageV2 {
     pub waiting_for: Option<WaitingFor>,
 }
 
-impl From<Message> for MessageV2 {
+impl From<Message> for MessageInfo {
     fn from(message: Message) -> Self {
         Self { message, valid_for: None, owner: None, value_size: None, truncated: false, waiting_for: None }
     }
 }
 
-impl From<MessageV2> for MessageWire {
-    fn from(MessageV2 { message, valid_for, owner, value_size, truncated, waiting_for }: MessageV2) -> Self {
+impl From<MessageInfo> for MessageWire {
+    fn from(
+        MessageInfo { message, valid_for, owner, value_size, truncated, waiting_for }: MessageInfo,
+    ) -> Self {
         // The beginning of a value must not be mistaken for the whole text or JSON document.
         let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
         Self { waiting_for, value_size, truncated, valid_for, owner, ..wire }
     }
 }
 
-impl TryFrom<MessageWire> for MessageV2 {
+impl TryFrom<MessageWire> for MessageInfo {
     type Error = String;
 
     fn try_from(mut wire: MessageWire) -> Result<Self, String> {

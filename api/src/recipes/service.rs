@@ -1,10 +1,11 @@
-//! Request and response bodies for service discovery: instances, service settings and picks.
+//! Request and response bodies for service discovery: services, their settings and health.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Instant, SessionId, Span};
+use crate::shared_fields::shared_fields;
+use crate::{Instant, Span};
 
 /// A number from 0 to 1 with three decimal places, such as a load or a threshold.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,124 +124,6 @@ pub enum Liveness {
     Ttl,
 }
 
-/// Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct Registration {
-    /// The host name or IP address.
-    pub address: String,
-    /// The main port.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub port: Option<u16>,
-    /// Additional ports, by name.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub ports: BTreeMap<String, u16>,
-    /// The URL scheme, such as `http`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scheme: Option<String>,
-    /// The instance's application-defined version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    /// The instance's zone, which a pick can prefer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
-    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub weight: Option<u16>,
-    /// Application-defined tags.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub tags: Vec<String>,
-    /// Application-defined metadata.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub meta: BTreeMap<String, String>,
-    /// The initial health status. The default is `passing`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<Status>,
-}
-
-/// An instance of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Instance {
-    /// The instance's ID within its service.
-    pub id: String,
-    /// The revision of the registration. It increases when the instance registers again.
-    pub generation: u64,
-    /// The host name or IP address.
-    pub address: String,
-    /// The main port.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub port: Option<u16>,
-    /// Additional ports, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ports: BTreeMap<String, u16>,
-    /// The URL scheme, such as `http`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub scheme: Option<String>,
-    /// The instance's application-defined version.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    /// The instance's zone, which a pick can prefer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zone: Option<String>,
-    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
-    pub weight: u16,
-    /// Application-defined tags.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub tags: Vec<String>,
-    /// Application-defined metadata.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub meta: BTreeMap<String, String>,
-    /// The effective status: `critical` if the session or TTL has expired, regardless of what the instance reported.
-    pub status: Status,
-    /// The load that the instance last reported, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub load: Option<Ratio>,
-    /// What keeps the instance registered.
-    pub liveness: Liveness,
-    /// The session that the instance is attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    /// The instance's time to live, if it has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ttl: Option<Span>,
-    /// Time until the instance expires, if that was requested. Count it from when the request was sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    /// When the instance was registered.
-    pub registered: Instant,
-    /// Since when the instance has been available for calls.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub up_since: Option<Instant>,
-    /// When the ejection ends. Only present if the instance is ejected because of reported errors.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ejected_until: Option<Instant>,
-    /// When the instance's session or TTL expired. Absent if it has not.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost: Option<Instant>,
-    /// When the instance will be removed. Absent if no removal is scheduled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leaves: Option<Instant>,
-    /// A human-readable warning in the response to a registration that is permanent without having requested it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-}
-
-impl Instance {
-    /// Returns `host:port`, such as `10.0.0.7:8080` or `[::1]:8080`, or only the address if there is no port.
-    #[must_use]
-    pub fn authority(&self) -> String {
-        authority(&self.address, self.port)
-    }
-
-    /// Returns whether the instance should receive calls: its status is passing or warning, and it is not ejected.
-    #[must_use]
-    pub fn is_healthy(&self) -> bool {
-        matches!(self.status, Status::Passing | Status::Warning) && self.ejected_until.is_none()
-    }
-}
-
 /// Formats an address and port as the authority of a URL.
 #[must_use]
 pub fn authority(address: &str, port: Option<u16>) -> String {
@@ -251,85 +134,94 @@ pub fn authority(address: &str, port: Option<u16>) -> String {
     }
 }
 
-/// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// How the server and the client libraries pick an instance if the caller names no strategy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields, default)]
-pub struct ServiceConfig {
-    /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
-    /// disables this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub protect: Option<Ratio>,
-    /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
-    /// seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deregister_after: Option<Span>,
-    /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub slow_start: Option<Span>,
-    /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub eject_errors: Option<u16>,
-    /// How long an ejection lasts. The default is 30 seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub eject_for: Option<Span>,
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DefaultStrategy {
+    /// Each instance in turn.
+    RoundRobin,
+    /// Any instance, with equal probability.
+    Random,
+    /// In proportion to the weights.
+    Weighted,
 }
 
-/// A summary of a service, as returned in a list of services.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Service {
-    /// The service's name.
-    pub name: String,
-    /// The number of registered instances.
-    pub instances: u64,
-    /// The number of instances that are passing or warning, and not ejected.
-    pub healthy: u64,
-    /// The number of ejected instances.
-    pub ejected: u64,
-    /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub permanent: Option<u64>,
-    /// The service's configuration, if one was set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "crate::known_fields::deserialize")]
-    pub config: Option<ServiceConfig>,
+impl DefaultStrategy {
+    /// Returns the name that the API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::RoundRobin => "round_robin",
+            Self::Random => "random",
+            Self::Weighted => "weighted",
+        }
+    }
 }
 
-/// Response of `GET /v1/services/{service}`: the instances of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ServiceInstances {
-    /// The service's name.
-    pub name: String,
-    /// The service's configuration, if one was set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "crate::known_fields::deserialize")]
-    pub config: Option<ServiceConfig>,
-    /// The number of healthy instances among those that match the other filters.
-    pub healthy: u64,
-    /// True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
-    /// requested.
-    pub degraded: bool,
-    /// The instances that match the filters.
-    pub items: Vec<Instance>,
-    /// A human-readable warning, present if some instances are permanent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    service_spec_fields:
+    /// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults, except
+    /// `strategy`.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServiceConfig"))]
+    #[serde(deny_unknown_fields, default)]
+    #[non_exhaustive]
+    pub struct ServiceSpec {
+        /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
+        /// disables this.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub protect: Option<Ratio>,
+        /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
+        /// seconds.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub deregister_after: Option<Span>,
+        /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub slow_start: Option<Span>,
+        /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub eject_errors: Option<u16>,
+        /// How long an ejection lasts. The default is 30 seconds.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub eject_for: Option<Span>,
+        /// The strategy of picks that name none. If this is absent, the service keeps its strategy, which only a reset
+        /// removes. Requires feature level 8.
+        #[added]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(feature = "schema", schemars(transform = crate::schema::beside_config))]
+        pub strategy: Option<DefaultStrategy>,
+    }
 }
 
-/// Response of `GET /v1/services/{service}/pick`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Picked {
-    /// The selected instances. There is at least one.
-    pub items: Vec<Instance>,
-    /// True if no or too few instances were healthy, so that these are only the best available.
-    pub degraded: bool,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    service_info_fields:
+    /// A summary of a service, as returned in a list of services.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Service"))]
+    #[non_exhaustive]
+    pub struct ServiceInfo {
+        /// The service's name.
+        pub name: String,
+        /// The number of registered instances.
+        pub instances: u64,
+        /// The number of instances that are passing or warning, and not ejected.
+        pub healthy: u64,
+        /// The number of ejected instances.
+        pub ejected: u64,
+        /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub permanent: Option<u64>,
+        /// The service's configuration, if one was set.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "crate::known_fields::deserialize")]
+        pub config: Option<ServiceSpec>,
+        /// The strategy of picks that name none, if one was set.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub strategy: Option<DefaultStrategy>,
+    }
 }
 
 /// Response to renewing an instance.

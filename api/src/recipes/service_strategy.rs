@@ -4,10 +4,10 @@
 
 use serde::{Deserialize, Deserializer};
 
-use crate::{DefaultStrategy, InstanceV2, ServiceConfigV2, ServiceInstancesV2, ServiceV2};
+use crate::{DefaultStrategy, InstanceInfo, InstanceList, ServiceInfo, ServiceSpec};
 
 #[derive(Deserialize)]
-#[serde(remote = "ServiceV2")]
+#[serde(remote = "ServiceInfo")]
 struct ServiceWire {
     name: String,
     instances: u64,
@@ -15,21 +15,21 @@ struct ServiceWire {
     ejected: u64,
     permanent: Option<u64>,
     #[serde(default, deserialize_with = "crate::known_fields::deserialize")]
-    config: Option<ServiceConfigV2>,
+    config: Option<ServiceSpec>,
     strategy: Option<DefaultStrategy>,
 }
 
 #[derive(Deserialize)]
-#[serde(remote = "ServiceInstancesV2")]
+#[serde(remote = "InstanceList")]
 struct InstancesWire {
     name: String,
     dns_name: Option<String>,
     #[serde(default, deserialize_with = "crate::known_fields::deserialize")]
-    config: Option<ServiceConfigV2>,
+    config: Option<ServiceSpec>,
     strategy: Option<DefaultStrategy>,
     healthy: u64,
     degraded: bool,
-    items: Vec<InstanceV2>,
+    items: Vec<InstanceInfo>,
     warning: Option<String>,
     revision: u64,
 }
@@ -48,5 +48,5 @@ macro_rules! deserialize {
     };
 }
 
-deserialize!(ServiceV2, ServiceWire);
-deserialize!(ServiceInstancesV2, InstancesWire);
+deserialize!(ServiceInfo, ServiceWire);
+deserialize!(InstanceList, InstancesWire);

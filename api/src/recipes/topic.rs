@@ -1,15 +1,13 @@
 //! Request and response bodies for topics: retention settings, messages, streams and subscriptions.
 
-mod subscription;
+pub(crate) mod subscription;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use self::subscription::{
-    Subscription, SubscriptionConfig, SubscriptionMode, TopicReceived, TopicReceivedV2,
-};
+pub use self::subscription::{Subscription, SubscriptionConfig, SubscriptionMode, TopicBatch};
 use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{ByeReason, Instant, Overflow, Problem, Span, Value};
 
@@ -216,30 +214,30 @@ pub struct TopicDelivery {
     pub message: TopicMessage,
 }
 
-/// A [`TopicDelivery`] with the fields that were added after version 0.1.1.
+/// A [`TopicDelivery`] with the time for which it is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "MessageWire", try_from = "MessageWire")]
 #[non_exhaustive]
-pub struct TopicDeliveryV2 {
+pub struct TopicDeliveryInfo {
     pub delivery: TopicDelivery,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
     /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     pub valid_for: Option<Span>,
 }
 
-impl From<TopicDelivery> for TopicDeliveryV2 {
+impl From<TopicDelivery> for TopicDeliveryInfo {
     fn from(delivery: TopicDelivery) -> Self {
         Self { delivery, valid_for: None }
     }
 }
 
-impl From<TopicDeliveryV2> for MessageWire {
-    fn from(TopicDeliveryV2 { delivery, valid_for }: TopicDeliveryV2) -> Self {
+impl From<TopicDeliveryInfo> for MessageWire {
+    fn from(TopicDeliveryInfo { delivery, valid_for }: TopicDeliveryInfo) -> Self {
         Self { valid_for, ..delivery.into() }
     }
 }
 
-impl TryFrom<MessageWire> for TopicDeliveryV2 {
+impl TryFrom<MessageWire> for TopicDeliveryInfo {
     type Error = String;
 
     fn try_from(wire: MessageWire) -> Result<Self, String> {

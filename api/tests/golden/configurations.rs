@@ -1,9 +1,9 @@
 //! Tests configurations as parts of responses, where they are complete and may have unknown fields.
 
-use coracle_api::queue::{Queue, QueueConfigV2, QueueV2};
+use coracle_api::queue::{Queue, QueueInfo, QueueSpec};
 use coracle_api::{
-    DefaultStrategy, Lock, LockConfig, Schedule, ScheduleConfig, Service, ServiceConfigV2, ServiceInstances,
-    ServiceInstancesV2, ServiceV2, auth,
+    DefaultStrategy, InstanceList, Lock, LockConfig, Schedule, ScheduleConfig, Service, ServiceInfo,
+    ServiceInstances, ServiceSpec, auth,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,42 +21,42 @@ fn response<T: DeserializeOwned>(base: impl Serialize, fields: &Value) -> T {
 fn unknown_settings_are_skipped_in_responses() {
     let barrier = json!({"new": [1], "size": 2, "finalizer": {"new": {}, "value": {"new": 1}}});
     let queue = json!({"config": {"new": 1, "retry": null, "barrier": barrier}});
-    let config = response::<QueueV2>(QueueV2::default(), &queue).config;
-    assert_eq!(response::<Queue>(QueueV2::default(), &queue).config, config);
+    let config = response::<QueueInfo>(QueueInfo::default(), &queue).config;
+    assert_eq!(response::<Queue>(QueueInfo::default(), &queue).config, config);
     let barrier = serde_json::to_value(config.barrier).unwrap();
     assert_eq!((&barrier["size"], &barrier["finalizer"]["value"]), (&json!(2), &json!({"new": 1})));
 
     let schedule = json!({"config": {"new": 1, "message": {"new": 1, "value": "x"}}});
     assert!(response::<Schedule>(Schedule::default(), &schedule).config.message.is_some());
     let role = json!({"limits": {"new": 1, "rate": 5}});
-    assert_eq!(response::<auth::Role>(auth::RoleV2::default(), &role).limits.rate, Some(5));
-    assert_eq!(response::<auth::RoleV2>(auth::RoleV2::default(), &role).limits.rate, Some(5));
+    assert_eq!(response::<auth::Role>(auth::RoleInfo::default(), &role).limits.rate, Some(5));
+    assert_eq!(response::<auth::RoleInfo>(auth::RoleInfo::default(), &role).limits.rate, Some(5));
     let any = json!({"config": {"new": 1}});
-    assert!(response::<Service>(ServiceV2::default(), &any).config.is_some());
-    assert!(response::<ServiceInstances>(ServiceInstancesV2::default(), &any).config.is_some());
+    assert!(response::<Service>(ServiceInfo::default(), &any).config.is_some());
+    assert!(response::<ServiceInstances>(InstanceList::default(), &any).config.is_some());
     assert!(response::<Lock>(json!({"name": "a", "holders": [], "waiters": []}), &any).config.is_some());
 }
 
 #[test]
 fn unknown_settings_are_rejected_in_requests() {
-    rejected::<QueueConfigV2>(r#"{"barrier":{"finalizer":{"new":1}}}"#, "unknown field `new`");
+    rejected::<QueueSpec>(r#"{"barrier":{"finalizer":{"new":1}}}"#, "unknown field `new`");
     rejected::<ScheduleConfig>(r#"{"new":1}"#, "unknown field `new`");
-    rejected::<ServiceConfigV2>(r#"{"new":1}"#, "unknown field `new`");
+    rejected::<ServiceSpec>(r#"{"new":1}"#, "unknown field `new`");
     rejected::<LockConfig>(r#"{"new":1}"#, "unknown field `new`");
-    rejected::<auth::RoleConfigV2>(r#"{"limits":{"new":1}}"#, "unknown field `new`");
+    rejected::<auth::RoleSpec>(r#"{"limits":{"new":1}}"#, "unknown field `new`");
 }
 
 #[test]
 fn a_configuration_has_the_settings_beside_it() {
     let service = json!({"config": {"new": 1}, "strategy": "random"});
     for config in [
-        response::<ServiceV2>(ServiceV2::default(), &service).config,
-        response::<ServiceInstancesV2>(ServiceInstancesV2::default(), &service).config,
+        response::<ServiceInfo>(ServiceInfo::default(), &service).config,
+        response::<InstanceList>(InstanceList::default(), &service).config,
     ] {
         assert_eq!(config.unwrap().strategy, Some(DefaultStrategy::Random));
     }
     let flow = json!({
         "order": "fair", "group_concurrency": 0, "max_in_flight": 2, "rate": "100/1m", "burst": 3, "dedup": "while_waiting"
     });
-    assert_eq!(json!(response::<QueueV2>(QueueV2::default(), &flow).full_config().flow()), flow);
+    assert_eq!(json!(response::<QueueInfo>(QueueInfo::default(), &flow).full_config().flow()), flow);
 }

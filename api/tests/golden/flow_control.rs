@@ -1,7 +1,7 @@
 //! Golden JSON for the flow control of queues, and for rate limits.
 
 use coracle_api::queue::{
-    Message, MessageV2, Queue, QueueConfig, QueueConfigV2, QueueFlow, QueueV2, WaitingFor,
+    Message, MessageInfo, Queue, QueueConfig, QueueFlow, QueueInfo, QueueSpec, WaitingFor,
 };
 use coracle_api::{RateLimit, RateTaken};
 
@@ -12,18 +12,16 @@ const FLOW: &str = r#""order":"fair","group_concurrency":2,"max_in_flight":3,"ra
 
 #[test]
 fn queue_configuration() {
-    let config = golden::<QueueConfigV2>(&format!("{{{CONFIG},{FLOW}}}"));
+    let config = golden::<QueueSpec>(&format!("{{{CONFIG},{FLOW}}}"));
     assert_eq!(config.flow(), golden::<QueueFlow>(&format!("{{{FLOW}}}")));
-    golden::<QueueConfigV2>(&format!(
-        r#"{{{CONFIG},"order":"arrival","rate":"unlimited","dedup":"window"}}"#
-    ));
-    rejected::<QueueConfigV2>(r#"{"oder":"fair"}"#, "unknown field `oder`");
-    rejected::<QueueConfigV2>(r#"{"order":"random"}"#, "unknown variant `random`");
-    rejected::<QueueConfigV2>(r#"{"rate":"100"}"#, "no period");
+    golden::<QueueSpec>(&format!(r#"{{{CONFIG},"order":"arrival","rate":"unlimited","dedup":"window"}}"#));
+    rejected::<QueueSpec>(r#"{"oder":"fair"}"#, "unknown field `oder`");
+    rejected::<QueueSpec>(r#"{"order":"random"}"#, "unknown variant `random`");
+    rejected::<QueueSpec>(r#"{"rate":"100"}"#, "no period");
 
     // Without flow control, the successor sends what an older server accepts.
     let released = r#"{"kind":"priority","visibility":"1m","max_deliveries":3,"dead_letter":"lost","retention":"1h","max_length":9,"overflow":"reject","dedup_window":"1m","single_active":true,"paused":true}"#;
-    assert_eq!(golden::<QueueConfigV2>(released), golden::<QueueConfig>(released).into());
+    assert_eq!(golden::<QueueSpec>(released), golden::<QueueConfig>(released).into());
 }
 
 #[test]
@@ -31,7 +29,7 @@ fn reasons_for_waiting() {
     let queue = format!(
         r#"{{"name":"jobs","config":{{{CONFIG}}},"configured":true,"length":1,"ready":1,"blocked":0,"delayed":0,"in_flight":0,"held":0,"dead":0,"dead_letter":"jobs.dead","bytes":1,"waiting":0,{FLOW},"waiting_for":"rate","next_delivery":"2026-11-22T05:40:11Z"}}"#
     );
-    golden::<QueueV2>(&queue);
+    golden::<QueueInfo>(&queue);
     assert_eq!(serde_json::from_str::<Queue>(&queue).unwrap().ready, 1);
 
     let message = |reason: &str| {
@@ -41,10 +39,10 @@ fn reasons_for_waiting() {
     };
     for reason in "receiver group group_concurrency max_in_flight rate paused delay retry release".split(' ')
     {
-        golden::<MessageV2>(&message(reason));
+        golden::<MessageInfo>(&message(reason));
     }
     let newer = message("of_the_future");
-    assert_eq!(serde_json::from_str::<MessageV2>(&newer).unwrap().waiting_for, Some(WaitingFor::Other));
+    assert_eq!(serde_json::from_str::<MessageInfo>(&newer).unwrap().waiting_for, Some(WaitingFor::Other));
     assert_eq!(serde_json::from_str::<Message>(&newer).unwrap().id, "2-1");
 }
 

@@ -31,21 +31,23 @@ fn access() {
     let token = format!(
         r#"{{"name":"ann.ci","roles":[],"user":"ann",{times},"revision":7,"self_issued":true,"previous_expires":"2026-01-01T01:00:00Z","last_used":"2026-01-02T00:00:00Z"}}"#
     );
-    golden::<auth::TokenV2>(&token);
+    golden::<auth::TokenInfo>(&token);
     assert_eq!(serde_json::from_str::<auth::Token>(&token).unwrap().revision, 7);
     golden::<auth::LoginInfo>(&format!(r#"{{{times},"last_used":"2026-01-02T00:00:00Z"}}"#));
-    golden::<auth::MeV2>(
+    golden::<auth::CallerInfo>(
         r#"{"principal":"token:ci","closed":true,"roles":["r"],"allow":["read backup"],"token_name":"ci","expires":"2026-04-01T00:00:00Z"}"#,
     );
-    golden::<auth::MeV2>(
+    golden::<auth::CallerInfo>(
         r#"{"principal":"user:ann","closed":true,"roles":["r"],"allow":["admin *"],"rules":[{"verbs":["admin"],"family":"*","prefix":""}],"admin":true}"#,
     );
     golden::<auth::Rule>(r#"{"verbs":["read"],"family":"locks","name":"deploy"}"#);
     golden::<auth::Rule>(r#"{"verbs":["read"],"family":"kv","start":"a","end":"m"}"#);
-    golden::<auth::RoleV2>(r#"{"name":"r","allow":[],"limits":{},"bytes":1,"revision":7,"warnings":["w"]}"#);
-    golden::<auth::RoleV2>(r#"{"name":"r","allow":[],"limits":{},"write_rate":1024,"revision":7}"#);
-    golden::<auth::RoleConfigV2>(r#"{"allow":[],"limits":{}}"#);
-    golden::<auth::RoleConfigV2>(r#"{"allow":["read kv/a"],"limits":{"rate":5},"write_rate":1024}"#);
+    golden::<auth::RoleInfo>(
+        r#"{"name":"r","allow":[],"limits":{},"bytes":1,"revision":7,"warnings":["w"]}"#,
+    );
+    golden::<auth::RoleInfo>(r#"{"name":"r","allow":[],"limits":{},"write_rate":1024,"revision":7}"#);
+    golden::<auth::RoleSpec>(r#"{"allow":[],"limits":{}}"#);
+    golden::<auth::RoleSpec>(r#"{"allow":["read kv/a"],"limits":{"rate":5},"write_rate":1024}"#);
     golden::<auth::RoleDeleted>(r#"{"deleted":1,"revision":7,"removed_from":["token:ci"]}"#);
     golden::<auth::Rotation>(r#"{"overlap":"10m","token":"cor_a"}"#);
     golden::<auth::OwnTokenConfig>(r#"{"ttl":"10m","token":"cor_a"}"#);
@@ -80,8 +82,8 @@ fn kv() {
     golden::<KvHistory>(
         r#"{"items":[{"revision":1,"time":"2026-11-22T05:40:11Z","entry":{"key":"a","create_revision":1,"mod_revision":1,"version":1}},{"revision":2,"time":"2026-11-22T05:40:12Z","entry":null}],"next_cursor":null,"compact_revision":0,"revision":44}"#,
     );
-    golden::<PageV2<Lock>>(r#"{"items":[],"count":3,"scanned":9,"next_cursor":"c1","revision":44}"#);
-    golden::<KvListV2>(
+    golden::<ResultPage<Lock>>(r#"{"items":[],"count":3,"scanned":9,"next_cursor":"c1","revision":44}"#);
+    golden::<KvPage>(
         r#"{"items":[{"key":"a","size":4,"create_revision":1,"mod_revision":1,"version":1}],"prefixes":[{"prefix":"app/"}],"count":7,"scanned":9,"next_cursor":"c1","revision":44}"#,
     );
     golden::<Page<Lock>>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
@@ -231,16 +233,18 @@ fn services() {
         r#"{{"name":"web","healthy":1,"degraded":false,"items":[{plain}],"revision":41}}"#
     ));
     golden::<Picked>(&format!(r#"{{"items":[{plain}],"degraded":true,"revision":41}}"#));
-    golden::<coracle_api::RegistrationV2>(
+    golden::<coracle_api::InstanceSpec>(
         r#"{"address":"10.0.0.7","port":8080,"ports":{"admin":9000},"scheme":"http","version":"2","zone":"east","weight":0,"tags":["blue"],"meta":{"owner":"ann"},"status":"critical","note":"HTTP 503","unverified":true}"#,
     );
-    rejected::<coracle_api::RegistrationV2>(r#"{"address":"a","notes":"x"}"#, "unknown field `notes`");
+    rejected::<coracle_api::InstanceSpec>(r#"{"address":"a","notes":"x"}"#, "unknown field `notes`");
     let noted = plain.replace('}', r#","note":"HTTP 503","unverified":true}"#);
-    golden::<coracle_api::InstanceV2>(plain);
-    golden::<coracle_api::ServiceInstancesV2>(&format!(
+    golden::<coracle_api::InstanceInfo>(plain);
+    golden::<coracle_api::InstanceList>(&format!(
         r#"{{"name":"web","dns_name":"web.service.coracle","healthy":1,"degraded":false,"items":[{noted}],"revision":41}}"#
     ));
-    golden::<coracle_api::PickedV2>(&format!(r#"{{"items":[{noted}],"degraded":true,"revision":41}}"#));
+    golden::<coracle_api::PickedInstances>(&format!(
+        r#"{{"items":[{noted}],"degraded":true,"revision":41}}"#
+    ));
     golden::<InstanceRenewed>(r#"{"valid_for":"15s","generation":41,"status":"passing"}"#);
     golden::<InstanceRenewed>(r#"{"generation":41,"status":"draining","leaves":"2026-11-22T05:43:11Z"}"#);
     golden::<PrometheusGroup>(r#"{"targets":["10.0.0.7:80"],"labels":{"__meta_coracle_service":"web"}}"#);
@@ -290,12 +294,12 @@ fn queues() {
         r#"{"items":[{"receipt":"r1:812-0.830","ok":false}],"visibility":"30s","revision":831}"#,
     );
     golden::<Count>(r#"{"count":3,"revision":831}"#);
-    golden::<CountV2>(r#"{"count":3,"revision":831,"skipped":[{"id":"812-0","reason":"not_found"}]}"#);
-    golden::<ConsumerV2>(
+    golden::<RedriveResult>(r#"{"count":3,"revision":831,"skipped":[{"id":"812-0","reason":"not_found"}]}"#);
+    golden::<ConsumerInfo>(
         r#"{"session":"7587d8aa00000001","since":"2026-11-22T05:40:11Z","max":1,"owner":"w"}"#,
     );
     golden::<Totals>(r#"{"sent":4,"acked":3,"failed":2,"dead":1,"since":"2026-11-22T05:40:11Z"}"#);
-    golden::<MessageV2>(
+    golden::<MessageInfo>(
         r#"{"id":"9-0","value_base64":"MTIz","content_type":"application/json","value_size":7,"truncated":true,"deliveries":1,"sent":"2026-11-22T05:40:11Z","owner":"w"}"#,
     );
     golden::<Controlled>(r#"{"paused":false,"revision":831}"#);
@@ -428,8 +432,8 @@ fn cluster_and_limits() {
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":1,"newest_level":4,"hold_level":true,"version":"0.1.0","state_hash":"00ff","settings":{"quota_bytes":2147483648,"history_age":"10m","history_count":100000,"history_bytes":67108864}}"#,
     );
     golden::<SettingsChange>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);
-    golden::<SettingsChangeV2>(r#"{"history_count":9007199254740991,"history_memory_bytes":0}"#);
-    golden::<ClusterV2>(
+    golden::<SettingsUpdate>(r#"{"history_count":9007199254740991,"history_memory_bytes":0}"#);
+    golden::<ClusterInfo>(
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":7,"version":"0.1.2","settings":{"quota_bytes":2147483648,"history_age":"24h","history_count":9007199254740991,"history_bytes":2147483648,"history_memory_bytes":4194304},"history":{"changes":800,"bytes":9000,"memory_bytes":1000,"disk_bytes":7000,"missing_changes":42}}"#,
     );
     rejected::<SettingsChange>(r#"{"quota":1}"#, "unknown field `quota`");
@@ -444,11 +448,11 @@ fn cluster_and_limits() {
     golden::<Version>(r#"{"version":"0.1.0","api":"v1"}"#);
     let limits = r#"{"key_bytes_max":512,"value_bytes_max":262144,"metadata_bytes_max":4096,"body_bytes_max":1048576,"transaction_operations_max":128,"transaction_deletes_max":10000,"list_items_default":100,"list_items_max":1000,"wait_max":"10m","session_ttl_min":"1s","session_ttl_default":"15s","session_ttl_max":"24h","holds_per_session_max":1000,"claims_per_hold_max":1000,"waiters_per_object_max":10000,"waiting_requests_max":10000,"instances_per_service_max":20000,"pick_instances_max":100,"send_messages_max":1000,"receive_messages_max":100,"receive_bytes_max":1048576,"message_headers_max":32,"publish_messages_max":1000,"publish_bytes_max":1048576,"messages_per_key_max":100,"subscriptions_per_topic_max":1000,"deliveries_in_flight_max":10000,"generation_items_max":100000,"generation_ids_max":1000,"parties_per_barrier_max":10000,"count_per_latch_max":1000000000,"declared_members_max":1000,"members_per_group_max":10000,"slots_per_group_max":1000,"locks_together_max":32,"lock_delay_max":"1m","semaphore_permits_max":1000000,"election_value_bytes_max":65536,"idempotency_key_bytes_max":255,"idempotency_retention":"1h","idempotency_bytes_max":536870912,"streams_max":10000,"quota_bytes":2147483648}"#;
     golden::<Limits>(limits);
-    golden::<coracle_api::LimitsV2>(limits);
+    golden::<coracle_api::ServerLimits>(limits);
     let added = r#","body_items_max":131072,"instance_note_bytes_max":256,"transaction_response_bytes_max":33554432,"transaction_scan_keys_max":1000000,"page_bytes_max":8388608}"#;
-    golden::<coracle_api::LimitsV2>(&limits.replace('}', added));
+    golden::<coracle_api::ServerLimits>(&limits.replace('}', added));
     let added = r#","rate_tokens_max":1000000,"schedule_value_bytes_max":65536}"#;
-    golden::<coracle_api::LimitsV2>(&limits.replace('}', added));
+    golden::<coracle_api::ServerLimits>(&limits.replace('}', added));
 }
 
 #[test]
@@ -459,12 +463,12 @@ fn deliveries_with_their_time_left() {
     let message =
         format!(r#"{{"id":"8-0","receipt":"r1:8-0.9",{value},"deliveries":1,"sent":{time},{left}}}"#);
     let received = format!(r#"{{"items":[{message}],"revision":9}}"#);
-    golden::<queue::ReceivedV2>(&received);
+    golden::<queue::ReceivedBatch>(&received);
     assert_eq!(serde_json::from_str::<queue::Received>(&received).unwrap().items.len(), 1);
-    golden::<TopicReceivedV2>(&format!(
+    golden::<TopicBatch>(&format!(
         r#"{{"items":[{{"receipt":"r1:x","deliveries":1,{left},"topic":"t","seq":1,"revision":8,"time":{time},{value}}}],"revision":9}}"#
     ));
-    golden::<SettledManyV2>(
+    golden::<ReceiptResults>(
         r#"{"items":[{"receipt":"r1:x","ok":true,"valid_for":"29.5s"}],"visibility":"30s","revision":9}"#,
     );
 }

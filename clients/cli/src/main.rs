@@ -16,7 +16,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use coracle_client::Error;
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 
 use crate::args::{Args, Command};
 use crate::support::connection::Connection;
@@ -141,7 +141,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                 return Err(Failure::Exit(support::exit::UNAVAILABLE));
             }
             if let Err(Failure::Client(error)) = &result
-                && error.code() == Some(Code::NoLeader)
+                && error.error_code() == Some(ErrorCode::NoLeader)
                 && !connection.stale
                 && !error.problem().is_some_and(|problem| problem.extra.contains_key("reason"))
             {

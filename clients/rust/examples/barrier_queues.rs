@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use coracle_client::Coracle;
-use coracle_client::api::queue::{Barrier, Delivery, QueueConfig, QueueKind};
+use coracle_client::api::queue::{Barrier, Delivery, QueueKind, QueueSpec};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -15,8 +15,10 @@ async fn main() -> anyhow::Result<()> {
     // docs:begin
     // After ten items have arrived, the queue delivers them as one batch message.
     let ten = Barrier { size: Some(10), delivery: Delivery::Batch, ..Barrier::default() };
-    let config = QueueConfig { kind: QueueKind::Barrier, barrier: Some(ten), ..Default::default() };
-    squares.configure_v2(&config).await?;
+    let mut config = QueueSpec::default();
+    config.kind = QueueKind::Barrier;
+    config.barrier = Some(ten);
+    squares.set_config(&config).await?;
     for n in 1..=10_u64 {
         // This usually runs on ten machines. A part that is resent with the same ID counts once.
         squares.send((n * n).to_string()).id(format!("part-{n}")).await?;

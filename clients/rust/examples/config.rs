@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use coracle_client::api::{Key, Value};
-use coracle_client::{Coracle, UpdateV2};
+use coracle_client::{Coracle, WatchUpdate};
 use futures::StreamExt as _;
 
 #[tokio::main]
@@ -13,11 +13,11 @@ async fn main() -> anyhow::Result<()> {
     let coracle = Coracle::from_env()?;
 
     let mut settings = BTreeMap::new();
-    let mut updates = coracle.kv().watch_prefix("config/web/").from_snapshot_v2();
+    let mut updates = coracle.kv().watch_prefix("config/web/").start_with_snapshot();
     while let Some(update) = updates.next().await {
         match update? {
             // A full snapshot arrives at the start, and again after a long disconnect.
-            UpdateV2::Snapshot { items, first, more, .. } => {
+            WatchUpdate::Snapshot { items, first, more, .. } => {
                 if first {
                     settings.clear();
                 }
@@ -27,7 +27,7 @@ async fn main() -> anyhow::Result<()> {
                 }
             }
             // Keys that were changed in one transaction arrive together.
-            UpdateV2::Change { events, .. } => {
+            WatchUpdate::Change { events, .. } => {
                 settings.extend(events.into_iter().filter_map(|event| Some((event.key?, event.value))));
                 settings.retain(|_, value| value.is_some());
             }

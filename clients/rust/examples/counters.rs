@@ -3,7 +3,7 @@
 //! `cargo run -p coracle-client --example counters`
 
 use coracle_client::Coracle;
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -18,7 +18,7 @@ async fn main() -> anyhow::Result<()> {
     // At most 40 seats are sold, even with many concurrent sellers.
     match coracle.counter("seats-sold").add(2).max(40).await {
         Ok(sold) => println!("seats {} to {}", sold.previous + 1, sold.value),
-        Err(error) if error.code() == Some(Code::OutOfRange) => println!("sold out"),
+        Err(error) if error.error_code() == Some(ErrorCode::OutOfRange) => println!("sold out"),
         Err(error) => return Err(error.into()),
     }
     // docs:end

@@ -4,7 +4,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use coracle_client::api::Value;
-use coracle_client::{Coracle, UpdateV2};
+use coracle_client::{Coracle, WatchUpdate};
 use futures::TryStreamExt as _;
 
 #[tokio::main]
@@ -16,9 +16,9 @@ async fn main() -> anyhow::Result<()> {
     // This fails with `revision_mismatch` if another client has changed the key since.
     coracle.kv().put("config/web/color", "red").if_match(written.revision).await?;
 
-    let mut updates = coracle.kv().watch_prefix("config/web/").after_v2(written.revision);
+    let mut updates = coracle.kv().watch_prefix("config/web/").start_after(written.revision);
     while let Some(update) = updates.try_next().await? {
-        if let UpdateV2::Change { events, .. } = update {
+        if let WatchUpdate::Change { events, .. } = update {
             return apply(events[0].value.as_ref());
         }
     }

@@ -1,11 +1,10 @@
 //! Manages roles, users and access tokens, and enables or disables authentication.
 
 use coracle_api::auth::{
-    Check, DryRun, Init, LoggedIn, Login, LoginInfo, Me, MeV2, OwnTokenConfig, PasswordChange, Role,
-    RoleConfig, RoleConfigV2, RoleDeleted, RoleV2, Rotation, Secret, Status, Token, TokenConfig, TokenV2,
-    User, UserConfig,
+    CallerInfo, Check, DryRun, Init, LoggedIn, Login, LoginInfo, OwnTokenConfig, PasswordChange, RoleDeleted,
+    RoleInfo, RoleSpec, Rotation, Secret, Status, TokenConfig, TokenInfo, User, UserConfig,
 };
-use coracle_api::{Code, Deleted};
+use coracle_api::{Deleted, ErrorCode};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +18,7 @@ use crate::{Coracle, Error};
 /// Reading other principals requires the permission `read access`, and changing them requires `admin *`.
 #[derive(Debug, Clone)]
 pub struct Auth {
-    client: Coracle,
+    pub(crate) client: Coracle,
 }
 
 /// A precondition on the existing role or user that a write would replace.
@@ -51,27 +50,21 @@ impl Auth {
     }
 
     /// Returns the caller's identity and permissions.
-    ///
-    /// Superseded by [`Self::me_v2`].
     #[doc(alias = "whoami")]
-    pub async fn me(&self) -> Result<Me, Error> {
-        self.client.request_json(ApiCall::get("/v1/auth/me")).await
-    }
-
-    /// Like [`Self::me`], with the name and expiry time of the token.
-    pub async fn me_v2(&self) -> Result<MeV2, Error> {
+    #[doc(alias = "me")]
+    pub async fn caller_info(&self) -> Result<CallerInfo, Error> {
         self.client.request_json(ApiCall::get("/v1/auth/me")).await
     }
 
     /// Replace the secret of this client's token. The token keeps its name, roles and sessions. This client keeps
     /// sending the old secret, so store the new one in its token file or use [`Coracle::with_token`].
-    pub async fn rotate_token(&self, rotation: &Rotation) -> Result<TokenV2, Error> {
+    pub async fn rotate_token(&self, rotation: &Rotation) -> Result<TokenInfo, Error> {
         let mut rotation = rotation.clone();
         rotation.token = self.given_or_generated(rotation.token.as_ref());
         let call = ApiCall::new(Method::POST, "/v1/auth/rotate").json(&rotation)?.repeatable();
         match (self.request_secret(call.clone()).await, &rotation.token) {
             // An earlier attempt whose response was lost may already have invalidated the old secret.
-            (Err(error), Some(new)) if error.code() == Some(Code::Unauthenticated) => {
+            (Err(error), Some(new)) if error.error_code() == Some(ErrorCode::Unauthenticated) => {
                 Self::new(self.client.with_token(new)?).request_secret(call).await.map_err(|_| error)
             }
             (result, _) => result,
@@ -79,7 +72,7 @@ impl Auth {
     }
 
     /// Create the token `USER.NAME` for the calling user. The client must use that user's password or a login.
-    pub async fn new_own_token(&self, name: &str, config: &OwnTokenConfig) -> Result<TokenV2, Error> {
+    pub async fn create_own_token(&self, name: &str, config: &OwnTokenConfig) -> Result<TokenInfo, Error> {
         let mut config = config.clone();
         config.token = self.given_or_generated(config.token.as_ref());
         self.request_secret(ApiCall::new(Method::PUT, path("own-tokens", name)).json(&config)?.repeatable())
@@ -87,7 +80,7 @@ impl Auth {
     }
 
     /// The tokens that the calling user created for itself.
-    pub async fn own_tokens(&self) -> Result<Vec<TokenV2>, Error> {
+    pub async fn own_tokens(&self) -> Result<Vec<TokenInfo>, Error> {
         self.unpaged_list("/v1/auth/own-tokens".to_owned()).await
     }
 
@@ -151,7 +144,11 @@ impl Auth {
 
     /// Enables authentication, with `token` as the first admin token. [Generate](draw_token) and store the token first.
     /// A client that has the token can safely repeat the call.
-    pub async fn init(&self, token: &Secret) -> Result<Token, Error> {
+    pub async fn initialize(&self, token: &Secret) -> Result<TokenInfo, Error> {
+        self.request_init(token).await
+    }
+
+    pub(crate) async fn request_init<T: DeserializeOwned>(&self, token: &Secret) -> Result<T, Error> {
         let init = Init { token: self.secret_or_placeholder(token, "TOKEN") };
         // Authenticate with the new token: if a response is lost, the retry finds authentication already enabled.
         let administrator = Self::new(self.client.with_token(token)?);
@@ -166,58 +163,31 @@ impl Auth {
         self.request_status(ApiCall::write(Method::PUT, "/v1/auth/status").json(&Status { closed })?).await
     }
 
-    /// Superseded by [`Self::roles_v2`].
-    pub async fn roles(&self) -> Result<Vec<Role>, Error> {
+    /// Lists all roles.
+    pub async fn list_roles(&self) -> Result<Vec<RoleInfo>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/auth/roles")).await
     }
 
-    /// Superseded by [`Self::role_v2`].
-    pub async fn role(&self, name: &str) -> Result<Role, Error> {
+    /// Returns a role, with warnings about rules that are probably mistyped.
+    pub async fn role_info(&self, name: &str) -> Result<RoleInfo, Error> {
         self.client.request_json(ApiCall::get(path("roles", name))).await
-    }
-
-    /// Creates a role, or replaces its rules and limits. It keeps the write rate, which [`Self::configure_role`] sets.
-    ///
-    /// Superseded by [`Self::set_role_v2`].
-    pub async fn set_role(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<Role, Error> {
-        self.client.request_json(put("roles", name, expect).json(role)?).await
     }
 
     /// Deletes a role and removes it from all principals.
-    ///
-    /// Superseded by [`Self::delete_role_v2`].
-    pub async fn delete_role(&self, name: &str) -> Result<Deleted, Error> {
+    #[doc(alias = "delete_role")]
+    pub async fn remove_role(&self, name: &str) -> Result<RoleDeleted, Error> {
         self.client.request_json(ApiCall::write(Method::DELETE, path("roles", name))).await
     }
 
-    /// Like [`Self::role`], with the write rate, and warnings about rules that are probably mistyped.
-    pub async fn role_v2(&self, name: &str) -> Result<RoleV2, Error> {
-        self.client.request_json(ApiCall::get(path("roles", name))).await
-    }
-
-    /// Like [`Self::roles`], with the write rate, and warnings about rules that are probably mistyped.
-    pub async fn roles_v2(&self) -> Result<Vec<RoleV2>, Error> {
-        all_pages(&self.client, &ApiCall::get("/v1/auth/roles")).await
-    }
-
-    /// Like [`Self::set_role`], with warnings about rules that are probably mistyped.
-    pub async fn set_role_v2(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<RoleV2, Error> {
-        self.client.request_json(put("roles", name, expect).json(role)?).await
-    }
-
-    /// Like [`Self::set_role_v2`], and can also set the write rate, which requires feature level 8.
-    pub async fn configure_role(
+    /// Creates a role, or replaces its rules and limits. Setting the write rate requires feature level 8.
+    #[doc(alias = "configure_role")]
+    pub async fn set_role_config(
         &self,
         name: &str,
-        role: &RoleConfigV2,
+        role: &RoleSpec,
         expect: Expect,
-    ) -> Result<RoleV2, Error> {
+    ) -> Result<RoleInfo, Error> {
         self.client.request_json(put("roles", name, expect).json(role)?).await
-    }
-
-    /// Like [`Self::delete_role`], with the principals that had the role.
-    pub async fn delete_role_v2(&self, name: &str) -> Result<RoleDeleted, Error> {
-        self.client.request_json(ApiCall::write(Method::DELETE, path("roles", name))).await
     }
 
     pub async fn users(&self) -> Result<Vec<User>, Error> {
@@ -242,36 +212,26 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("users", name))).await
     }
 
-    /// Superseded by [`Self::tokens_v2`].
-    pub async fn tokens(&self) -> Result<Vec<Token>, Error> {
+    /// Lists all tokens, without their secrets.
+    pub async fn list_tokens(&self) -> Result<Vec<TokenInfo>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/auth/tokens")).await
     }
 
     /// Returns a token's details, without its secret.
-    ///
-    /// Superseded by [`Self::token_v2`].
-    pub async fn token(&self, name: &str) -> Result<Token, Error> {
-        self.client.request_json(ApiCall::get(path("tokens", name))).await
-    }
-
-    /// Like [`Self::tokens`], with their last use on the responding node and the state of a rotation.
-    pub async fn tokens_v2(&self) -> Result<Vec<TokenV2>, Error> {
-        all_pages(&self.client, &ApiCall::get("/v1/auth/tokens")).await
-    }
-
-    /// Like [`Self::token`], with its last use on the responding node and the state of a rotation.
-    pub async fn token_v2(&self, name: &str) -> Result<TokenV2, Error> {
+    pub async fn token_info(&self, name: &str) -> Result<TokenInfo, Error> {
         self.client.request_json(ApiCall::get(path("tokens", name))).await
     }
 
     /// Creates a token. Only this response contains the secret. If `token` has no secret, the client generates one, so
     /// that a retry cannot create a second token.
-    pub async fn new_token(&self, name: &str, token: &TokenConfig) -> Result<Token, Error> {
+    #[doc(alias = "new_token")]
+    pub async fn create_token(&self, name: &str, token: &TokenConfig) -> Result<TokenInfo, Error> {
         self.put_token(name, token, false).await
     }
 
-    /// Like [`Self::new_token`], but revokes an existing token of the same name.
-    pub async fn replace_token(&self, name: &str, token: &TokenConfig) -> Result<Token, Error> {
+    /// Like [`Self::create_token`], but revokes an existing token of the same name.
+    #[doc(alias = "replace_token")]
+    pub async fn recreate_token(&self, name: &str, token: &TokenConfig) -> Result<TokenInfo, Error> {
         self.put_token(name, token, true).await
     }
 
@@ -279,7 +239,12 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("tokens", name))).await
     }
 
-    async fn put_token(&self, name: &str, config: &TokenConfig, replaces: bool) -> Result<Token, Error> {
+    pub(crate) async fn put_token<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        config: &TokenConfig,
+        replaces: bool,
+    ) -> Result<T, Error> {
         let token = self.given_or_generated(config.token.as_ref());
         let call = ApiCall::new(Method::PUT, path("tokens", name)).flag("replace", replaces).repeatable();
         self.request_secret(call.json(&TokenConfig { token, ..config.clone() })?).await
@@ -293,7 +258,7 @@ impl Auth {
 
     /// Fetches a list that the server never paginates.
     async fn unpaged_list<T: DeserializeOwned>(&self, path: String) -> Result<Vec<T>, Error> {
-        Ok(self.client.request_json::<coracle_api::Page<T>>(ApiCall::get(path)).await?.items)
+        Ok(self.client.request_json::<coracle_api::ResultPage<T>>(ApiCall::get(path)).await?.items)
     }
 
     /// Returns the secret to put in a request body. In `show_only` mode, this is a placeholder for the shell
@@ -311,11 +276,11 @@ impl Auth {
     }
 }
 
-fn path(kind: &str, name: &str) -> String {
+pub(crate) fn path(kind: &str, name: &str) -> String {
     format!("/v1/auth/{kind}/{}", escape(name.as_bytes()))
 }
 
-fn put(kind: &str, name: &str, expect: Expect) -> ApiCall {
+pub(crate) fn put(kind: &str, name: &str, expect: Expect) -> ApiCall {
     let call = ApiCall::write(Method::PUT, path(kind, name));
     match expect {
         Expect::Anything => call,

@@ -4,7 +4,6 @@ mod builder;
 mod close;
 mod endpoint;
 mod environment;
-mod limits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::auth::Secret;
-use coracle_api::{self as api, Event, Limits, TraceParent, Version};
+use coracle_api::{self as api, ServerLimits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
 use self::close::Lifecycle;
@@ -254,16 +253,8 @@ impl Coracle {
     }
 
     /// Returns the API to list and watch queues.
-    ///
-    /// Superseded by [`Self::queues_v2`].
     #[must_use]
-    pub fn queues(&self) -> All<api::queue::Queue> {
-        All::new(self.clone(), "/v1/queues")
-    }
-
-    /// Like [`Self::queues`], with the totals of each queue.
-    #[must_use]
-    pub fn queues_v2(&self) -> All<api::queue::QueueV2> {
+    pub fn all_queues(&self) -> All<api::queue::QueueInfo> {
         All::new(self.clone(), "/v1/queues")
     }
 
@@ -308,11 +299,11 @@ impl Coracle {
         Auth::new(self.clone())
     }
 
-    /// Returns the server's limits. [`Self::limits_v2`] also returns those added after version 0.1.1.
+    /// Returns the server's limits.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn limits(&self) -> Result<Limits, Error> {
+    pub async fn server_limits(&self) -> Result<ServerLimits, Error> {
         self.request_json(ApiCall::get("/v1/limits")).await
     }
 
@@ -377,9 +368,6 @@ impl Coracle {
 
 /// Application-defined metadata.
 pub(crate) type Meta = BTreeMap<String, String>;
-
-/// The events of one revision in a watch.
-pub(crate) type Events = Vec<Event>;
 
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,8 @@ pub(crate) mod snapshot;
 pub(crate) mod summary;
 
 use coracle_api::{
-    Cluster, ClusterSettings, ClusterSettingsV2, ClusterV2, HistoryCompacted, Member, MemberAdd, MemberAdded,
-    Page, SettingsChange, SettingsChangeV2, StateHash, Summary,
+    ClusterInfo, HistoryCompacted, Member, MemberAdd, MemberAdded, ResultPage, SettingsInfo, SettingsUpdate,
+    StateHash, Summary,
 };
 use reqwest::Method;
 
@@ -16,7 +16,7 @@ use crate::{Coracle, Error, Snapshot, SummaryWatch};
 /// The cluster administration API. All methods can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct ClusterApi {
-    client: Coracle,
+    pub(crate) client: Coracle,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "documented on the type")]
@@ -25,13 +25,9 @@ impl ClusterApi {
         Self { client }
     }
 
-    /// Returns the cluster's status as seen by the responding node. [`Self::status_v2`] returns more fields.
-    pub async fn status(&self) -> Result<Cluster, Error> {
-        self.client.request_json(ApiCall::get("/v1/cluster")).await
-    }
-
-    /// Returns the cluster's status as seen by the responding node, including the size of the history.
-    pub async fn status_v2(&self) -> Result<ClusterV2, Error> {
+    /// Returns the cluster's status as seen by the responding node.
+    #[doc(alias = "status")]
+    pub async fn info(&self) -> Result<ClusterInfo, Error> {
         self.client.request_json(ApiCall::get("/v1/cluster")).await
     }
 
@@ -47,7 +43,7 @@ impl ClusterApi {
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        Ok(self.client.request_json::<Page<Member>>(ApiCall::get("/v1/members")).await?.items)
+        Ok(self.client.request_json::<ResultPage<Member>>(ApiCall::get("/v1/members")).await?.items)
     }
 
     pub async fn member(&self, id: &str) -> Result<Member, Error> {
@@ -74,14 +70,9 @@ impl ClusterApi {
         self.client.send(ApiCall::write(Method::POST, member_path(id) + "/transfer")).await.map(drop)
     }
 
-    /// Updates the settings that are set in `change`, and returns all active settings. [`Self::configure_v2`] has
-    /// more settings.
-    pub async fn configure(&self, change: &SettingsChange) -> Result<ClusterSettings, Error> {
-        self.client.request_json(ApiCall::write(Method::POST, "/v1/settings").json(change)?).await
-    }
-
     /// Updates the settings that are set in `change`, and returns all active settings.
-    pub async fn configure_v2(&self, change: &SettingsChangeV2) -> Result<ClusterSettingsV2, Error> {
+    #[doc(alias = "configure")]
+    pub async fn amend_config(&self, change: &SettingsUpdate) -> Result<SettingsInfo, Error> {
         self.client.request_json(ApiCall::write(Method::POST, "/v1/settings").json(change)?).await
     }
 

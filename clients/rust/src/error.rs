@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, CodeV2, Effect, Problem, Retry};
+use coracle_api::{Effect, ErrorCode, Problem, Retry};
 
 /// Why a claim or session was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,17 +89,10 @@ impl Error {
         }
     }
 
-    /// Returns the server's error code, if there was an error response. A code that was added after version 0.1.2 is
-    /// [`Code::Unrecognised`] here, and [`Self::code_v2`] names it.
+    /// Returns the server's error code, if there was an error response.
     #[must_use]
-    pub fn code(&self) -> Option<Code> {
-        self.problem().map(|problem| problem.code)
-    }
-
-    /// Like [`Self::code`], including the codes that [`Code`] lacks.
-    #[must_use]
-    pub fn code_v2(&self) -> Option<CodeV2> {
-        self.problem().map(Problem::code_v2)
+    pub fn error_code(&self) -> Option<ErrorCode> {
+        self.problem().map(Problem::error_code)
     }
 
     /// Returns how long to wait before retrying, if the call exceeded a limit (HTTP 429).
@@ -116,16 +109,16 @@ impl Error {
 
     /// Maps a 401 or 403 response to the reason for which the renewed object will be lost.
     pub(crate) fn auth_rejection(&self) -> Option<LossReason> {
-        match self.code()? {
-            Code::Unauthenticated => Some(LossReason::Unauthenticated),
-            Code::PermissionDenied => Some(LossReason::Forbidden),
+        match self.error_code()? {
+            ErrorCode::Unauthenticated => Some(LossReason::Unauthenticated),
+            ErrorCode::PermissionDenied => Some(LossReason::Forbidden),
             _ => None,
         }
     }
 
     /// Returns whether a receipt is invalid because its delivery has ended or the cluster was restored.
     pub(crate) fn is_stale_receipt(&self) -> bool {
-        matches!(self.code(), Some(Code::ReceiptStale | Code::EpochChanged))
+        matches!(self.error_code(), Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged))
     }
 
     /// Returns whether the same call may succeed if the caller repeats it later. The client has already retried it
@@ -151,13 +144,13 @@ impl Error {
     pub fn is_temporary(&self) -> bool {
         self.is_inconclusive()
             || matches!(
-                self.code(),
+                self.error_code(),
                 Some(
-                    Code::QuotaExceeded
-                        | Code::DiskFull
-                        | Code::EpochChanged
-                        | Code::IdempotencyKeyExpired
-                        | Code::ReplyForgotten
+                    ErrorCode::QuotaExceeded
+                        | ErrorCode::DiskFull
+                        | ErrorCode::EpochChanged
+                        | ErrorCode::IdempotencyKeyExpired
+                        | ErrorCode::ReplyForgotten
                 )
             )
     }

@@ -9,7 +9,7 @@ mod renewal;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coracle_api::{Code, Lost, Progress, SessionId};
+use coracle_api::{ErrorCode, Lost, Progress, SessionId};
 use futures::Stream;
 use reqwest::Method;
 use tokio::runtime::Handle;
@@ -305,5 +305,8 @@ pub(crate) fn close_call(id: SessionId) -> ApiCall {
 }
 
 fn is_gone(error: &Error) -> bool {
-    matches!(error.code(), Some(Code::SessionNotFound | Code::SessionExpired | Code::EpochChanged))
+    matches!(
+        error.error_code(),
+        Some(ErrorCode::SessionNotFound | ErrorCode::SessionExpired | ErrorCode::EpochChanged)
+    )
 }

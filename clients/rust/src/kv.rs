@@ -7,7 +7,7 @@ use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::Duration;
 
-use coracle_api::{Code, Deleted, Entry, Key, Put as PutResult, SessionId, Span, Value};
+use coracle_api::{Deleted, Entry, ErrorCode, Key, Put as PutResult, SessionId, Span, Value};
 use reqwest::Method;
 use serde::Serialize;
 
@@ -217,7 +217,7 @@ impl IntoFuture for Get {
         Box::pin(async move {
             let response = match client.send(call).await {
                 Ok(response) => response,
-                Err(error) if error.code() == Some(Code::KeyNotFound) => return Ok(None),
+                Err(error) if error.error_code() == Some(ErrorCode::KeyNotFound) => return Ok(None),
                 Err(error) => return Err(error),
             };
             let number = |name: &str| {

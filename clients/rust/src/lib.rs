@@ -36,6 +36,8 @@ mod client;
 mod clock;
 mod cluster;
 #[doc(hidden)]
+mod compat;
+#[doc(hidden)]
 pub mod curl;
 mod error;
 mod escape;
@@ -59,6 +61,8 @@ pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;
 pub use cluster::snapshot::Snapshot;
 pub use cluster::summary::{SummaryUpdate, SummaryWatch};
+#[doc(hidden)]
+pub use compat::*;
 pub use coracle_api as api;
 /// Shell quoting, for commands that the CLI prints for the user to run.
 #[doc(hidden)]
@@ -88,7 +92,7 @@ pub use recipes::registration::{
 };
 pub use recipes::schedule::Schedule;
 pub use recipes::semaphore::Semaphores;
-pub use recipes::service::{Pick, ResolvedInstance, Resolver, Seen, SeenV2, Service, Services};
+pub use recipes::service::{InstanceCache, Pick, ResolvedInstance, Resolver, Service, Services};
 pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
@@ -98,4 +102,4 @@ pub use session_status::SessionState;
 pub use transport::ROTATION_GRACE;
 pub use transport::tls::TlsOptions;
 pub use txn::TxnBuilder;
-pub use watch::{Update, UpdateV2, Watch, WatchBuilder, WatchV2};
+pub use watch::{WatchBuilder, WatchUpdate, Watcher};

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use coracle_api::{PageV2, Session, SessionBrief};
+use coracle_api::{ResultPage, Session, SessionBrief};
 use serde::de::DeserializeOwned;
 
 use crate::call::ApiCall;
@@ -14,7 +14,7 @@ use crate::{Coracle, Error};
 /// ```no_run
 /// # async fn example(client: coracle_client::Coracle) -> Result<(), coracle_client::Error> {
 /// let contended = client.locks().query().contains("deploy").attention().all().await?;
-/// let (queues, _revision) = client.queues().query().prefix("mail.").count().await?;
+/// let (queues, _revision) = client.all_queues().query().prefix("mail.").count().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl<T: DeserializeOwned> ListQuery<T> {
     ///
     /// # Errors
     /// `cursor_expired` if the first page's revision has been compacted. See [`Error`] for other failures.
-    pub async fn page(&self, cursor: Option<&str>) -> Result<PageV2<T>, Error> {
+    pub async fn page(&self, cursor: Option<&str>) -> Result<ResultPage<T>, Error> {
         self.client.request_json(self.call.clone().query_some("cursor", cursor)).await
     }
 
@@ -85,7 +85,7 @@ impl ListQuery<Session> {
 pub(crate) async fn count_all_pages(client: &Coracle, list: ApiCall) -> Result<(u64, u64), Error> {
     let (call, mut count, mut cursor) = (list.flag("count_only", true), 0, None);
     loop {
-        let page: PageV2<()> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
+        let page: ResultPage<()> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
         count += page.count.ok_or_else(|| Error::Protocol("the field count is missing".to_owned()))?;
         cursor = page.next_cursor;
         if cursor.is_none() {

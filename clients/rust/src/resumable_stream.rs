@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use coracle_api::{ClusterIdentity, Code, Effect, Problem, Retry, Span};
+use coracle_api::{ClusterIdentity, Effect, ErrorCode, Problem, Retry, Span};
 use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -177,7 +177,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 Ok(None)
             }
             Err(AttemptError::Problem { problem, .. })
-                if problem.code == Code::EpochChanged && self.frames.recover_from_restore() =>
+                if problem.error_code() == ErrorCode::EpochChanged && self.frames.recover_from_restore() =>
             {
                 Ok(None)
             }
@@ -191,7 +191,8 @@ impl<F: FrameHandler> ResumableReader<F> {
                     AttemptError::Problem { problem, retry_after } => (
                         // The node may still count the broken connection toward the stream limit.
                         matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
-                            || (problem.code == Code::LimitReached && self.connect_deadline.is_none()),
+                            || (problem.error_code() == ErrorCode::LimitReached
+                                && self.connect_deadline.is_none()),
                         retry_after.unwrap_or_default(),
                     ),
                     _ => (true, Duration::ZERO),
@@ -238,12 +239,12 @@ impl<F: FrameHandler> ResumableReader<F> {
     /// Whether to reopen a stream that this error has ended, to find out if other credentials are accepted.
     fn may_have_other_credentials(&self, error: &Error) -> bool {
         let transport = &self.client.transport;
-        match error.code() {
-            Some(Code::Unauthenticated) => {
+        match error.error_code() {
+            Some(ErrorCode::Unauthenticated) => {
                 transport.has_replaceable_identity()
                     || transport.credentials.as_ref().is_some_and(|it| it.is_renewable())
             }
-            Some(Code::PermissionDenied) => {
+            Some(ErrorCode::PermissionDenied) => {
                 transport.reload_credentials() || transport.rotation.generation() != self.generation
             }
             _ => false,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coracle_api::{
-    Code, OnExpire, Page, Progress, Session as SessionView, SessionClosed, SessionCreate, SessionCreated,
-    SessionId, SessionRenew, SessionRenewed, Span,
+    ErrorCode, OnExpire, Progress, ResultPage, Session as SessionView, SessionClosed, SessionCreate,
+    SessionCreated, SessionId, SessionRenew, SessionRenewed, Span,
 };
 use reqwest::Method;
 
@@ -70,7 +70,12 @@ impl OpenSession {
     pub async fn open(self) -> Result<Session, Error> {
         let response = match open(&self.client, &self.create).await {
             // The first response was lost, and the session expired before the retry. Nothing was attached to it.
-            Err(error) if matches!(error.code(), Some(Code::SessionExpired | Code::EpochChanged)) => {
+            Err(error)
+                if matches!(
+                    error.error_code(),
+                    Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged)
+                ) =>
+            {
                 open(&self.client, &self.create).await
             }
             response => response,
@@ -170,7 +175,7 @@ pub(crate) async fn all_pages<T: serde::de::DeserializeOwned>(
     let mut items = Vec::new();
     let mut cursor = None;
     loop {
-        let page: Page<T> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
+        let page: ResultPage<T> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
         items.extend(page.items);
         cursor = page.next_cursor;
         if cursor.is_none() {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use coracle_api::{Code, Effect, Problem};
+use coracle_api::{Effect, ErrorCode, Problem};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
@@ -349,7 +349,8 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
             is_tls: false,
         },
         Ok(mut problem) => {
-            let is_misrouted = matches!(problem.code, Code::RouteNotFound | Code::MethodNotAllowed);
+            let is_misrouted =
+                matches!(problem.error_code(), ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed);
             if is_misrouted && has_escaped_slash && !problem.detail.contains("%2F") {
                 problem.detail.push_str(DECODED_SLASH_HINT);
             }
@@ -365,7 +366,7 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
 /// Converts the failed checks of `/readyz`, which are text lines such as `[-]read failed: no leader`, into a problem.
 fn failed_checks(body: &[u8]) -> Option<Problem> {
     let failed: Vec<_> = str::from_utf8(body).ok()?.lines().filter_map(|it| it.strip_prefix("[-]")).collect();
-    (!failed.is_empty()).then(|| Problem::new(Code::NotReady, failed.join("; ")))
+    (!failed.is_empty()).then(|| Problem::from_code(ErrorCode::NotReady, failed.join("; ")))
 }
 
 fn unix_ms() -> u64 {

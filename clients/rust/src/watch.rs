@@ -7,19 +7,19 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coracle_api::{ByeReason, FrameV2};
-use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
+use coracle_api::{ByeReason, WatchFrame};
+use futures::stream::{BoxStream, Stream, StreamExt};
 use serde::de::DeserializeOwned;
 
-pub use self::update::{Update, UpdateV2};
+pub use self::update::WatchUpdate;
 use crate::call::ApiCall;
 use crate::resumable_stream::{FrameHandler, FrameOutcome, open_resumable};
 use crate::{Coracle, Error};
 
-/// A builder for a watch. Open it with [`WatchBuilder::from_now`], [`WatchBuilder::after`] or
-/// [`WatchBuilder::from_snapshot`].
+/// A builder for a watch. Open it with [`WatchBuilder::start_now`], [`WatchBuilder::start_after`] or
+/// [`WatchBuilder::start_with_snapshot`].
 #[derive(Debug)]
-#[must_use = "a watch starts with from_now(), after() or from_snapshot()"]
+#[must_use = "a watch starts with start_now(), start_after() or start_with_snapshot()"]
 pub struct WatchBuilder<I> {
     client: Coracle,
     call: ApiCall,
@@ -29,13 +29,8 @@ pub struct WatchBuilder<I> {
 }
 
 /// An open watch. It runs until it yields an error or is dropped.
-pub struct Watch<I> {
-    updates: BoxStream<'static, Result<Update<I>, Error>>,
-}
-
-/// Like [`Watch`], with events that have all fields, such as the author of a change.
-pub struct WatchV2<I> {
-    updates: BoxStream<'static, Result<UpdateV2<I>, Error>>,
+pub struct Watcher<I> {
+    updates: BoxStream<'static, Result<WatchUpdate<I>, Error>>,
 }
 
 impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
@@ -63,88 +58,48 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
         self
     }
 
-    /// Watches changes from now on. The first update is [`Update::Synced`].
-    ///
-    /// Superseded by [`Self::from_now_v2`].
+    /// Watches changes from now on. The first update is [`WatchUpdate::Synced`].
+    #[doc(alias = "from_now")]
     #[must_use]
-    pub fn from_now(self) -> Watch<I> {
+    pub fn start_now(self) -> Watcher<I> {
         self.start(ResumePosition::Now)
     }
 
     /// Watches changes after `revision`.
-    ///
-    /// Superseded by [`Self::after_v2`].
     #[must_use]
-    pub fn after(self, revision: u64) -> Watch<I> {
+    pub fn start_after(self, revision: u64) -> Watcher<I> {
         self.start(ResumePosition::After(revision))
     }
 
     /// Sends the current state, then watches its changes.
-    ///
-    /// Superseded by [`Self::from_snapshot_v2`].
+    #[doc(alias = "from_snapshot")]
     #[must_use]
-    pub fn from_snapshot(self) -> Watch<I> {
+    pub fn start_with_snapshot(self) -> Watcher<I> {
         self.start(ResumePosition::Snapshot)
     }
 
-    /// Like [`Self::from_now`], with events that have all fields.
-    #[must_use]
-    pub fn from_now_v2(self) -> WatchV2<I> {
-        self.start_v2(ResumePosition::Now)
-    }
-
-    /// Like [`Self::after`], with events that have all fields.
-    #[must_use]
-    pub fn after_v2(self, revision: u64) -> WatchV2<I> {
-        self.start_v2(ResumePosition::After(revision))
-    }
-
-    /// Like [`Self::from_snapshot`], with events that have all fields.
-    #[must_use]
-    pub fn from_snapshot_v2(self) -> WatchV2<I> {
-        self.start_v2(ResumePosition::Snapshot)
-    }
-
-    fn start(self, position: ResumePosition) -> Watch<I> {
-        Watch { updates: self.start_v2(position).map_ok(Update::from).boxed() }
-    }
-
-    fn start_v2(self, position: ResumePosition) -> WatchV2<I> {
+    fn start(self, position: ResumePosition) -> Watcher<I> {
         let Self { client, mut call, heartbeat, on_gap_error, .. } = self;
         if on_gap_error {
             call = call.query("on_gap", "error");
         }
         let restore = if on_gap_error { RestoreHandling::EndWatch } else { RestoreHandling::NotDetected };
         let frames = WatchFrameHandler { position, restore, new_snapshot: true, items: PhantomData };
-        WatchV2 { updates: open_resumable(client, call, heartbeat, frames) }
+        Watcher { updates: open_resumable(client, call, heartbeat, frames) }
     }
 }
 
-impl<I> Stream for Watch<I> {
-    type Item = Result<Update<I>, Error>;
+impl<I> Stream for Watcher<I> {
+    type Item = Result<WatchUpdate<I>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.updates.poll_next_unpin(context)
     }
 }
 
-impl<I> std::fmt::Debug for Watch<I> {
+impl<I> std::fmt::Debug for Watcher<I> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Watch")
-    }
-}
-
-impl<I> Stream for WatchV2<I> {
-    type Item = Result<UpdateV2<I>, Error>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.updates.poll_next_unpin(context)
-    }
-}
-
-impl<I> std::fmt::Debug for WatchV2<I> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WatchV2")
+        f.write_str("Watcher")
     }
 }
 
@@ -175,8 +130,8 @@ struct WatchFrameHandler<I> {
 }
 
 impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I> {
-    type Frame = FrameV2<I>;
-    type Update = UpdateV2<I>;
+    type Frame = WatchFrame<I>;
+    type Update = WatchUpdate<I>;
 
     fn resume(&self, call: ApiCall) -> ApiCall {
         let call =
@@ -196,27 +151,27 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
         is_news
     }
 
-    fn start_over(&mut self) -> Result<Option<UpdateV2<I>>, Error> {
+    fn start_over(&mut self) -> Result<Option<WatchUpdate<I>>, Error> {
         let ResumePosition::After(from) = self.position else { return Ok(None) };
         if self.restore == RestoreHandling::EndWatch {
             let detail = "the cluster was replaced, so the watch cannot continue from its revision";
-            return Err(coracle_api::Problem::new(coracle_api::Code::EpochChanged, detail).into());
+            return Err(coracle_api::Problem::from_code(coracle_api::ErrorCode::EpochChanged, detail).into());
         }
         self.position = ResumePosition::Snapshot;
-        Ok(Some(UpdateV2::Gap { from, to: 0 }))
+        Ok(Some(WatchUpdate::Gap { from, to: 0 }))
     }
 
     fn on_connect(&mut self) {
         self.new_snapshot = true;
     }
 
-    fn handle_frame(&mut self, frame: FrameV2<I>) -> Result<FrameOutcome<UpdateV2<I>>, Error> {
+    fn handle_frame(&mut self, frame: WatchFrame<I>) -> Result<FrameOutcome<WatchUpdate<I>>, Error> {
         let seen = match self.position {
             ResumePosition::After(revision) => Some(revision),
             ResumePosition::Now | ResumePosition::Snapshot => None,
         };
         // A repeated change would be a server bug. Do not pass it on to the application.
-        if let FrameV2::Change { revision, .. } = &frame
+        if let WatchFrame::Change { revision, .. } = &frame
             && seen.is_some_and(|seen| *revision <= seen)
         {
             return Ok(FrameOutcome::Nothing);
@@ -225,35 +180,37 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
             self.position = ResumePosition::After(revision.max(seen.unwrap_or(0)));
         }
         Ok(FrameOutcome::Update(match frame {
-            FrameV2::Snapshot { revision, items, more, .. } => {
+            WatchFrame::Snapshot { revision, items, more, .. } => {
                 let first = std::mem::replace(&mut self.new_snapshot, !more);
                 // A partial snapshot cannot be resumed, so restart it after a disconnect.
                 if first && more {
                     self.position = ResumePosition::Snapshot;
                 }
-                UpdateV2::Snapshot { revision, items, first, more }
+                WatchUpdate::Snapshot { revision, items, first, more }
             }
-            FrameV2::Synced { revision, .. } => UpdateV2::Synced { revision },
-            FrameV2::Change { revision, time, events, .. } => UpdateV2::Change { revision, time, events },
-            FrameV2::Progress { revision, .. } => UpdateV2::Progress { revision },
-            FrameV2::Gap { from, to, .. } => {
+            WatchFrame::Synced { revision, .. } => WatchUpdate::Synced { revision },
+            WatchFrame::Change { revision, time, events, .. } => {
+                WatchUpdate::Change { revision, time, events }
+            }
+            WatchFrame::Progress { revision, .. } => WatchUpdate::Progress { revision },
+            WatchFrame::Gap { from, to, .. } => {
                 self.new_snapshot = true;
                 self.position = ResumePosition::Snapshot;
-                UpdateV2::Gap { from, to }
+                WatchUpdate::Gap { from, to }
             }
-            FrameV2::Lagged { revision, .. } => {
-                return Ok(FrameOutcome::Last { update: UpdateV2::Lagged { revision }, leave: false });
+            WatchFrame::Lagged { revision, .. } => {
+                return Ok(FrameOutcome::Last { update: WatchUpdate::Lagged { revision }, leave: false });
             }
-            FrameV2::Bye { reason, .. } => {
+            WatchFrame::Bye { reason, .. } => {
                 let leave = reason != ByeReason::Limit;
-                return Ok(FrameOutcome::Last { update: UpdateV2::Bye { reason }, leave });
+                return Ok(FrameOutcome::Last { update: WatchUpdate::Bye { reason }, leave });
             }
-            FrameV2::Error { problem, .. } => return FrameOutcome::problem(problem, Self::reconnecting),
+            WatchFrame::Error { problem, .. } => return FrameOutcome::problem(problem, Self::reconnecting),
             _ => return Ok(FrameOutcome::Nothing),
         }))
     }
 
-    fn reconnecting(detail: String) -> UpdateV2<I> {
-        UpdateV2::Reconnecting { detail }
+    fn reconnecting(detail: String) -> WatchUpdate<I> {
+        WatchUpdate::Reconnecting { detail }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_host::log_throttle::LogReminder;
 use coracle_host::{Config, otlp};
 use coracle_raft::node::Node;
@@ -133,7 +133,7 @@ impl App {
     /// # Errors
     /// `overloaded` after the request timeout.
     pub async fn admit_queued(&self) -> Result<AdmissionSlot, ApiError> {
-        let _queued = self.admit_within(&self.queued, SlotKind::Queued, Code::Overloaded)?;
+        let _queued = self.admit_within(&self.queued, SlotKind::Queued, ErrorCode::Overloaded)?;
         let deadline = self.deadline();
         loop {
             let mut freed = std::pin::pin!(self.freed.notified());
@@ -146,7 +146,7 @@ impl App {
                     "too many concurrent requests; retry later, or raise --max-requests max={}",
                     self.requests.max
                 );
-                let slot = self.admit(|| false).ok_or_else(|| ApiError::new(Code::Overloaded, detail));
+                let slot = self.admit(|| false).ok_or_else(|| ApiError::new(ErrorCode::Overloaded, detail));
                 return slot.inspect_err(|error| self.count_rejection(error.code));
             }
         }
@@ -157,7 +157,7 @@ impl App {
     /// # Errors
     /// `too_many_waiters`.
     pub fn admit_waiter(&self) -> Result<AdmissionSlot, ApiError> {
-        self.admit_within(&self.waiters, SlotKind::Waiter, Code::TooManyWaiters)
+        self.admit_within(&self.waiters, SlotKind::Waiter, ErrorCode::TooManyWaiters)
     }
 
     /// Admits a stream.
@@ -168,18 +168,18 @@ impl App {
         if self.is_draining() {
             return Err(EvictionReason::Draining.into());
         }
-        self.admit_within(&self.streams, SlotKind::Stream, Code::TooManyStreams)
+        self.admit_within(&self.streams, SlotKind::Stream, ErrorCode::TooManyStreams)
     }
 
     pub(crate) fn admit_etcd_watch(&self) -> Result<AdmissionSlot, ApiError> {
-        self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, Code::TooManyStreams)
+        self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, ErrorCode::TooManyStreams)
     }
 
     fn admit_within(
         &self,
         bound: &ConcurrencyLimit,
         kind: SlotKind,
-        code: Code,
+        code: ErrorCode,
     ) -> Result<AdmissionSlot, ApiError> {
         if bound.try_add() {
             return Ok(AdmissionSlot { app: self.clone(), kind });

@@ -26,7 +26,7 @@ pub mod token_expiry;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_host::audit::{AuditEntry, AuditLog, truncate};
 use coracle_raft::runtime;
 use coracle_store::auth::{AuthKeyKind, Denial, RequiredPermission};
@@ -72,18 +72,18 @@ impl AuthState {
 #[derive(Debug, Clone, Copy)]
 pub enum AuditOutcome {
     Succeeded(Revision),
-    Failed(Code),
+    Failed(ErrorCode),
     /// The client disconnected, so the request may or may not have been applied.
     Unknown,
 }
 
 /// The index in [`AuthState::denied`] for an access-control error, or `None` for any other error.
 #[must_use]
-pub fn denial_index(code: Code) -> Option<usize> {
+pub fn denial_index(code: ErrorCode) -> Option<usize> {
     match code {
-        Code::Unauthenticated => Some(0),
-        Code::PermissionDenied => Some(1),
-        Code::RateLimited | Code::LimitReached => Some(2),
+        ErrorCode::Unauthenticated => Some(0),
+        ErrorCode::PermissionDenied => Some(1),
+        ErrorCode::RateLimited | ErrorCode::LimitReached => Some(2),
         _ => None,
     }
 }
@@ -116,7 +116,7 @@ impl App {
         if let Some(kind) = rejection {
             self.auth.denied[kind].fetch_add(1, Ordering::Relaxed);
         }
-        if matches!(result, AuditOutcome::Failed(Code::LimitReached)) {
+        if matches!(result, AuditOutcome::Failed(ErrorCode::LimitReached)) {
             self.node.record_rejection(outcome);
         }
         // Anonymous clients can cause any number of failures, so these are rate-limited like denials.
@@ -139,11 +139,11 @@ impl App {
 
 /// Adds a denial to the error of a node that has no leader to ask whether the denial is still valid.
 fn unconfirmed(denial: &ApiError, error: ApiError) -> ApiError {
-    if error.code != Code::NoLeader {
+    if error.code != ErrorCode::NoLeader {
         return error;
     }
     let detail = format!("this node has no leader, and its own state denies the request: {}", denial.detail);
-    ApiError::new(Code::NoLeader, detail).with("reason", "denied_locally")
+    ApiError::new(ErrorCode::NoLeader, detail).with("reason", "denied_locally")
 }
 
 /// Converts a denial by the state machine or by an [`AuthContext`] into an API error.
@@ -157,7 +157,7 @@ pub fn denial_error(denial: &Denial) -> ApiError {
         Denial::LimitExceeded(limit, max) if &**limit == "own_tokens" => {
             let detail =
                 format!("the user has created too many tokens; revoke one first limit={limit} max={max}");
-            ApiError::new(Code::LimitReached, detail).with("limit", limit).with("max", max)
+            ApiError::new(ErrorCode::LimitReached, detail).with("limit", limit).with("max", max)
         }
         Denial::LimitExceeded(limit, max) => role_limit_error(limit, *max),
         Denial::WriteRateExceeded { role, rate: max, wait } => {
@@ -165,29 +165,30 @@ pub fn denial_error(denial: &Denial) -> ApiError {
             let detail = format!(
                 "a role of the caller has written more bytes per second than it may; wait before you retry limit=write_rate role={role} max={max} retry_after={seconds}s"
             );
-            let error = ApiError::new(Code::RateLimited, detail).with("limit", "write_rate");
+            let error = ApiError::new(ErrorCode::RateLimited, detail).with("limit", "write_rate");
             error.with("role", role).with("max", max).with("retry_after", seconds)
         }
         Denial::NotFound(kind, name) => {
             let code = match kind {
-                AuthKeyKind::Role => Code::RoleNotFound,
-                AuthKeyKind::User => Code::UserNotFound,
-                AuthKeyKind::Token | AuthKeyKind::Login | AuthKeyKind::Enabled => Code::TokenNotFound,
+                AuthKeyKind::Role => ErrorCode::RoleNotFound,
+                AuthKeyKind::User => ErrorCode::UserNotFound,
+                AuthKeyKind::Token | AuthKeyKind::Login | AuthKeyKind::Enabled => ErrorCode::TokenNotFound,
             };
             ApiError::new(code, format!("no such {} name={name}", kind_name(*kind))).with("name", name)
         }
         Denial::Conflict(AuthKeyKind::Enabled, _) => {
-            ApiError::new(Code::AlreadyExists, "the cluster already has users or tokens")
+            ApiError::new(ErrorCode::AlreadyExists, "the cluster already has users or tokens")
         }
         Denial::Conflict(AuthKeyKind::Login, _) => {
-            ApiError::new(Code::AlreadyExists, "this token already exists under another name")
+            ApiError::new(ErrorCode::AlreadyExists, "this token already exists under another name")
         }
-        Denial::Conflict(kind, name) => {
-            ApiError::new(Code::AlreadyExists, format!("the {} already exists name={name}", kind_name(*kind)))
-                .with("name", name)
-        }
+        Denial::Conflict(kind, name) => ApiError::new(
+            ErrorCode::AlreadyExists,
+            format!("the {} already exists name={name}", kind_name(*kind)),
+        )
+        .with("name", name),
         Denial::LastAdmin => ApiError::new(
-            Code::LastAdmin,
+            ErrorCode::LastAdmin,
             "authentication requires at least one administrator: a principal with the rule `admin *` and a password or a permanent token. Create one first; an administrator that has only a client certificate must send this request itself",
         ),
     }
@@ -202,17 +203,17 @@ fn kind_name(kind: AuthKeyKind) -> &'static str {
 }
 
 fn unauthenticated_error(why: impl Into<String>) -> ApiError {
-    ApiError::new(Code::Unauthenticated, why)
+    ApiError::new(ErrorCode::Unauthenticated, why)
 }
 
 fn permission_error(need: &RequiredPermission) -> ApiError {
     let missing = rules::permission_text(need);
-    ApiError::new(Code::PermissionDenied, format!("no role of the caller grants this permission; ask an administrator to add it missing=\"{missing}\""))
+    ApiError::new(ErrorCode::PermissionDenied, format!("no role of the caller grants this permission; ask an administrator to add it missing=\"{missing}\""))
         .with("missing", missing)
 }
 
 fn role_limit_error(limit: &str, max: u64) -> ApiError {
-    let code = if limit == "rate" { Code::RateLimited } else { Code::LimitReached };
+    let code = if limit == "rate" { ErrorCode::RateLimited } else { ErrorCode::LimitReached };
     ApiError::new(code, format!("the caller has reached a limit set by its roles limit={limit} max={max}"))
         .with("limit", limit)
         .with("max", max)

@@ -6,7 +6,7 @@ pub mod health;
 pub mod member;
 pub mod summary;
 
-use coracle_api::{ByteSize, CodeV2 as Code, HistoryStatus, Limit, Span};
+use coracle_api::{ByteSize, ErrorCode, HistoryStatus, Limit, Span};
 use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
 use coracle_store::{Action, FeatureLevel, HistoryError, Outcome, Revision, Settings, Store};
 
@@ -131,11 +131,11 @@ impl From<SettingsError> for ApiError {
                 let detail = format!(
                     "all voters run with {flags}, which would override this change; change or remove the flag on every voter, and restart them one at a time"
                 );
-                Self::new(Code::SetByFlags, detail).with("flags", flags)
+                Self::new(ErrorCode::SetByFlags, detail).with("flags", flags)
             }
             SettingsError::OldLeader => {
                 let detail = "the leader runs an older version that cannot change settings; upgrade it, or transfer leadership to another member";
-                Self::new(Code::NotImplemented, detail)
+                Self::new(ErrorCode::NotImplemented, detail)
             }
             SettingsError::Unavailable(unavailable) => unavailable.into(),
         }

@@ -21,7 +21,7 @@ mod versions;
 
 use std::ops::Deref;
 
-use coracle_api::{CodeV2 as Code, Effect, Instant, Retry};
+use coracle_api::{Effect, ErrorCode, Instant, Retry};
 use coracle_store::{Revision, SessionId};
 
 use claim::Blocker;
@@ -33,7 +33,7 @@ pub struct ApiError(Box<ErrorDetails>);
 /// The contents of an [`ApiError`].
 #[derive(Debug, Clone)]
 pub struct ErrorDetails {
-    pub code: Code,
+    pub code: ErrorCode,
     pub effect: Effect,
     /// A message for people, ending with its values as `name=value`.
     pub detail: String,
@@ -69,7 +69,7 @@ pub struct DeadlockEdge {
 
 impl ApiError {
     #[must_use]
-    pub fn new(code: Code, detail: impl Into<String>) -> Self {
+    pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         let (effect, detail) = (code.effect(), detail.into());
         Self(Box::new(ErrorDetails {
             code,
@@ -84,7 +84,7 @@ impl ApiError {
     /// An `invalid_argument` error for the argument `name`.
     #[must_use]
     pub fn invalid_argument(name: &'static str, detail: impl Into<String>) -> Self {
-        let mut error = Self::new(Code::InvalidArgument, detail);
+        let mut error = Self::new(ErrorCode::InvalidArgument, detail);
         error.0.argument = Some(name);
         error
     }
@@ -93,7 +93,7 @@ impl ApiError {
     #[must_use]
     pub fn unexpected_outcome(answer: &dyn std::fmt::Debug) -> Self {
         tracing::error!(?answer, "the state machine returned an unexpected outcome");
-        Self::new(Code::Internal, "the state machine returned an unexpected outcome; see the node's log")
+        Self::new(ErrorCode::Internal, "the state machine returned an unexpected outcome; see the node's log")
     }
 
     /// Adds a machine-readable field.

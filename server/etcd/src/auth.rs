@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::ApiError;
 use coracle_app::auth::RequestCredentials;
 use coracle_app::auth::pipeline::{
@@ -153,5 +153,5 @@ pub fn finish<T>(guard: &mut ResponseGuard<EtcdEndpoint>, response: Result<T, St
 /// `Unavailable`.
 pub fn revoked_status(error: &ApiError) -> Status {
     let status = errors::status(error);
-    if error.code == Code::Unauthenticated { Status::unavailable(status.message()) } else { status }
+    if error.code == ErrorCode::Unauthenticated { Status::unavailable(status.message()) } else { status }
 }

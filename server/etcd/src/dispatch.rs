@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
 use coracle_app::auth::{ClientIdentity, RequestCredentials, UsageKind};
 use coracle_app::{ApiError, App, etcd};
@@ -107,7 +107,7 @@ impl IncomingCall {
                 errors::status(&error),
                 matches!(credentials, RequestCredentials::Absent),
             );
-            if method.is_watch() && error.code == Code::Unauthenticated {
+            if method.is_watch() && error.code == ErrorCode::Unauthenticated {
                 return Ok(CallResponse::Stream(watch::reject_unauthenticated(
                     &client.app,
                     encoding,

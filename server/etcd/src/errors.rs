@@ -6,7 +6,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use coracle_api::{CodeV2 as Code, Effect};
+use coracle_api::{Effect, ErrorCode};
 use coracle_app::etcd::lease;
 use coracle_app::{ApiError, ErrorField};
 use http::StatusCode;
@@ -67,11 +67,11 @@ pub fn cause(status: &Status) -> Option<&ApiError> {
 }
 
 /// The error code that the audit log records for a status.
-pub fn code(status: &Status) -> Code {
+pub fn code(status: &Status) -> ErrorCode {
     match (cause(status), status.code()) {
         (Some(error), _) => error.code,
-        (None, Grpc::Unimplemented) => Code::NotImplemented,
-        (None, _) => Code::InvalidArgument,
+        (None, Grpc::Unimplemented) => ErrorCode::NotImplemented,
+        (None, _) => ErrorCode::InvalidArgument,
     }
 }
 
@@ -85,7 +85,10 @@ pub fn status(error: &ApiError) -> Status {
 pub fn retry_overload(status: Status) -> Status {
     match cause(&status) {
         Some(error)
-            if matches!(error.code, Code::Overloaded | Code::TooManyStreams | Code::TooManyWaiters) =>
+            if matches!(
+                error.code,
+                ErrorCode::Overloaded | ErrorCode::TooManyStreams | ErrorCode::TooManyWaiters
+            ) =>
         {
             with_cause(
                 Status::unavailable(format!("coracle: the node is overloaded: {}", error.detail)),
@@ -99,7 +102,7 @@ pub fn retry_overload(status: Status) -> Status {
 /// Rewords `no leader`, after which etcd's Go client gives up a watch, so that the client resumes it.
 pub fn retry_no_leader(status: Status) -> Status {
     match cause(&status) {
-        Some(error) if error.code == Code::NoLeader => {
+        Some(error) if error.code == ErrorCode::NoLeader => {
             with_cause(Status::unavailable(format!("coracle: waiting for a leader: {}", error.detail)), error)
         }
         _ => status,
@@ -110,45 +113,47 @@ fn to_etcd_status(error: &ApiError) -> Status {
     let has = |name, value: &str| error.fields.contains(&(name, ErrorField::Text(value.to_owned())));
     match error.code {
         _ if lease::is_gone(error) => Status::not_found(NO_LEASE),
-        Code::Compacted => Status::out_of_range(COMPACTED),
-        Code::InvalidArgument if error.argument == Some("revision") => {
+        ErrorCode::Compacted => Status::out_of_range(COMPACTED),
+        ErrorCode::InvalidArgument if error.argument == Some("revision") => {
             etcd(Grpc::OutOfRange, "mvcc: required revision is a future revision")
         }
-        Code::Unauthenticated => etcd(Grpc::Unauthenticated, "invalid auth token"),
-        Code::PermissionDenied => etcd(Grpc::PermissionDenied, "permission denied"),
-        Code::UserNotFound => etcd(Grpc::FailedPrecondition, "user name not found"),
-        Code::RoleNotFound => etcd(Grpc::FailedPrecondition, "role name not found"),
-        Code::LastAdmin => invalid("invalid auth management"),
-        Code::KeyNotFound => invalid("key not found"),
+        ErrorCode::Unauthenticated => etcd(Grpc::Unauthenticated, "invalid auth token"),
+        ErrorCode::PermissionDenied => etcd(Grpc::PermissionDenied, "permission denied"),
+        ErrorCode::UserNotFound => etcd(Grpc::FailedPrecondition, "user name not found"),
+        ErrorCode::RoleNotFound => etcd(Grpc::FailedPrecondition, "role name not found"),
+        ErrorCode::LastAdmin => invalid("invalid auth management"),
+        ErrorCode::KeyNotFound => invalid("key not found"),
         // A duplicate session id. Only etcd's `LeaseGrant` lets a client choose the id.
-        Code::Internal if error.fields.iter().any(|(name, _)| *name == "session") => {
+        ErrorCode::Internal if error.fields.iter().any(|(name, _)| *name == "session") => {
             etcd(Grpc::FailedPrecondition, "lease already exists")
         }
-        Code::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),
-        Code::MemberNotFound => etcd(Grpc::NotFound, "member not found"),
-        Code::WouldLoseQuorum => etcd(Grpc::Unavailable, "unhealthy cluster"),
-        Code::QuotaExceeded | Code::DiskFull => etcd(Grpc::ResourceExhausted, NO_SPACE),
-        Code::LimitReached if has("limit", "bytes") => etcd(Grpc::ResourceExhausted, NO_SPACE),
-        Code::Overloaded
-        | Code::TooManyWaiters
-        | Code::TooManyStreams
-        | Code::RateLimited
-        | Code::LimitReached => etcd(Grpc::ResourceExhausted, "too many requests"),
-        Code::TooLarge if has("limit", "body_bytes") => invalid("request is too large"),
-        Code::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
+        ErrorCode::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),
+        ErrorCode::MemberNotFound => etcd(Grpc::NotFound, "member not found"),
+        ErrorCode::WouldLoseQuorum => etcd(Grpc::Unavailable, "unhealthy cluster"),
+        ErrorCode::QuotaExceeded | ErrorCode::DiskFull => etcd(Grpc::ResourceExhausted, NO_SPACE),
+        ErrorCode::LimitReached if has("limit", "bytes") => etcd(Grpc::ResourceExhausted, NO_SPACE),
+        ErrorCode::Overloaded
+        | ErrorCode::TooManyWaiters
+        | ErrorCode::TooManyStreams
+        | ErrorCode::RateLimited
+        | ErrorCode::LimitReached => etcd(Grpc::ResourceExhausted, "too many requests"),
+        ErrorCode::TooLarge if has("limit", "body_bytes") => invalid("request is too large"),
+        ErrorCode::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
         // Clients take `no leader` to mean that nothing was applied, so an unknown outcome is reported as a timeout.
-        Code::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
-        Code::NoLeader if error.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
-        Code::NoLeader => no_leader(),
-        Code::NotReady if has("reason", "history_unavailable") => {
+        ErrorCode::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
+        ErrorCode::NoLeader if error.effect == Effect::Unknown => {
+            etcd(Grpc::Unavailable, "request timed out")
+        }
+        ErrorCode::NoLeader => no_leader(),
+        ErrorCode::NotReady if has("reason", "history_unavailable") => {
             Status::unavailable(format!("coracle: {}", error.detail))
         }
-        Code::NotReady => {
+        ErrorCode::NotReady => {
             etcd(Grpc::Unavailable, "request timed out, waiting for the applied index took too long")
         }
-        Code::ShuttingDown => etcd(Grpc::Unavailable, "server stopped"),
-        Code::TooLarge => Status::resource_exhausted(format!("coracle: {}", error.detail)),
-        Code::InvalidArgument => Status::invalid_argument(format!("coracle: {}", error.detail)),
+        ErrorCode::ShuttingDown => etcd(Grpc::Unavailable, "server stopped"),
+        ErrorCode::TooLarge => Status::resource_exhausted(format!("coracle: {}", error.detail)),
+        ErrorCode::InvalidArgument => Status::invalid_argument(format!("coracle: {}", error.detail)),
         _ => Status::internal(format!("coracle: {}", error.detail)),
     }
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::request::body_budget::Packed;
 use coracle_app::{ApiError, App, ErrorField};
 use futures::{Stream, StreamExt};
@@ -48,7 +48,9 @@ pub fn packed_response(app: &App, content_type: &'static str, json: Packed) -> R
 
 /// Adds `Retry-After` if the error was caused by one of the caller's limits.
 pub fn with_retry_after(mut response: Response, cause: Option<&ApiError>) -> Response {
-    if let Some(error) = cause.filter(|error| matches!(error.code, Code::RateLimited | Code::LimitReached)) {
+    if let Some(error) =
+        cause.filter(|error| matches!(error.code, ErrorCode::RateLimited | ErrorCode::LimitReached))
+    {
         let seconds = error.fields.iter().find_map(|field| match field {
             ("retry_after", ErrorField::Number(seconds)) => Some(*seconds),
             _ => None,

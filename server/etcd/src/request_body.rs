@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::error::rejection::too_large;
 use coracle_app::request::body_budget::{BudgetReservation, SMALL};
 use coracle_app::{ApiError, App};
@@ -53,8 +53,8 @@ impl BodyReservation {
         {
             return Ok(());
         }
-        app.count_rejection(Code::Overloaded);
-        Err(ApiError::new(Code::Overloaded, "queued requests exceed three quarters of --max-unsent"))
+        app.count_rejection(ErrorCode::Overloaded);
+        Err(ApiError::new(ErrorCode::Overloaded, "queued requests exceed three quarters of --max-unsent"))
     }
 
     /// Counts `more` bytes. Returns false if they would exceed `--max-unsent`.
@@ -66,7 +66,7 @@ impl BodyReservation {
                 .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
                 .reserve(more);
         if !fits {
-            app.count_rejection(Code::Overloaded);
+            app.count_rejection(ErrorCode::Overloaded);
         }
         fits
     }
@@ -77,7 +77,7 @@ impl BodyReservation {
 }
 
 fn overloaded() -> Status {
-    errors::status(&ApiError::new(Code::Overloaded, "requests in transit exceed --max-unsent"))
+    errors::status(&ApiError::new(ErrorCode::Overloaded, "requests in transit exceed --max-unsent"))
 }
 
 /// A request body that counts its bytes, and fails with an overload error if they exceed `--max-unsent`.
@@ -121,20 +121,20 @@ pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> 
 /// Like [`read_body`], with a limit of `limit` bytes.
 pub async fn read_body_up_to(app: &App, body: MeteredBody, limit: usize) -> Result<Bytes, ApiError> {
     let broken =
-        |how: &str| ApiError::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
+        |how: &str| ApiError::new(ErrorCode::InvalidArgument, format!("cannot read the request body: {how}"));
     let collected = Limited::new(body, limit).collect();
     match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large("body_bytes", limit as u64, None)),
         Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
             Some(status) if status.code() == tonic::Code::ResourceExhausted => {
-                ApiError::new(Code::Overloaded, "too many large requests are in progress; retry later")
+                ApiError::new(ErrorCode::Overloaded, "too many large requests are in progress; retry later")
             }
             Some(status) => broken(status.message()),
             None => broken(&error.to_string()),
         }),
         Err(_) => Err(ApiError::new(
-            Code::InvalidArgument,
+            ErrorCode::InvalidArgument,
             "timed out waiting for the request body (--body-timeout)",
         )),
     }

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::App;
 use coracle_app::auth::exposure;
 use coracle_app::auth::{AuditOutcome, admin, token_expiry};
@@ -110,8 +110,8 @@ async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> R
         })?;
         match admin::install_admin(app, digest.into(), request.is_bootstrap).await {
             Ok(done) => audit(app, request, done.revision),
-            Err(error) if error.code == Code::AlreadyExists && request.is_bootstrap => {}
-            Err(error) if error.code == Code::NotImplemented => {
+            Err(error) if error.code == ErrorCode::AlreadyExists && request.is_bootstrap => {}
+            Err(error) if error.code == ErrorCode::NotImplemented => {
                 return Err("every member must be running this version, without --hold-level".to_owned());
             }
             Err(error) => return Err(error.detail.clone()),

@@ -37,7 +37,7 @@ fn missing(signature: &str, old: &Entry, released: &Surface, current: &Surface) 
             old.path
         ),
         None => format!(
-            "`{}` was removed, renamed or hidden\n  was: {signature}\n  \
+            "`{}` was removed or renamed\n  was: {signature}\n  \
              fix: restore it. A renamed type can keep its old name with `pub use New as Old`",
             old.path
         ),
@@ -46,7 +46,7 @@ fn missing(signature: &str, old: &Entry, released: &Surface, current: &Surface) 
 
 fn changed_shape(old: &Entry, new: &Entry) -> Option<String> {
     const SUCCESSOR: &str =
-        "restore the type, and make the change in a #[non_exhaustive] successor (`NameV2`)";
+        "mark the field #[added], or restore the type and make the change in a #[non_exhaustive] successor";
     // Removed members are reported as missing items.
     let gained = |what: &str, old: &BTreeSet<String>, new: &BTreeSet<String>| {
         let added: Vec<&str> = new.difference(old).map(String::as_str).collect();

@@ -35,6 +35,8 @@ pub struct Library {
 impl Source<'_> {
     pub fn document(&self) -> Result<Library> {
         let mut rustdoc = self.command("rustdoc")?;
+        // Superseded items are hidden, and released programs still use them.
+        rustdoc.arg("--document-hidden-items");
         run(rustdoc.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--output-format=json"]))?;
         let path = self.output.join(format!("{}.json", self.name));
         Ok(Library {

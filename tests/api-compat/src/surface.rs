@@ -160,19 +160,11 @@ fn shape(json: &Crate, item: &Item) -> Shape {
             }
             _ => Shape::Open,
         },
-        ItemEnum::Enum(it) => {
-            let mut variants = names(&it.variants);
-            variants.extend(it.has_stripped_variants.then(|| "a hidden variant".to_owned()));
-            Shape::Enum(variants)
-        }
+        ItemEnum::Enum(it) => Shape::Enum(names(&it.variants)),
         ItemEnum::Variant(it) => Shape::Variant(match &it.kind {
             VariantKind::Plain => Fields::Unit,
             VariantKind::Tuple(_) => Fields::Tuple,
-            VariantKind::Struct { fields, has_stripped_fields } => {
-                let mut fields = names(fields);
-                fields.extend(has_stripped_fields.then(|| "a hidden field".to_owned()));
-                Fields::Named(fields)
-            }
+            VariantKind::Struct { fields, .. } => Fields::Named(names(fields)),
         }),
         ItemEnum::Trait(it) => {
             let is_required = |id: &Id| match &json.index[id].inner {

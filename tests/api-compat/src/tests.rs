@@ -15,7 +15,10 @@ use crate::{compare, dependencies};
 const BREAKS: &[(&str, &str, &str)] = &[
     ("pub fn f() {}", "", "f` was removed"),
     ("pub fn f() {}", "pub fn g() {}", "f` was removed"),
-    ("pub fn f() {}", "#[doc(hidden)] pub fn f() {}", "f` was removed"),
+    ("#[doc(hidden)] pub fn f() {}", "", "f` was removed"),
+    ("pub struct S; #[doc(hidden)] impl S { pub fn f() {} }", "pub struct S;", "f` was removed"),
+    ("pub struct A; mod m { pub use super::A as B; } #[doc(hidden)] pub use m::*;", "pub struct A;", "B` was removed"),
+    ("#[doc(hidden)] pub struct S { pub a: u8 }", "#[doc(hidden)] pub struct S { pub a: u8, pub b: u8 }", "patterns: b"),
     ("mod m { pub struct S; } pub use m::S;", "mod m { pub struct S; }", "S` was removed"),
     ("pub struct A; pub use A as B;", "pub struct A;", "B` was removed"),
     ("pub struct A; pub use A as B;", "pub struct A; pub struct B(u8);", "B` changed its signature"),
@@ -30,7 +33,7 @@ const BREAKS: &[(&str, &str, &str)] = &[
     ("pub struct S(pub u8);", "pub struct S(pub u8, pub u8);", "S` changed its signature"),
     ("pub struct S;", "pub struct S {}", "S` changed between unit"),
     ("pub enum E { A }", "pub enum E { A, B }", "exhaustive matches: B"),
-    ("pub enum E { A }", "pub enum E { A, #[doc(hidden)] B }", "exhaustive matches: a hidden variant"),
+    ("pub enum E { A }", "pub enum E { A, #[doc(hidden)] B }", "exhaustive matches: B"),
     ("pub enum E { A { a: u8 } }", "pub enum E { A { a: u8, b: u8 } }", "literals and patterns: b"),
     ("pub enum E { A(u8) }", "pub enum E { A(u8, u8) }", "A` changed its signature"),
     ("pub enum E { A }", "pub enum E { A { a: u8 } }", "A` changed between unit"),
@@ -71,6 +74,7 @@ const BREAKS: &[(&str, &str, &str)] = &[
 
 #[rustfmt::skip]
 const COMPATIBLE: &[(&str, &str)] = &[
+    ("pub struct S { pub a: u8 }", "#[doc(hidden)] mod m { mod n { pub struct S { pub a: u8 } } #[doc(hidden)] pub use n::S; } #[doc(hidden)] pub use m::*;"),
     ("", "pub fn f() {} pub const C: u8 = 1; pub trait T { fn f(); } pub mod m {}"),
     ("", "#[non_exhaustive] pub struct S { pub a: u8 } pub struct P { pub a: u8, b: u8 } pub struct N(u8);"),
     ("", "#[non_exhaustive] pub enum E { A, B(u8), #[non_exhaustive] C { c: u8 } }"),

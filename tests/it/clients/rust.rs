@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::{Code, SubscriptionConfig};
+use coracle_client::api::{ErrorCode, SubscriptionConfig};
 use coracle_client::{Acquire, Coracle, Error, LossReason, Session};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::wait;
@@ -51,7 +51,7 @@ async fn rejected_claim_keeps_the_existing_hold_of_its_session() {
     let (_cluster, client, session) = start().await;
     let lock = client.lock("x").session(&session);
     let held = lock.clone().acquire().await.unwrap();
-    assert_eq!(lock.shared().acquire().await.unwrap_err().code(), Some(Code::WouldDeadlock));
+    assert_eq!(lock.shared().acquire().await.unwrap_err().error_code(), Some(ErrorCode::WouldDeadlock));
     held.release().await.unwrap();
 }
 
@@ -230,7 +230,7 @@ async fn a_lock_is_nested_in_a_run_block_unless_another_task_acquires_it() {
     let inner = || client.lock("b").wait(Duration::from_millis(100)).acquire();
     let block = async |_| Ok::<_, Error>((inner().await, tokio::spawn(inner()).await.unwrap()));
     let (nested, independent) = outer.run(block).await.unwrap();
-    assert_eq!(nested.unwrap_err().code(), Some(Code::WouldDeadlock));
+    assert_eq!(nested.unwrap_err().error_code(), Some(ErrorCode::WouldDeadlock));
     assert!(matches!(independent, Err(Error::NotAcquired { .. })), "{independent:?}");
     rival.abort();
     drop(held);
@@ -260,5 +260,5 @@ async fn a_worker_with_a_session_processes_a_single_active_queue() {
         Ok::<_, Error>(())
     };
     queue.worker().session(&session).run_until(done.notified(), handler).await.unwrap();
-    assert_eq!(queue.show_v2().await.unwrap().length, 0);
+    assert_eq!(queue.info().await.unwrap().length, 0);
 }

@@ -1,7 +1,7 @@
 //! Tests key versions through the command line and the Rust client, against a real node.
 
 use coracle_client::Coracle;
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_tests::cluster::Cluster;
 
 use crate::supervisor::fixture::Scene;
@@ -130,7 +130,10 @@ async fn the_client_reads_all_pages() {
     let lock = client.lock("deploy").acquire().await.unwrap();
     let fence = lock.fence();
     lock.release().await.unwrap();
-    assert_eq!(versions.rollback(start).fence(fence).await.unwrap_err().code(), Some(Code::FenceStale));
+    assert_eq!(
+        versions.rollback(start).fence(fence).await.unwrap_err().error_code(),
+        Some(ErrorCode::FenceStale)
+    );
     assert_eq!(versions.rollback(start).if_unchanged_since(diff.to).await.unwrap().deleted, 1100);
 }
 

@@ -8,7 +8,7 @@ use std::fmt::{Debug, Display};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Effect, Retry};
+use coracle_api::{Effect, ErrorCode, Retry};
 use coracle_app::wait::deferred::Deferred;
 use coracle_app::{ApiError, App, Caller};
 use coracle_store::{IdempotencyKey, Principal};
@@ -225,7 +225,7 @@ impl<T: Debug> Stream<'_, T> {
         }
         // A cluster without any write stays on its older build.
         let is_served = |answer: &Result<T, ApiError>| {
-            answer.as_ref().err().is_none_or(|it| it.code == Code::NotImplemented)
+            answer.as_ref().err().is_none_or(|it| it.code == ErrorCode::NotImplemented)
         };
         if client.cluster.conditions.is_calm() && answer.as_ref().is_some_and(is_served) {
             client.has_progressed.set(true);

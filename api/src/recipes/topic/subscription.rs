@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Gap, TopicDelivery, TopicDeliveryV2};
-use crate::{Instant, SessionId, Settled, SettledV2, Span};
+use super::{Gap, TopicDeliveryInfo};
+use crate::shared_fields::shared_fields;
+use crate::{Instant, ReceiptResult, SessionId, Span};
 
 /// How a subscription distributes its messages among receivers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,48 +96,29 @@ pub struct Subscription {
     pub last_read: Option<Instant>,
 }
 
-/// Response to receiving from a subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct TopicReceived {
-    /// The delivered messages. Empty if none arrived before the wait ended.
-    pub items: Vec<TopicDelivery>,
-    /// The results for the request's `acks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<Settled>,
-    /// The range of messages that retention removed before they could be read, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gap: Option<Gap>,
-    /// The session that the deliveries are attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    /// Time until `session` expires unless it is renewed. Absent if there is no session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
-}
-
-/// Response to receiving from a subscription.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopicReceived"))]
-#[non_exhaustive]
-pub struct TopicReceivedV2 {
-    /// The delivered messages. Empty if none arrived before the wait ended.
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<TopicDelivery>"))]
-    pub items: Vec<TopicDeliveryV2>,
-    /// The results for the request's `acks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<SettledV2>,
-    /// The range of messages that retention removed before they could be read, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gap: Option<Gap>,
-    /// The session that the deliveries are attached to, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionId>,
-    /// Time until `session` expires unless it is renewed. Absent if there is no session.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub valid_for: Option<Span>,
-    /// The revision at which the request was applied or read.
-    pub revision: u64,
+shared_fields! {
+    topic_batch_fields:
+    /// Response to receiving from a subscription.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopicReceived"))]
+    #[non_exhaustive]
+    pub struct TopicBatch {
+        /// The delivered messages. Empty if none arrived before the wait ended.
+        #[cfg_attr(feature = "schema", schemars(with = "Vec<super::TopicDelivery>"))]
+        pub items: Vec<TopicDeliveryInfo>,
+        /// The results for the request's `acks`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub acks: Vec<ReceiptResult>,
+        /// The range of messages that retention removed before they could be read, if any.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub gap: Option<Gap>,
+        /// The session that the deliveries are attached to, if any.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub session: Option<SessionId>,
+        /// Time until `session` expires unless it is renewed. Absent if there is no session.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub valid_for: Option<Span>,
+        /// The revision at which the request was applied or read.
+        pub revision: u64,
+    }
 }

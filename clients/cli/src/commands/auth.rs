@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use coracle_client::api::auth::{Secret, Status};
-use coracle_client::api::{Code, Span};
+use coracle_client::api::{ErrorCode, Span};
 use coracle_client::{Coracle, quote};
 use serde_json::json;
 
@@ -78,14 +78,14 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
     let client = connection.anonymous().client()?;
     if connection.curl {
         report!("coracle: generate the token first, and save it: TOKEN=$(coracle token generate)");
-        return Ok(client.auth().init(&Secret("shown".to_owned())).await.map(drop)?);
+        return Ok(client.auth().initialize(&Secret("shown".to_owned())).await.map(drop)?);
     }
     let file = TokenFile::read_or_generate(&init.file)?;
     let is_repeated =
         file.is_reused() && client.with_token(&file.token)?.auth().status().await.is_ok_and(|it| it.closed);
-    if let Err(error) = client.auth().init(&file.token).await {
+    if let Err(error) = client.auth().initialize(&file.token).await {
         file.discard_after(&error);
-        if !matches!(error.code(), Some(Code::Unauthenticated | Code::PermissionDenied)) {
+        if !matches!(error.error_code(), Some(ErrorCode::Unauthenticated | ErrorCode::PermissionDenied)) {
             return Err(error.into());
         }
         let text = "authentication is already enabled, with a different admin token. If that token is lost, run `coracle token rescue` on a node";
@@ -113,7 +113,7 @@ async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Fai
         return Ok(connection.client()?.auth().dry_run().await.map(drop)?);
     }
     let is_enabled = match connection.client()?.auth().status().await {
-        Err(error) if error.code() == Some(Code::Unauthenticated) => true,
+        Err(error) if error.error_code() == Some(ErrorCode::Unauthenticated) => true,
         status => status?.closed,
     };
     if is_enabled {
@@ -137,12 +137,12 @@ async fn dry_run(connection: &Connection, since: Option<Span>) -> Result<(), Fai
 /// Lists all users and all tokens except the admin token, as `user:NAME` and `token:NAME`.
 async fn other_principals(client: &Coracle) -> Result<Vec<String>, Failure> {
     let users = client.auth().users().await?.into_iter().map(|user| format!("user:{}", user.name));
-    let tokens = client.auth().tokens().await?.into_iter().filter(|token| token.name != ADMIN);
+    let tokens = client.auth().list_tokens().await?.into_iter().filter(|token| token.name != ADMIN);
     Ok(users.chain(tokens.map(|token| format!("token:{}", token.name))).collect())
 }
 
 pub async fn whoami(connection: &Connection) -> Result<(), Failure> {
-    let me = connection.client()?.auth().me_v2().await?;
+    let me = connection.client()?.auth().caller_info().await?;
     let mut fields = vec![("principal", readable(me.principal.as_bytes())), auth_field(me.closed)];
     fields.extend(me.token_name.as_ref().map(|name| ("token", readable(name.as_bytes()))));
     let never = me.token_name.as_ref().map(|_| "never".to_owned());

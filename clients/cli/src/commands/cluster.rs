@@ -11,7 +11,7 @@ pub(crate) mod summary;
 use std::time::Duration;
 
 use clap::Subcommand;
-use coracle_client::api::{ClusterV2, HistoryStatus, MemberAdd};
+use coracle_client::api::{ClusterInfo, HistoryStatus, MemberAdd};
 use serde_json::json;
 
 use self::members::resolve_id;
@@ -123,7 +123,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
 }
 
 async fn status(connection: &Connection) -> Result<(), Failure> {
-    let status = connection.client()?.cluster().status_v2().await?;
+    let status = connection.client()?.cluster().info().await?;
     let mut fields = vec![
         ("cluster", status.cluster_id.clone()),
         (
@@ -160,7 +160,7 @@ fn describe_history(history: &HistoryStatus) -> Vec<(&'static str, String)> {
 }
 
 /// Describes the current feature level, and what prevents it from increasing.
-fn describe_feature_level(status: &ClusterV2) -> String {
+fn describe_feature_level(status: &ClusterInfo) -> String {
     let level = status.feature_level;
     match (status.newest_level.filter(|newest| *newest > level), status.hold_level == Some(true)) {
         (Some(newest), true) => format!("{level} (held by this member, which knows {newest})"),

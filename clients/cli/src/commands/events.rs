@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use coracle_client::api::{ChangedNames, EventV2, Span};
+use coracle_client::api::{ChangedNames, EventInfo, Span};
 use coracle_client::{Changes, ChangesUpdate};
 use futures::StreamExt;
 use serde::Serialize;
@@ -74,8 +74,8 @@ pub async fn run(connection: &Connection, args: EventsArgs) -> Result<(), Failur
         }
     }
     let watch = match args.after {
-        Some(revision) => events.after_v2(revision),
-        None => events.from_now_v2(),
+        Some(revision) => events.start_after(revision),
+        None => events.start_now(),
     };
     print_updates(connection, watch, ToString::to_string).await
 }
@@ -145,7 +145,7 @@ async fn print_changed_names(connection: &Connection, mut updates: Changes) -> R
 }
 
 /// Names the key or object of an event.
-pub fn event_subject(event: &EventV2) -> String {
+pub fn event_subject(event: &EventInfo) -> String {
     match (&event.key, &event.name) {
         (Some(key), _) => readable(key.as_bytes()),
         (None, Some(name)) => format!("{}/{}", event.family, readable(name.as_bytes())),
@@ -154,7 +154,7 @@ pub fn event_subject(event: &EventV2) -> String {
 }
 
 /// Returns the optional fields of an event, each as `name=value`.
-pub fn event_details(event: &EventV2) -> Vec<String> {
+pub fn event_details(event: &EventInfo) -> Vec<String> {
     let text = |text: &Option<String>| text.as_ref().map(|text| readable(text.as_bytes()));
     let fields = [
         ("session", event.session.map(|session| session.to_string())),

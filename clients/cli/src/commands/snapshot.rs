@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use coracle_client::api::{ClusterSettingsV2, Instant, Span, UNLIMITED};
+use coracle_client::api::{Instant, SettingsInfo, Span, UNLIMITED};
 use coracle_server::backup::{self, SnapshotSummary};
 use coracle_server::config;
 use serde_json::{Map, Value, json};
@@ -75,7 +75,7 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
     let (cluster, hash) = (format!("{:032x}", position.cluster), format!("{:032x}", head.hash()));
     let time = head.calendar.as_ref().map_or(head.time, |calendar| calendar.time_at(head.time));
     let written = Instant::from_unix_ms(time.0).to_string();
-    let mut settings = ClusterSettingsV2::default();
+    let mut settings = SettingsInfo::default();
     settings.quota_bytes = head.settings.quota_bytes;
     settings.history_age = Span::from_millis_saturating(head.settings.history_age.0);
     settings.history_count = head.settings.history_count.min(UNLIMITED);

@@ -13,7 +13,7 @@ pub async fn listable_prefixes_hint(connection: &Connection, result: &Result<(),
     let missing = error.problem()?.extra.get("missing")?.as_str()?;
     let family = missing.strip_prefix("read ")?.strip_suffix("/*").filter(|it| !it.contains('/'))?;
     let client = connection.client_for_node(&connection.url, Duration::from_secs(3)).ok()?;
-    let rules = client.auth().me().await.ok()?.allow;
+    let rules = client.auth().caller_info().await.ok()?.allow;
     let prefix = |rule: &String| {
         let (verbs, names) = rule.split_once(' ')?;
         let (of, prefix) = names.strip_suffix('*').filter(|it| !it.contains(' '))?.split_once('/')?;

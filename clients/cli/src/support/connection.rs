@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use coracle_client::api::{Code, Span};
+use coracle_client::api::{ErrorCode, Span};
 use coracle_client::{Coracle, Error, ROTATION_GRACE, TlsOptions};
 
 use crate::support::credentials::{self, CliCredentials};
@@ -202,7 +202,7 @@ pub fn may_pass(error: &Error) -> bool {
     error.is_temporary()
         || exit_code(error) == UNAVAILABLE
         // A read of several pages starts over at the latest revision.
-        || matches!(error.code(), Some(Code::Compacted | Code::CursorExpired))
+        || matches!(error.error_code(), Some(ErrorCode::Compacted | ErrorCode::CursorExpired))
 }
 
 /// Retries `call` for as long as its error [may pass](may_pass). Used by commands that must survive an outage.

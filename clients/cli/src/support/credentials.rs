@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use coracle_client::api::auth::{Secret, TOKEN_PREFIX};
-use coracle_client::api::{Code, Problem};
+use coracle_client::api::{ErrorCode, Problem};
 use coracle_client::{Builder, quote};
 
 use crate::support::exit::Failure;
@@ -214,14 +214,14 @@ impl CliCredentials {
     /// Returns a hint on how to fix an authentication or permission error, or `None` for other errors.
     pub fn error_hint(&self, problem: &Problem) -> Option<String> {
         let missing = problem.extra.get("missing").and_then(|it| it.as_str());
-        Some(match (problem.code, self, missing) {
-            (Code::Unauthenticated, Self::Anonymous, _) => {
+        Some(match (problem.error_code(), self, missing) {
+            (ErrorCode::Unauthenticated, Self::Anonymous, _) => {
                 format!("provide credentials with {TOKEN}, --token-file FILE or --user NAME")
             }
-            (Code::Unauthenticated, Self::User { .. }, _) => {
+            (ErrorCode::Unauthenticated, Self::User { .. }, _) => {
                 "an administrator can reset the password with `coracle user password NAME`".to_owned()
             }
-            (Code::Unauthenticated, ..) => {
+            (ErrorCode::Unauthenticated, ..) => {
                 let place = if let Self::TokenFile(file) = self {
                     file.display().to_string()
                 } else {
@@ -231,18 +231,18 @@ impl CliCredentials {
                     "the token came from {place}. An administrator can create a new one with `coracle token new`, or replace the admin token with `coracle token rescue`"
                 )
             }
-            (Code::PermissionDenied, _, Some("admin *")) => {
+            (ErrorCode::PermissionDenied, _, Some("admin *")) => {
                 "this needs an administrator. For your own tokens, use `coracle token rotate` or `coracle token new NAME --own`".to_owned()
             }
-            (Code::PermissionDenied, _, Some(rule)) if rule.ends_with("/*") => format!(
+            (ErrorCode::PermissionDenied, _, Some(rule)) if rule.ends_with("/*") => format!(
                 "`coracle whoami` shows your rules. To list or watch, use a prefix that one of them covers, or ask for the rule {}",
                 quote(rule)
             ),
-            (Code::PermissionDenied, _, Some(rule)) => format!(
+            (ErrorCode::PermissionDenied, _, Some(rule)) => format!(
                 "`coracle whoami` shows your rules. An administrator can allow this with `coracle role set ROLE --add {}`",
                 quote(rule)
             ),
-            (Code::PermissionDenied, ..) => "`coracle whoami` shows your rules".to_owned(),
+            (ErrorCode::PermissionDenied, ..) => "`coracle whoami` shows your rules".to_owned(),
             _ => return None,
         })
     }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use coracle_client::Error;
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 
 pub const ERROR: u8 = 1;
 pub const USAGE: u8 = 2;
@@ -82,7 +82,12 @@ impl fmt::Display for Failure {
 pub fn exit_code(error: &Error) -> u8 {
     match error {
         Error::Problem(problem) => match problem.status {
-            401 | 403 if matches!(problem.code, Code::Unauthenticated | Code::PermissionDenied) => {
+            401 | 403
+                if matches!(
+                    problem.error_code(),
+                    ErrorCode::Unauthenticated | ErrorCode::PermissionDenied
+                ) =>
+            {
                 NOT_ALLOWED
             }
             404 => NOT_FOUND,
@@ -127,7 +132,7 @@ impl From<serde_json::Error> for Failure {
 #[cfg(test)]
 mod tests {
     use coracle_client::LossReason;
-    use coracle_client::api::{CodeV2, Effect, Problem};
+    use coracle_client::api::{Effect, ErrorCode, Problem};
 
     use super::*;
 
@@ -141,27 +146,27 @@ mod tests {
     #[test]
     fn every_kind_of_error_has_its_code() {
         for (code, exit) in [
-            (Code::KeyNotFound, 3),
-            (Code::SessionNotFound, 3),
-            (Code::LockHeld, 4),
-            (Code::RevisionMismatch, 4),
-            (Code::FenceStale, 4),
-            (Code::NoLeader, 5),
-            (Code::CommitTimeout, 5),
-            (Code::RateLimited, 5),
-            (Code::Unauthenticated, 6),
-            (Code::PermissionDenied, 6),
-            (Code::InvalidArgument, 1),
-            (Code::TooLarge, 1),
-            (Code::Compacted, 1),
-            (Code::Internal, 1),
-            (Code::QuotaExceeded, 1),
-            (Code::DiskFull, 1),
+            (ErrorCode::KeyNotFound, 3),
+            (ErrorCode::SessionNotFound, 3),
+            (ErrorCode::LockHeld, 4),
+            (ErrorCode::RevisionMismatch, 4),
+            (ErrorCode::FenceStale, 4),
+            (ErrorCode::NoLeader, 5),
+            (ErrorCode::CommitTimeout, 5),
+            (ErrorCode::RateLimited, 5),
+            (ErrorCode::Unauthenticated, 6),
+            (ErrorCode::PermissionDenied, 6),
+            (ErrorCode::InvalidArgument, 1),
+            (ErrorCode::TooLarge, 1),
+            (ErrorCode::Compacted, 1),
+            (ErrorCode::Internal, 1),
+            (ErrorCode::QuotaExceeded, 1),
+            (ErrorCode::DiskFull, 1),
         ] {
-            assert_eq!(exit_code(&Error::from(Problem::new(code, ""))), exit, "{code}");
+            assert_eq!(exit_code(&Error::from(Problem::from_code(code, ""))), exit, "{code}");
         }
-        for code in [CodeV2::RateNotFound, CodeV2::ScheduleNotFound] {
-            assert_eq!(exit_code(&Error::from(Problem::new_v2(code, ""))), 3, "{code}");
+        for code in [ErrorCode::RateNotFound, ErrorCode::ScheduleNotFound] {
+            assert_eq!(exit_code(&Error::from(Problem::from_code(code, ""))), 3, "{code}");
         }
         let unreachable = Error::Unreachable { detail: String::new(), effect: Effect::None };
         assert_eq!(exit_code(&unreachable), 5);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-use coracle_client::Update;
+use coracle_client::WatchUpdate;
 use serde::Serialize;
 
 use crate::support::exit::Failure;
@@ -173,16 +173,18 @@ fn table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
 }
 
 /// Reports gaps, lag and reconnections on standard error, since the data on standard output does not show them.
-pub fn report_stream_status<I>(update: &Update<I>) {
+pub fn report_stream_status<I>(update: &WatchUpdate<I>) {
     match update {
-        Update::Gap { from, to } => {
+        WatchUpdate::Gap { from, to, .. } => {
             report!(
                 "coracle: changes after revision {from} up to {to} were compacted; continuing with the current state"
             );
         }
-        Update::Lagged { .. } => report!("coracle: this client is reading the stream too slowly; resuming"),
-        Update::Bye { .. } => report!("coracle: the node closed the stream; resuming on another node"),
-        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+        WatchUpdate::Lagged { .. } => {
+            report!("coracle: this client is reading the stream too slowly; resuming");
+        }
+        WatchUpdate::Bye { .. } => report!("coracle: the node closed the stream; resuming on another node"),
+        WatchUpdate::Reconnecting { detail, .. } => report!("coracle: reconnecting: {detail}"),
         _ => {}
     }
 }

@@ -9,7 +9,7 @@ use coracle_client::api::queue::Send as Outgoing;
 use coracle_client::api::{self, Value};
 use coracle_client::{
     ClaimGuard, Coracle, Error, Fence, Health, HealthCheck, Instance, MessageUpdate, Registration, Resolver,
-    Session, SessionState, Update,
+    Session, SessionState, WatchUpdate,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value as Json, json};
@@ -309,13 +309,13 @@ async fn watch(client: &Coracle, command: &Command) -> Result<()> {
         watch = watch.heartbeat(Duration::from_millis(heartbeat));
     }
     let mut updates = match command.after {
-        Some(revision) => watch.after(revision),
-        None => watch.from_snapshot(),
+        Some(revision) => watch.start_after(revision),
+        None => watch.start_with_snapshot(),
     };
     let mut snapshot = Vec::new();
     while let Some(update) = updates.try_next().await? {
         match update {
-            Update::Snapshot { items, first, more, .. } => {
+            WatchUpdate::Snapshot { items, first, more, .. } => {
                 if first {
                     snapshot.clear();
                 }
@@ -324,8 +324,8 @@ async fn watch(client: &Coracle, command: &Command) -> Result<()> {
                     command.emit("snapshot", json!({ "items": snapshot }));
                 }
             }
-            Update::Change { revision, events, .. } => {
-                let event = |it: &api::Event| {
+            WatchUpdate::Change { revision, events, .. } => {
+                let event = |it: &api::EventInfo| {
                     with_value(
                         json!({ "op": it.op, "key": it.key.as_ref().map(key_json) }),
                         it.value.as_ref(),
@@ -334,7 +334,7 @@ async fn watch(client: &Coracle, command: &Command) -> Result<()> {
                 let events: Vec<_> = events.iter().map(event).collect();
                 command.emit("change", json!({ "revision": revision, "events": events }));
             }
-            Update::Gap { .. } => command.emit("gap", json!({})),
+            WatchUpdate::Gap { .. } => command.emit("gap", json!({})),
             _ => {}
         }
     }

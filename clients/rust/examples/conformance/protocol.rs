@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use coracle_client::Error;
-use coracle_client::api::{Code, Entry, Key, Status, Value};
+use coracle_client::api::{Entry, ErrorCode, Key, Status, Value};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -94,7 +94,10 @@ pub fn error_json(error: &anyhow::Error) -> Json {
         return json!({ "kind": "other", "message": format!("{error:?}") });
     };
     // This client reports a claim that did not wait with the server's error code.
-    let is_taken = matches!(error.code(), Some(Code::LockHeld | Code::PermitsExhausted | Code::NotElected));
+    let is_taken = matches!(
+        error.error_code(),
+        Some(ErrorCode::LockHeld | ErrorCode::PermitsExhausted | ErrorCode::NotElected)
+    );
     let kind = match error {
         Error::Problem(_) if !is_taken => "problem",
         Error::Problem(_) | Error::NotAcquired { .. } => "not_acquired",

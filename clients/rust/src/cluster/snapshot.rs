@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_api::{Code, Effect, Retry, Span};
+use coracle_api::{Effect, ErrorCode, Retry, Span};
 use futures::stream::{BoxStream, Stream, StreamExt};
 use tokio::time::Instant;
 
@@ -44,7 +44,10 @@ impl Snapshot {
             let mut pause = backoff.next();
             if let AttemptError::Problem { problem, retry_after } = &failure {
                 // These errors are specific to one node, such as a full disk or a version without snapshots.
-                let is_own = matches!(problem.code, Code::DiskFull | Code::RouteNotFound | Code::Internal);
+                let is_own = matches!(
+                    problem.error_code(),
+                    ErrorCode::DiskFull | ErrorCode::RouteNotFound | ErrorCode::Internal
+                );
                 if is_own && others > 0 {
                     others -= 1;
                     transport.routes.fail_over(route);

@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use coracle_api::{Code, Effect, SessionRenew, SessionRenewed};
+use coracle_api::{Effect, ErrorCode, SessionRenew, SessionRenewed};
 use reqwest::Method;
 
 use super::KeepAliveState;
@@ -101,7 +101,7 @@ async fn renew(
             let error = failure.into_error(Effect::None);
             return Err(match error.auth_rejection() {
                 Some(reason) => SessionRenewalError::Fatal(reason),
-                None if error.code() == Some(Code::EpochChanged) => {
+                None if error.error_code() == Some(ErrorCode::EpochChanged) => {
                     SessionRenewalError::Fatal(LossReason::Expired)
                 }
                 None if super::is_gone(&error) => SessionRenewalError::NotFound,

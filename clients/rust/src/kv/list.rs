@@ -2,7 +2,7 @@
 
 use std::future::IntoFuture;
 
-use coracle_api::{Entry, KvHistory, KvList, KvListV2, Prefix};
+use coracle_api::{Entry, KvHistory, KvPage, Prefix};
 use futures::stream::{self, Stream};
 
 use crate::call::ApiCall;
@@ -12,10 +12,10 @@ use crate::{Coracle, Error};
 
 /// A request to list the keys with a common prefix.
 #[derive(Debug, Clone)]
-#[must_use = "a list is read by page(), all(), entries() or count()"]
+#[must_use = "a list is read by read_page(), read_all(), entries() or count()"]
 pub struct List {
-    client: Coracle,
-    call: ApiCall,
+    pub(crate) client: Coracle,
+    pub(crate) call: ApiCall,
 }
 
 impl List {
@@ -66,30 +66,22 @@ impl List {
         self
     }
 
-    /// Reads the first page, or the page at `cursor`. [`List::page_v2`] returns more fields.
+    /// Reads the first page, or the page at `cursor`.
     ///
     /// # Errors
     /// `cursor_expired` if the first page's revision has been compacted. See [`Error`] for other failures.
-    pub async fn page(&self, cursor: Option<&str>) -> Result<KvList, Error> {
-        self.client.request_json(self.call.clone().query_some("cursor", cursor)).await
-    }
-
-    /// Like [`List::page`], with the number of keys that were scanned, and each value's size with [`List::keys_only`].
-    ///
-    /// # Errors
-    /// As [`List::page`].
-    pub async fn page_v2(&self, cursor: Option<&str>) -> Result<KvListV2, Error> {
+    pub async fn read_page(&self, cursor: Option<&str>) -> Result<KvPage, Error> {
         self.client.request_json(self.call.clone().query_some("cursor", cursor)).await
     }
 
     /// Reads and merges all pages, at the revision of the first.
     ///
     /// # Errors
-    /// As [`List::page`].
-    pub async fn all(&self) -> Result<KvList, Error> {
-        let mut list = self.page(None).await?;
+    /// As [`List::read_page`].
+    pub async fn read_all(&self) -> Result<KvPage, Error> {
+        let mut list = self.read_page(None).await?;
         while let Some(cursor) = list.next_cursor.take() {
-            let page = self.page(Some(&cursor)).await?;
+            let page = self.read_page(Some(&cursor)).await?;
             list.items.extend(page.items);
             list.prefixes.extend(page.prefixes);
             list.next_cursor = page.next_cursor;
@@ -98,10 +90,10 @@ impl List {
     }
 
     /// Returns a stream of all pages, read at the revision of the first. It ends after the first error.
-    pub fn pages(self) -> impl Stream<Item = Result<KvList, Error>> + Send {
+    pub fn read_pages(self) -> impl Stream<Item = Result<KvPage, Error>> + Send {
         stream::unfold(Some((self, None::<String>)), |state| async move {
             let (list, cursor) = state?;
-            match list.page(cursor.as_deref()).await {
+            match list.read_page(cursor.as_deref()).await {
                 Ok(page) => {
                     let next = page.next_cursor.clone().map(|cursor| (list, Some(cursor)));
                     Some((Ok(page), next))
@@ -122,10 +114,10 @@ impl List {
     /// Reads all pages, and returns the keys and the common prefixes.
     ///
     /// # Errors
-    /// As [`List::page`].
+    /// As [`List::read_page`].
     pub async fn entries(&self) -> Result<(Vec<Entry>, Vec<Prefix>), Error> {
-        let list = self.all().await?;
-        Ok((list.items, list.prefixes))
+        let list = self.read_all().await?;
+        Ok((list.items.into_iter().map(Entry::from).collect(), list.prefixes))
     }
 }
 

@@ -108,7 +108,7 @@ impl Barrier {
                     after.get_or_insert(response.json::<api::Gate>()?.revision);
                 }
                 Ok(response) => return response.json(),
-                Err(error) if !last && error.code() == Some(api::Code::BarrierNotFound) => {}
+                Err(error) if !last && error.error_code() == Some(api::ErrorCode::BarrierNotFound) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -185,7 +185,9 @@ impl Enter {
         .await;
         let result = self.poll_until(&mut handle, end).await;
         match &result {
-            Err(error) if error.code() != Some(api::Code::BarrierBroken) => handle.withdraw(error).await,
+            Err(error) if error.error_code() != Some(api::ErrorCode::BarrierBroken) => {
+                handle.withdraw(error).await;
+            }
             _ => handle.cancel_cleanup(),
         }
         result

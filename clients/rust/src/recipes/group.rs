@@ -210,7 +210,8 @@ impl MembershipState {
 /// Returns whether the server rejected the member's value as malformed or too large.
 fn rejects_value(error: &Error) -> bool {
     error.problem().is_some_and(|problem| {
-        matches!(problem.status, 400 | 413 | 415) && problem.code != api::Code::IdempotencyKeyExpired
+        matches!(problem.status, 400 | 413 | 415)
+            && problem.error_code() != api::ErrorCode::IdempotencyKeyExpired
     })
 }
 
@@ -333,7 +334,9 @@ async fn publish_updates(join: &Join, shared: &MembershipState, member: &JoinedM
                     shared.changed.notify_one();
                 }
             }
-            Err(error) if error.code() == Some(api::Code::ClaimEnded) => return LossReason::Revoked,
+            Err(error) if error.error_code() == Some(api::ErrorCode::ClaimEnded) => {
+                return LossReason::Revoked;
+            }
             Err(error) => {
                 // With credentials from a file, the session decides: it either recovers, or is lost and replaced.
                 let is_replaceable = join.group.client.transport.has_replaceable_identity();

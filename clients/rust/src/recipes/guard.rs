@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use coracle_api::{Code, Mode};
+use coracle_api::{ErrorCode, Mode};
 
 use crate::claim_target::ClaimTarget;
 use crate::fencing_token::Fence;
@@ -140,9 +140,11 @@ impl ClaimGuard {
             self.session.close_after(released.as_ref().err()).await;
         }
         held?;
-        let reason = match released.as_ref().err().and_then(Error::code) {
-            Some(Code::NotHolder | Code::NotLeader | Code::ClaimEnded) => LossReason::Revoked,
-            Some(Code::SessionExpired | Code::SessionNotFound | Code::EpochChanged) => LossReason::Expired,
+        let reason = match released.as_ref().err().and_then(Error::error_code) {
+            Some(ErrorCode::NotHolder | ErrorCode::NotLeader | ErrorCode::ClaimEnded) => LossReason::Revoked,
+            Some(ErrorCode::SessionExpired | ErrorCode::SessionNotFound | ErrorCode::EpochChanged) => {
+                LossReason::Expired
+            }
             _ => return released,
         };
         Err(Error::ClaimLost { name: self.claim.name, reason })

@@ -80,7 +80,7 @@ impl Latch {
             match self.client.send(call).await {
                 Ok(response) if response.status == StatusCode::ACCEPTED => {}
                 Ok(response) => return response.json(),
-                Err(error) if !last && error.code() == Some(api::Code::LatchNotFound) => {}
+                Err(error) if !last && error.error_code() == Some(api::ErrorCode::LatchNotFound) => {}
                 Err(error) => return Err(error),
             }
         }

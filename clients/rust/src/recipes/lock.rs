@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_api::{
-    AcquireMany, AcquiredMany, Broken, Code, Lock, LockConfig, Mode, Released, Renewed, SessionId, Value,
-    Waiting,
+    AcquireMany, AcquiredMany, Broken, ErrorCode, Lock, LockConfig, Mode, Released, Renewed, SessionId,
+    Value, Waiting,
 };
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
@@ -185,7 +185,7 @@ impl Acquire {
                 result => return result,
             };
             // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts over.
-            if (is_session_gone(&error) || error.code() == Some(Code::ClaimEnded))
+            if (is_session_gone(&error) || error.error_code() == Some(ErrorCode::ClaimEnded))
                 && (rotation.generation() != generation || rotation.is_rejected())
             {
                 continue;
@@ -291,7 +291,7 @@ impl Acquire {
 
 fn is_session_gone(error: &Error) -> bool {
     matches!(error, Error::SessionLost(reason) if *reason != LossReason::Closed)
-        || matches!(error.code(), Some(Code::SessionExpired | Code::SessionNotFound))
+        || matches!(error.error_code(), Some(ErrorCode::SessionExpired | ErrorCode::SessionNotFound))
 }
 
 impl std::fmt::Debug for Acquire {

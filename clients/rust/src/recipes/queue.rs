@@ -7,10 +7,10 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use coracle_api::queue::{
-    Controlled, Count, CountV2, Message, MessageState, MessageV2, OnBreak, Queue as QueueView, QueueConfig,
-    QueueConfigV2, QueueFlow, QueueV2, Received, ReceivedV2, Send, SendMany, Sent, SentMany,
+    Controlled, Count, Message, MessageInfo, MessageState, OnBreak, QueueFlow, QueueInfo, QueueSpec,
+    Received, ReceivedBatch, RedriveResult, Send, SendMany, Sent, SentMany,
 };
-use coracle_api::{Deleted, SessionId, SettledMany, Value};
+use coracle_api::{Deleted, ReceiptResults, SessionId, Value};
 use reqwest::Method;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ pub use search::MessageSearch;
 /// A handle to one queue. The first send creates the queue. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
 pub struct Queue {
-    client: Coracle,
+    pub(crate) client: Coracle,
     name: String,
 }
 
@@ -67,14 +67,18 @@ impl Queue {
 
     /// Returns the released items of a barrier queue with `delivery=broadcast`, from a generation later than `after`.
     /// Returns `None` if there is none within `wait`. If the result has `more`, [`Self::search`] lists all its items.
-    pub async fn receive_broadcast(&self, after: u64, wait: Duration) -> Result<Option<ReceivedV2>, Error> {
+    pub async fn receive_broadcast(
+        &self,
+        after: u64,
+        wait: Duration,
+    ) -> Result<Option<ReceivedBatch>, Error> {
         let end = Instant::now().checked_add(wait);
         let left = || end.map_or(MAX_LONG_POLL, |end| end.saturating_duration_since(Instant::now()));
         loop {
             let call = ApiCall::new(Method::POST, self.path("/receive"))
                 .query("after", after.to_string())
                 .repeatable();
-            let received: ReceivedV2 =
+            let received: ReceivedBatch =
                 self.client.request_json(call.waiting(left().min(MAX_LONG_POLL))).await?;
             if received.generation.is_some() || left().is_zero() {
                 return Ok(received.generation.is_some().then_some(received));
@@ -83,64 +87,39 @@ impl Queue {
     }
 
     /// Acknowledges deliveries by their receipts. The response shows for each receipt whether it was still valid.
-    pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
+    pub async fn ack_all(&self, receipts: Vec<String>) -> Result<ReceiptResults, Error> {
         self.delivery_source().ack(receipts).await
     }
 
     /// Returns deliveries to the queue for redelivery.
-    pub async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
+    pub async fn nack_all(&self, receipts: Vec<String>, nack: &Nack) -> Result<ReceiptResults, Error> {
         self.delivery_source().nack(receipts, nack).await
     }
 
     /// Restarts the visibility timeout of deliveries.
-    ///
-    /// Superseded by [`Self::renew_v2`].
-    pub async fn renew(
+    pub async fn renew_all(
         &self,
         receipts: Vec<String>,
         visibility: Option<Duration>,
-    ) -> Result<SettledMany, Error> {
+    ) -> Result<ReceiptResults, Error> {
         self.delivery_source().renew(receipts, visibility).await
     }
 
-    /// Like [`Self::renew`], with the time for which each delivery is now valid.
-    pub async fn renew_v2(
-        &self,
-        receipts: Vec<String>,
-        visibility: Option<Duration>,
-    ) -> Result<coracle_api::SettledManyV2, Error> {
-        self.delivery_source().renew(receipts, visibility).await
-    }
-
-    /// Returns the queue's configuration and status. [`Self::show_v2`] also returns its totals.
-    pub async fn show(&self) -> Result<QueueView, Error> {
+    /// Returns the queue's configuration and status.
+    #[doc(alias = "show")]
+    pub async fn info(&self) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::get(self.path(""))).await
     }
 
-    /// Like [`Self::show`], with the queue's totals and the owners of its waiting receivers.
-    pub async fn show_v2(&self) -> Result<QueueV2, Error> {
-        self.client.request_json(ApiCall::get(self.path(""))).await
-    }
-
-    /// Replaces the queue's configuration, and keeps its flow control. [`Self::set_config`] can also change that.
-    pub async fn configure(&self, config: &QueueConfig) -> Result<QueueView, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
-    }
-
-    /// Like [`Self::configure`], but returns the queue as [`Self::show_v2`] does.
-    pub async fn configure_v2(&self, config: &QueueConfig) -> Result<QueueV2, Error> {
-        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
-    }
-
-    /// Like [`Self::configure_v2`], with the settings of flow control. Those that are `None` keep their values, and the
-    /// others require feature level 8. To copy another queue, pass its [`QueueV2::full_config`].
+    /// Replaces the queue's configuration. Settings of flow control that are `None` keep their values, and the
+    /// others require feature level 8. To copy another queue, pass its [`QueueInfo::full_config`].
     #[doc(alias = "configure")]
-    pub async fn set_config(&self, config: &QueueConfigV2) -> Result<QueueV2, Error> {
+    pub async fn set_config(&self, config: &QueueSpec) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
     }
 
     /// Changes the settings of flow control that are not `None`, and keeps all others. Requires feature level 8.
-    pub async fn set_flow(&self, flow: &QueueFlow) -> Result<QueueV2, Error> {
+    pub async fn set_flow(&self, flow: &QueueFlow) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::write(Method::POST, self.path("/flow")).json(flow)?).await
     }
 
@@ -166,7 +145,7 @@ impl Queue {
         loop {
             let missing = limit.saturating_sub(messages.len() as u64);
             let call = call.clone().query("limit", missing.to_string()).query_some("cursor", cursor);
-            let page: coracle_api::Page<Message> = self.client.request_json(call).await?;
+            let page: coracle_api::ResultPage<Message> = self.client.request_json(call).await?;
             messages.extend(page.items);
             cursor = page.next_cursor;
             if cursor.is_none() || messages.len() as u64 >= limit {
@@ -180,13 +159,8 @@ impl Queue {
         MessageSearch::new(self.clone())
     }
 
-    /// Returns one message without receiving it. [`Self::message_v2`] also returns its owner.
-    pub async fn message(&self, id: &str) -> Result<Message, Error> {
-        self.client.request_json(ApiCall::get(self.message_path(id))).await
-    }
-
-    /// Like [`Self::message`], with the owner of a message in flight.
-    pub async fn message_v2(&self, id: &str) -> Result<MessageV2, Error> {
+    /// Returns one message without receiving it.
+    pub async fn message_info(&self, id: &str) -> Result<MessageInfo, Error> {
         self.client.request_json(ApiCall::get(self.message_path(id))).await
     }
 
@@ -206,8 +180,12 @@ impl Queue {
     }
 
     /// Like [`Self::redrive`], but moves only these 1 to 50 dead letters. The IDs are those in the dead-letter queue.
-    /// Check [`CountV2::skipped`] for the messages that were not moved. Requires feature level 7.
-    pub async fn redrive_ids(&self, ids: &[impl AsRef<str>], to: Option<&str>) -> Result<CountV2, Error> {
+    /// Check [`RedriveResult::skipped`] for the messages that were not moved. Requires feature level 7.
+    pub async fn redrive_ids(
+        &self,
+        ids: &[impl AsRef<str>],
+        to: Option<&str>,
+    ) -> Result<RedriveResult, Error> {
         // A request without IDs would move all dead letters.
         if ids.is_empty() {
             return Err(Error::Invalid("a redrive by ID needs at least one ID".to_owned()));
@@ -279,25 +257,20 @@ impl Queue {
         WatchBuilder::new(self.client.clone(), call)
     }
 
-    /// Watches the queue. [`Self::watch_v2`] also reports its totals.
-    pub fn watch(&self) -> WatchBuilder<QueueView> {
+    /// Watches the queue.
+    pub fn watch_info(&self) -> WatchBuilder<QueueInfo> {
         WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
     }
 
-    /// Like [`Self::watch`], but its snapshot has the queue as [`Self::show_v2`] returns it.
-    pub fn watch_v2(&self) -> WatchBuilder<QueueV2> {
-        WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
-    }
-
-    pub(super) fn delivery_source(&self) -> DeliverySource {
+    pub(crate) fn delivery_source(&self) -> DeliverySource {
         DeliverySource { client: self.client.clone(), path: self.path("") }
     }
 
-    fn path(&self, tail: &str) -> String {
+    pub(crate) fn path(&self, tail: &str) -> String {
         format!("/v1/queues/{}{tail}", escape(self.name.as_bytes()))
     }
 
-    fn message_path(&self, id: &str) -> String {
+    pub(crate) fn message_path(&self, id: &str) -> String {
         self.path(&format!("/messages/{}", escape(id.as_bytes())))
     }
 

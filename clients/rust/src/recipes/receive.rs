@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Effect, Receipts, SessionId, SettledMany, Span};
+use coracle_api::{Effect, ReceiptResults, Receipts, SessionId, Span};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -50,11 +50,15 @@ impl DeliverySource {
         ApiCall::write(Method::POST, format!("{}/{verb}", self.path))
     }
 
-    pub(crate) async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
+    pub(crate) async fn ack<T: DeserializeOwned>(&self, receipts: Vec<String>) -> Result<T, Error> {
         self.client.request_json(self.write_call("ack").json(&Receipts { receipts })?).await
     }
 
-    pub(crate) async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
+    pub(crate) async fn nack<T: DeserializeOwned>(
+        &self,
+        receipts: Vec<String>,
+        nack: &Nack,
+    ) -> Result<T, Error> {
         self.client.request_json(self.nack_call(nack).json(&Receipts { receipts })?).await
     }
 
@@ -178,7 +182,7 @@ impl DeliverySource {
     ) -> Result<BootInstant, Error> {
         let requested = BootInstant::now();
         let Some(giving_back) = self.requeue(batch.receipts()) else { return Ok(requested) };
-        let renewed = match self.renew::<SettledMany>(batch.receipts(), visibility).await {
+        let renewed = match self.renew::<ReceiptResults>(batch.receipts(), visibility).await {
             Err(error) if error.is_stale_receipt() => Vec::new(),
             renewed => renewed?.items,
         };

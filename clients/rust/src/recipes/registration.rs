@@ -13,7 +13,7 @@ mod renewal;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coracle_api::{Code, Liveness, Ratio, RegistrationV2, Span, Status};
+use coracle_api::{ErrorCode, InstanceSpec, Liveness, Ratio, Span, Status};
 use futures::{Stream, StreamExt};
 use reqwest::Method;
 use tokio::runtime::Handle;
@@ -77,7 +77,7 @@ struct RegistrationShared {
     stands_by: bool,
     ttl: Duration,
     /// The body with which to register again, including later updates.
-    body: Mutex<RegistrationV2>,
+    body: Mutex<InstanceSpec>,
     /// `None` if the instance has no health check.
     check: Option<watch::Receiver<CheckState>>,
     updates: Mutex<InstanceUpdates>,
@@ -252,7 +252,7 @@ impl Registration {
         let _ = (&mut this.task).await;
         wait_for_pending_cleanups(&this.shared.client, &ApiCall::get(this.shared.path())).await;
         match this.end().run().await {
-            Err(error) if is_gone(error.code()) => Ok(()),
+            Err(error) if is_gone(error.error_code()) => Ok(()),
             removed => removed,
         }
     }
@@ -355,8 +355,8 @@ fn overrides_check(status: Status) -> bool {
     matches!(status, Status::Maintenance | Status::Draining)
 }
 
-fn is_gone(code: Option<Code>) -> bool {
-    matches!(code, Some(Code::InstanceNotFound | Code::InstanceReplaced))
+fn is_gone(code: Option<ErrorCode>) -> bool {
+    matches!(code, Some(ErrorCode::InstanceNotFound | ErrorCode::InstanceReplaced))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

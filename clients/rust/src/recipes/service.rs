@@ -1,35 +1,28 @@
 //! Service discovery: registering, listing, picking and watching instances.
 
+pub(crate) mod cache;
 mod resolver;
-mod seen;
-mod v2;
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use coracle_api::{
-    Deleted, Instance, Picked, Registration as RegistrationBody, Service as ServiceView, ServiceConfig,
-    ServiceInstances, Span,
+    Deleted, InstanceInfo, InstanceList, InstanceSpec, PickedInstances, ServiceInfo, ServiceSpec, Span,
 };
 use reqwest::Method;
 
 use crate::call::ApiCall;
 use crate::escape::escape;
-use crate::kv::RequestFuture;
 use crate::recipes::registration::{RegisterRequest, Registration};
-use crate::session::all_pages;
 use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
+pub use cache::InstanceCache;
 pub use resolver::{ResolvedInstance, Resolver};
-pub use seen::{Seen, SeenV2};
 
 /// A handle to one service. All requests can fail with an [`Error`].
-///
-/// The methods that return instances have counterparts, such as [`Self::show_v2`], that also return their notes.
 #[derive(Debug, Clone)]
 pub struct Service {
-    client: Coracle,
-    name: String,
+    pub(crate) client: Coracle,
+    pub(crate) name: String,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "documented on the type")]
@@ -45,18 +38,16 @@ impl Service {
     }
 
     /// Registers an instance once, without renewing it. Without a `ttl`, it stays until it is deregistered.
-    ///
-    /// Superseded by [`Self::put_v2`].
-    pub async fn put(
+    pub async fn put_instance(
         &self,
         id: &str,
-        body: &RegistrationBody,
+        body: &InstanceSpec,
         ttl: Option<Duration>,
-    ) -> Result<Instance, Error> {
+    ) -> Result<InstanceInfo, Error> {
         self.client.request_json(self.put_call(id, ttl).json(body)?).await
     }
 
-    fn put_call(&self, id: &str, ttl: Option<Duration>) -> ApiCall {
+    pub(crate) fn put_call(&self, id: &str, ttl: Option<Duration>) -> ApiCall {
         let call = ApiCall::write(Method::PUT, instance_path(&self.name, id));
         match ttl {
             Some(ttl) => call.query("ttl", Span::from(ttl).to_string()),
@@ -64,34 +55,29 @@ impl Service {
         }
     }
 
-    /// Picks an instance to call: `c.service("web").pick().await?`.
+    /// Picks an instance to call: `c.service("web").pick().one().await?`.
     pub fn pick(&self) -> Pick {
         Pick { client: self.client.clone(), call: ApiCall::get(service_path(&self.name) + "/pick") }
     }
 
     /// Reports whether a call to an instance succeeded. Consecutive errors eject the instance for all callers.
-    ///
-    /// Superseded by [`Self::report_v2`].
-    pub async fn report(&self, id: &str, succeeded: bool) -> Result<Instance, Error> {
+    pub async fn report_instance(&self, id: &str, succeeded: bool) -> Result<InstanceInfo, Error> {
         self.client.request_json(self.report_call(id, succeeded)).await
     }
 
-    fn report_call(&self, id: &str, succeeded: bool) -> ApiCall {
+    pub(crate) fn report_call(&self, id: &str, succeeded: bool) -> ApiCall {
         let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/report");
         call.query("result", if succeeded { "ok" } else { "error" })
     }
 
     /// Returns all instances, regardless of their status.
-    ///
-    /// Superseded by [`Self::show_v2`].
-    pub async fn show(&self) -> Result<ServiceInstances, Error> {
+    #[doc(alias = "show")]
+    pub async fn instances(&self) -> Result<InstanceList, Error> {
         self.client.request_json(ApiCall::get(service_path(&self.name))).await
     }
 
     /// Returns the healthy instances, or all instances if the response is `degraded`.
-    ///
-    /// Superseded by [`Self::healthy_v2`].
-    pub async fn healthy(&self) -> Result<ServiceInstances, Error> {
+    pub async fn healthy_instances(&self) -> Result<InstanceList, Error> {
         self.client.request_json(ApiCall::get(service_path(&self.name)).flag("healthy", true)).await
     }
 
@@ -101,19 +87,17 @@ impl Service {
         Ok(self.client.send(call).await?.status == reqwest::StatusCode::OK)
     }
 
-    /// Superseded by [`Self::instance_v2`].
-    pub async fn instance(&self, id: &str) -> Result<Instance, Error> {
+    /// Returns one instance.
+    pub async fn instance_info(&self, id: &str) -> Result<InstanceInfo, Error> {
         self.client.request_json(ApiCall::get(instance_path(&self.name, id))).await
     }
 
     /// Stops picking an instance, and removes it after `deadline`.
-    ///
-    /// Superseded by [`Self::drain_v2`].
-    pub async fn drain(&self, id: &str, deadline: Duration) -> Result<Instance, Error> {
+    pub async fn drain_instance(&self, id: &str, deadline: Duration) -> Result<InstanceInfo, Error> {
         self.client.request_json(self.drain_call(id, deadline)).await
     }
 
-    fn drain_call(&self, id: &str, deadline: Duration) -> ApiCall {
+    pub(crate) fn drain_call(&self, id: &str, deadline: Duration) -> ApiCall {
         let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/drain");
         call.query("deadline", Span::from(deadline).to_string())
     }
@@ -122,22 +106,16 @@ impl Service {
         self.client.request_json(ApiCall::write(Method::DELETE, instance_path(&self.name, id))).await
     }
 
-    /// Replaces the service's configuration.
-    ///
-    /// Superseded by [`Self::configure_v2`].
-    pub async fn configure(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
+    /// Replaces the service's configuration. A strategy of `None` keeps the current one.
+    #[doc(alias = "configure")]
+    pub async fn set_config(&self, config: &ServiceSpec) -> Result<ServiceInfo, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, service_path(&self.name)).json(config)?).await
     }
 
-    /// Like [`Self::configure`], but settings that are `None` stay as they are.
-    ///
-    /// Superseded by [`Self::amend_v2`].
-    pub async fn amend(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
-        self.client
-            .request_json(
-                ApiCall::write(Method::PUT, service_path(&self.name)).flag("merge", true).json(config)?,
-            )
-            .await
+    /// Like [`Self::set_config`], but settings that are `None` stay as they are.
+    pub async fn amend_config(&self, config: &ServiceSpec) -> Result<ServiceInfo, Error> {
+        let call = ApiCall::write(Method::PUT, service_path(&self.name)).flag("merge", true);
+        self.client.request_json(call.json(config)?).await
     }
 
     /// Resets the configuration to the defaults.
@@ -145,10 +123,8 @@ impl Service {
         self.client.request_json(ApiCall::write(Method::DELETE, service_path(&self.name))).await
     }
 
-    /// Watches the instances. Use [`Seen`] to maintain the current set from the updates.
-    ///
-    /// Superseded by [`Self::watch_v2`].
-    pub fn watch(&self) -> WatchBuilder<Instance> {
+    /// Watches the instances. Use [`InstanceCache`] to maintain the current set from the updates.
+    pub fn watch_instances(&self) -> WatchBuilder<InstanceInfo> {
         WatchBuilder::new(self.client.clone(), ApiCall::get(service_path(&self.name)))
     }
 }
@@ -156,7 +132,7 @@ impl Service {
 /// The API to list services.
 #[derive(Debug, Clone)]
 pub struct Services {
-    client: Coracle,
+    pub(crate) client: Coracle,
 }
 
 impl Services {
@@ -164,37 +140,19 @@ impl Services {
         Self { client }
     }
 
-    /// Lists all services with their instance counts.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn list(&self) -> Result<Vec<ServiceView>, Error> {
-        self.list_prefix("").await
-    }
-
-    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<ServiceView>, Error> {
-        let prefix = Some(prefix).filter(|it| !it.is_empty());
-        all_pages(&self.client, &ApiCall::get("/v1/services").query_some("prefix", prefix)).await
-    }
-
-    /// Starts a request to filter or count services.
-    ///
-    /// Superseded by [`Self::query_v2`].
-    pub fn query(&self) -> ListQuery<ServiceView> {
+    /// Starts a request to list, filter or count services.
+    #[doc(alias = "query")]
+    pub fn search(&self) -> ListQuery<ServiceInfo> {
         ListQuery::new(&self.client, "/v1/services")
     }
 }
 
-/// A request to select instances. Await it for one instance, or call [`Pick::several`] for more.
+/// A request to select instances. Send it with [`Pick::one`] or [`Pick::up_to`].
 #[derive(Debug, Clone)]
-#[must_use = "await the pick, or call several()"]
+#[must_use = "a pick is sent by one() or up_to()"]
 pub struct Pick {
-    client: Coracle,
-    call: ApiCall,
+    pub(crate) client: Coracle,
+    pub(crate) call: ApiCall,
 }
 
 impl Pick {
@@ -254,30 +212,22 @@ impl Pick {
         self
     }
 
-    /// Picks up to `count` distinct instances.
-    ///
-    /// Superseded by [`Self::several_v2`].
+    /// Picks one instance.
     ///
     /// # Errors
     /// `no_healthy_instance` if there is none. See [`Error`] for other failures.
-    pub async fn several(self, count: u64) -> Result<Picked, Error> {
-        self.client.request_json(self.call.query("n", count.to_string())).await
+    pub async fn one(self) -> Result<InstanceInfo, Error> {
+        let picked: PickedInstances = self.client.request_json(self.call).await?;
+        picked.items.into_iter().next().ok_or_else(|| Error::Protocol("the pick has no instance".to_owned()))
     }
-}
 
-impl IntoFuture for Pick {
-    type Output = Result<Instance, Error>;
-    type IntoFuture = RequestFuture<Instance>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let picked: Picked = self.client.request_json(self.call).await?;
-            picked
-                .items
-                .into_iter()
-                .next()
-                .ok_or_else(|| Error::Protocol("the pick has no instance".to_owned()))
-        })
+    /// Picks up to `count` distinct instances.
+    ///
+    /// # Errors
+    /// `no_healthy_instance` if there is none. See [`Error`] for other failures.
+    #[doc(alias = "several")]
+    pub async fn up_to(self, count: u64) -> Result<PickedInstances, Error> {
+        self.client.request_json(self.call.query("n", count.to_string())).await
     }
 }
 

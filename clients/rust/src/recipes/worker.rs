@@ -12,8 +12,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::queue::{Message, ReceivedV2};
-use coracle_api::{Code, Effect, Gap, Span, TopicDelivery, TopicReceivedV2};
+use coracle_api::queue::{Message, ReceivedBatch};
+use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -160,7 +160,7 @@ macro_rules! run_methods {
     };
 }
 
-run_methods! { Message, ReceivedV2; TopicDelivery, TopicReceivedV2; }
+run_methods! { Message, ReceivedBatch; TopicDelivery, TopicBatch; }
 
 impl Worker<Message> {
     /// Sets a human-readable name for this worker, which is shown on its messages while they are in flight. Requires
@@ -338,7 +338,7 @@ impl<M> Worker<M> {
         loop {
             match call().await {
                 // Another session was the exclusive consumer for the whole wait.
-                Err(error) if error.code() == Some(Code::SubscriptionBusy) => backoff.reset(),
+                Err(error) if error.error_code() == Some(ErrorCode::SubscriptionBusy) => backoff.reset(),
                 Err(error) if self.survives(&error) => {
                     self.report(&error);
                     tokio::time::sleep(error.retry_delay(backoff.next())).await;
@@ -353,7 +353,7 @@ impl<M> Worker<M> {
         error.is_temporary()
             || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
             // Servers before 0.1.4 report the end of the session that they opened for the wait.
-            || (self.session.is_none() && error.code() == Some(Code::SessionExpired))
+            || (self.session.is_none() && error.error_code() == Some(ErrorCode::SessionExpired))
     }
 
     fn report(&self, error: &Error) {

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coracle_api::auth::{LoggedIn, Login, Secret};
-use coracle_api::{Code, Effect};
+use coracle_api::{Effect, ErrorCode};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use super::failure::timed_out;
@@ -49,7 +49,7 @@ struct LastLogin {
 
 impl LastLogin {
     fn note_failure(&mut self, failure: &AttemptError) {
-        if failure.code() == Some(Code::Unauthenticated) {
+        if failure.code() == Some(ErrorCode::Unauthenticated) {
             self.rejection = Some((failure.clone(), BootInstant::now() + REJECTED_PASSWORD_DELAY));
         }
     }
@@ -258,8 +258,12 @@ impl Transport {
         let call = ApiCall::new(Method::POST, "/v1/auth/login").json(login).map_err(unfit)?;
         let (_, request) = self.build(&call).map_err(unfit)?;
         let (.., body) = read_response(self.send_to_chosen_cluster(route, request).await?).await?;
-        let no_token =
-            || coracle_api::Problem::new(Code::Unauthenticated, "the login response contains no token");
+        let no_token = || {
+            coracle_api::Problem::from_code(
+                ErrorCode::Unauthenticated,
+                "the login response contains no token",
+            )
+        };
         serde_json::from_slice(&body)
             .map_err(|_| AttemptError::Problem { problem: Box::new(no_token()), retry_after: None })
     }

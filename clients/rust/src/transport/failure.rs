@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Code, CodeV2, Effect, Problem, Retry};
+use coracle_api::{Effect, ErrorCode, Problem, Retry};
 use coracle_tls::Refusal;
 use reqwest::header::{CONTENT_TYPE, HeaderMap};
 
@@ -33,7 +33,7 @@ impl AttemptError {
             | AttemptError::Misconfigured { .. } => (true, true),
             AttemptError::Problem { problem, .. } => match problem.retry {
                 // A node that was just partitioned does not know it yet, and times out waiting for its leader.
-                Retry::SameRequest => (true, problem.code == Code::CommitTimeout),
+                Retry::SameRequest => (true, problem.error_code() == ErrorCode::CommitTimeout),
                 Retry::OtherNode => (true, true),
                 Retry::Never | Retry::AfterReread | Retry::AfterChange => (false, is_foreign(problem)),
             },
@@ -50,25 +50,25 @@ impl AttemptError {
         }
     }
 
-    pub(super) fn code(&self) -> Option<Code> {
+    pub(super) fn code(&self) -> Option<ErrorCode> {
         let AttemptError::Problem { problem, .. } = self else { return None };
-        Some(problem.code)
+        Some(problem.error_code())
     }
 
     /// Whether authentication failed: a 401, or a TLS handshake that either side rejected.
     pub(super) fn is_rejection(&self) -> bool {
         matches!(self, AttemptError::Misconfigured { is_tls: true, .. })
-            || self.code() == Some(Code::Unauthenticated)
+            || self.code() == Some(ErrorCode::Unauthenticated)
     }
 
     /// Returns whether the error comes from the state machine, which knows all attempts with the same idempotency key.
     /// An error from a node's middleware or a proxy says nothing about earlier attempts.
     pub(super) fn is_from_state_machine(&self) -> bool {
         let AttemptError::Problem { problem, .. } = self else { return false };
-        match problem.code_v2() {
+        match problem.error_code() {
             // A restored cluster may contain an earlier attempt without remembering its idempotency key.
-            CodeV2::RouteNotFound | CodeV2::EpochChanged | CodeV2::Unrecognised => false,
-            code => code == CodeV2::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
+            ErrorCode::RouteNotFound | ErrorCode::EpochChanged | ErrorCode::Unrecognised => false,
+            code => code == ErrorCode::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
         }
     }
 
@@ -76,8 +76,10 @@ impl AttemptError {
     /// expired.
     pub(super) fn keys_expired_until(&self) -> Option<u64> {
         let AttemptError::Problem { problem, .. } = self else { return None };
-        let until =
-            problem.extra.get("forgotten_until").filter(|_| problem.code == Code::IdempotencyKeyExpired);
+        let until = problem
+            .extra
+            .get("forgotten_until")
+            .filter(|_| problem.error_code() == ErrorCode::IdempotencyKeyExpired);
         until?.as_str()?.parse().ok().map(coracle_api::Instant::unix_ms)
     }
 
@@ -119,7 +121,7 @@ impl AttemptError {
 
 /// Returns whether an error response was not a problem document, such as a redirect or a proxy's error page.
 fn is_foreign(problem: &Problem) -> bool {
-    problem.code == Code::Unrecognised && !problem.extra.contains_key("code")
+    problem.error_code() == ErrorCode::Unrecognised && !problem.extra.contains_key("code")
 }
 
 /// Returns whether a response is an HTML page from another server, rather than a stored value.

@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::ErrorCode;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -91,7 +91,7 @@ impl Transport {
         generation: u64,
         deadline: Duration,
     ) -> bool {
-        let is_denial = failure.is_rejection() || failure.code() == Some(Code::PermissionDenied);
+        let is_denial = failure.is_rejection() || failure.code() == Some(ErrorCode::PermissionDenied);
         // A new login is no reason: the attempt has already been repeated with it.
         let is_from_files = failure.code().is_none() || self.may_change_principal();
         if is_denial && is_from_files && self.rotation.generation() != generation {
@@ -127,7 +127,7 @@ impl Transport {
         }
         drop(state);
         let Some(failure) = failure else { return };
-        let is_new = if rejection.is_some() || failure.code() == Some(Code::PermissionDenied) {
+        let is_new = if rejection.is_some() || failure.code() == Some(ErrorCode::PermissionDenied) {
             self.reload_credentials()
         } else if matches!(failure, AttemptError::Interrupted { .. }) && self.routes.reload_tls() {
             // In TLS 1.3, a rejected client certificate can look like a connection that was merely closed.

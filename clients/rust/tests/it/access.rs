@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::api::auth::{OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig};
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ async fn calls_share_a_login_and_log_in_again_once_it_expires() {
             logged_in(logins, "12h")
         }
         Some("Bearer planted2") => Reply::json(200, STATUS),
-        Some(_) => Reply::problem(Code::Unauthenticated),
+        Some(_) => Reply::problem(ErrorCode::Unauthenticated),
     })
     .await;
     let builder = builder(&server).password("ann", "planted");
@@ -68,10 +68,10 @@ async fn login_is_refreshed_before_it_expires() {
 
 #[tokio::test]
 async fn a_wrong_password_or_token_is_tried_once_and_no_redirect_is_followed() {
-    let server = Fake::start(|_| Reply::problem(Code::Unauthenticated)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::Unauthenticated)).await;
     for builder in [builder(&server).password("ann", "a"), builder(&server).bearer("a")] {
         let error = builder.build().unwrap().kv().put("k", "v").await.unwrap_err();
-        assert_eq!(error.code(), Some(Code::Unauthenticated));
+        assert_eq!(error.error_code(), Some(ErrorCode::Unauthenticated));
     }
     assert_eq!(server.seen().len(), 2);
     let elsewhere = format!("{}/v1/limits", server.url);
@@ -104,7 +104,7 @@ async fn a_rotation_whose_response_is_lost_is_confirmed_with_the_new_secret() {
     let mut is_first = true;
     let server = Fake::start(move |request| match request.header("authorization") {
         _ if std::mem::take(&mut is_first) => Reply::Cut,
-        Some("Bearer old") => Reply::problem(Code::Unauthenticated),
+        Some("Bearer old") => Reply::problem(ErrorCode::Unauthenticated),
         _ => Reply::json(200, r#"{"name":"ci","roles":[],"made":"2026-01-01T00:00:00Z","revision":1}"#),
     })
     .await;
@@ -123,7 +123,7 @@ async fn session_whose_renewal_is_denied_stays_valid_until_its_deadline_without_
         format!(r#"{{"id":"{ID}","ttl":"3s","valid_for":"3s","state":"active","holds":[],"revision":1}}"#);
     let server = Fake::start(move |request| {
         if request.target.contains(ID) {
-            Reply::problem(Code::PermissionDenied)
+            Reply::problem(ErrorCode::PermissionDenied)
         } else {
             Reply::json(201, &session)
         }
@@ -141,14 +141,14 @@ async fn session_whose_renewal_is_denied_stays_valid_until_its_deadline_without_
 
 #[tokio::test]
 async fn rate_limit_error_reports_how_long_to_wait() {
-    let server = Fake::start(|_| Reply::problem(Code::LimitReached).header("retry-after", "7")).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::LimitReached).header("retry-after", "7")).await;
     let error = builder(&server).build().unwrap().session().open().await.unwrap_err();
     assert_eq!((error.retry_after(), server.seen().len()), (Some(Duration::from_secs(7)), 1));
 }
 
 #[tokio::test]
 async fn each_openapi_auth_operation_has_a_client_method() {
-    let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::PermissionDenied)).await;
     let (auth, secret) = (builder(&server).build().unwrap().auth(), Secret("s".into()));
     let _ = (auth.me().await, auth.status().await, auth.set_closed(true).await, auth.init(&secret).await);
     let _ = (
@@ -178,7 +178,7 @@ async fn a_rejected_password_from_a_file_is_sent_once_and_its_successor_at_once(
     let server = Fake::start(|request| match request.header("authorization") {
         Some(_) => Reply::json(200, STATUS),
         None if String::from_utf8_lossy(&request.body).contains("right") => logged_in(1, "12h"),
-        None => Reply::problem(Code::Unauthenticated),
+        None => Reply::problem(ErrorCode::Unauthenticated),
     })
     .await;
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -186,7 +186,7 @@ async fn a_rejected_password_from_a_file_is_sent_once_and_its_successor_at_once(
     let auth = builder(&server).password_file("ann", file.path()).build().unwrap().auth();
     for content in ["wrong", "", "wrong\n"] {
         std::fs::write(&file, content).unwrap();
-        assert_eq!(auth.status().await.unwrap_err().code(), Some(Code::Unauthenticated));
+        assert_eq!(auth.status().await.unwrap_err().error_code(), Some(ErrorCode::Unauthenticated));
     }
     std::fs::write(&file, "right").unwrap();
     auth.status().await.unwrap();
@@ -197,7 +197,7 @@ async fn a_rejected_password_from_a_file_is_sent_once_and_its_successor_at_once(
 async fn a_token_file_is_reread_when_its_token_lacks_permission() {
     let server = Fake::start(|request| match request.header("authorization") {
         Some("Bearer new") => Reply::json(200, STATUS),
-        _ => Reply::problem(Code::PermissionDenied),
+        _ => Reply::problem(ErrorCode::PermissionDenied),
     })
     .await;
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -211,7 +211,7 @@ async fn a_token_file_is_reread_when_its_token_lacks_permission() {
 
 #[tokio::test]
 async fn a_proxy_that_decodes_slashes_is_named_as_the_likely_cause() {
-    let server = Fake::start(|_| Reply::problem(Code::RouteNotFound)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::RouteNotFound)).await;
     let client = builder(&server).build().unwrap();
     for (queue, has_hint) in [("team/jobs", true), ("jobs", false)] {
         let error = client.queue(queue).send("x").await.unwrap_err();

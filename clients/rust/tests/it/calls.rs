@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use coracle_client::api::queue::{MessageState, OnBreak, QueueConfig, QueueConfigV2};
+use coracle_client::api::queue::{MessageState, OnBreak, QueueConfig, QueueSpec};
 use coracle_client::api::{
-    AcquireMany, BarrierConfig, BarrierKind, Code, Holding, LockConfig, MemberAdd, ScheduleConfig,
+    AcquireMany, BarrierConfig, BarrierKind, ErrorCode, Holding, LockConfig, MemberAdd, ScheduleConfig,
     ServiceConfig, SubscriptionConfig, TopicConfig,
 };
 use coracle_client::{Coracle, Fence, Nack};
@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 async fn refusing() -> (Fake, Coracle) {
     // Reject everything: only the requests matter here.
-    let server = Fake::start(|_| Reply::problem(Code::QueueNotFound)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::QueueNotFound)).await;
     let client = Coracle::builder().endpoints([server.url.as_str()]).deadline(SECOND).build().unwrap();
     (server, client)
 }
@@ -192,7 +192,7 @@ async fn rate_schedule_and_flow_control_calls_match_the_openapi_document() {
         schedule.delete(),
         client.schedules().query().attention().all(),
         client.schedules().delete_prefix("a"),
-        client.queue("q").set_config(&QueueConfigV2::default()),
+        client.queue("q").set_config(&QueueSpec::default()),
     ];
     let lines = server.lines();
     assert_eq!(lines.len(), 15);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{ClaimGuard, Coracle, Error, LossReason};
 
 use crate::fake::{Fake, Reply, Request, nobody};
@@ -62,7 +62,7 @@ async fn wait_for_permits_continues_on_another_node() {
     let script = |n| match n {
         0 => waiting(),
         1 => Reply::Cut,
-        2 => Reply::problem(Code::NoLeader),
+        2 => Reply::problem(ErrorCode::NoLeader),
         _ => permits(),
     };
     let server = Fake::start(server(renewed, script)).await;
@@ -85,9 +85,9 @@ async fn wait_for_permits_continues_on_another_node() {
 
 #[tokio::test]
 async fn acquire_without_wait_fails_if_no_permits_are_free() {
-    let server = Fake::start(server(renewed, |_| Reply::problem(Code::PermitsExhausted))).await;
+    let server = Fake::start(server(renewed, |_| Reply::problem(ErrorCode::PermitsExhausted))).await;
     let error = client(&[&server.url]).semaphore("gpu").limit(1).acquire().await.unwrap_err();
-    assert_eq!(error.code(), Some(Code::PermitsExhausted));
+    assert_eq!(error.error_code(), Some(ErrorCode::PermitsExhausted));
     assert_eq!(of(&server, "/acquire").len(), 1, "no is an answer");
 }
 
@@ -127,7 +127,11 @@ async fn term_taken_by_another_candidate_is_reported_as_lost() {
     let script = server(renewed, |_| elected());
     let mut script = script;
     let server = Fake::start(move |request| {
-        if request.target.contains("/resign") { Reply::problem(Code::NotLeader) } else { script(request) }
+        if request.target.contains("/resign") {
+            Reply::problem(ErrorCode::NotLeader)
+        } else {
+            script(request)
+        }
     })
     .await;
     let client = client(&[&server.url]);
@@ -155,7 +159,7 @@ async fn lost_claim_cancels_its_running_block() {
         );
         let ends: [(Box<dyn FnMut() -> Reply + Send>, LossReason); 3] = [
             (Box::new(move || Reply::json(200, taken.clone())), LossReason::Revoked),
-            (Box::new(|| Reply::problem(Code::SessionExpired)), LossReason::Expired),
+            (Box::new(|| Reply::problem(ErrorCode::SessionExpired)), LossReason::Expired),
             (Box::new(|| Reply::Hang), LossReason::OutOfTime),
         ];
         for (renew, expected) in ends {

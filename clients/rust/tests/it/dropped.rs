@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Instance};
 use futures::FutureExt;
 
@@ -82,7 +82,8 @@ async fn a_name_that_was_not_recorded_is_not_released() {
 #[tokio::test]
 async fn rejected_claim_is_not_released() {
     let (server, client) =
-        start(|request| request.target.contains("/acquire").then(|| Reply::problem(Code::LockHeld))).await;
+        start(|request| request.target.contains("/acquire").then(|| Reply::problem(ErrorCode::LockHeld)))
+            .await;
     let session = client.session().open().await.unwrap();
     for _ in 0..2 {
         client.lock("x").session(&session).acquire().await.unwrap_err();

@@ -57,8 +57,8 @@ impl Reply {
         Self::Full { status, headers: Vec::new(), body: body.into() }
     }
 
-    pub fn problem(code: coracle_client::api::Code) -> Self {
-        let problem = coracle_client::api::Problem::new(code, "");
+    pub fn problem(code: coracle_client::api::ErrorCode) -> Self {
+        let problem = coracle_client::api::Problem::from_code(code, "");
         Self::json(problem.status, serde_json::to_string(&problem).unwrap())
     }
 

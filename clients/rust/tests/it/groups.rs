@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Membership};
 
 use crate::fake::{Fake, Reply, Request, until};
@@ -47,16 +47,16 @@ async fn start() -> (Fake, Arc<Mutex<Says>>) {
         match (request.method.as_str(), path) {
             ("POST", "/v1/sessions") if behavior.refusals > 0 => {
                 behavior.refusals -= 1;
-                Reply::problem(Code::QuotaExceeded)
+                Reply::problem(ErrorCode::QuotaExceeded)
             }
             ("POST", "/v1/sessions") => {
                 behavior.opened += 1;
                 let id = id(behavior.opened);
                 Reply::json(201, format!(r#"{{"id":"{id}","ttl":"900ms","valid_for":"900ms","revision":1}}"#))
             }
-            _ if of_expired => Reply::problem(Code::SessionExpired),
+            _ if of_expired => Reply::problem(ErrorCode::SessionExpired),
             ("POST", _) => Reply::json(200, format!(r#"{{"valid_for":"900ms"{}}}"#, behavior.lost)),
-            ("PUT", _) if request.body.len() > 4096 => Reply::problem(Code::TooLarge),
+            ("PUT", _) if request.body.len() > 4096 => Reply::problem(ErrorCode::TooLarge),
             ("PUT", _) => {
                 let (view, session) = (behavior.opened, id(behavior.opened));
                 let member = format!(r#""id":"w/1","session":"{session}","valid_for":"900ms""#);

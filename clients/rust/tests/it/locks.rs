@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Error, LossReason};
 
 use crate::fake::{Fake, Reply, Request, nobody};
@@ -124,9 +124,9 @@ async fn timed_out_wait_leaves_the_wait_queue() {
 
 #[tokio::test]
 async fn acquire_without_wait_fails_if_the_lock_is_held() {
-    let server = Fake::start(locks(renewed, || Reply::problem(Code::LockHeld))).await;
+    let server = Fake::start(locks(renewed, || Reply::problem(ErrorCode::LockHeld))).await;
     let error = client(&[&server.url]).lock("x").acquire().await.unwrap_err();
-    assert_eq!(error.code(), Some(Code::LockHeld));
+    assert_eq!(error.error_code(), Some(ErrorCode::LockHeld));
     assert_eq!(without_renewals(&server).last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
 }
 
@@ -168,7 +168,7 @@ async fn a_block_is_cancelled_when_the_lock_is_lost() {
     assert!(matches!(error, Error::ClaimLost { reason: LossReason::OutOfTime, .. }), "{error:?}");
     assert!(cancelled);
 
-    let (error, cancelled) = run_until_lost(|| Reply::problem(Code::SessionExpired)).await;
+    let (error, cancelled) = run_until_lost(|| Reply::problem(ErrorCode::SessionExpired)).await;
     assert!(matches!(error, Error::ClaimLost { reason: LossReason::Expired, .. }), "{error:?}");
     assert!(cancelled);
 

@@ -6,6 +6,7 @@ mod claims;
 #[path = "../../../../tests/src/clock.rs"]
 mod clock;
 mod close;
+mod compat;
 mod contact;
 mod document;
 mod dropped;

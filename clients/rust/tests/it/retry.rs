@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_client::api::{Code, Effect};
-use coracle_client::{Coracle, Error, Fence, Update};
+use coracle_client::api::{Effect, ErrorCode};
+use coracle_client::{Coracle, Error, Fence, WatchUpdate};
 use futures::StreamExt;
 use tokio::time::Instant;
 
@@ -51,7 +51,7 @@ async fn each_call_has_its_own_idempotency_key() {
 
 #[tokio::test]
 async fn retry_after_is_honoured() {
-    let busy = Reply::problem(Code::Overloaded).header("retry-after", "1");
+    let busy = Reply::problem(ErrorCode::Overloaded).header("retry-after", "1");
     let server = Fake::start(in_turn(vec![busy, Reply::json(201, PUT)])).await;
     let start = Instant::now();
     client(&[&server.url]).kv().put("a", "1").await.unwrap();
@@ -72,7 +72,7 @@ async fn client_fails_over_and_keeps_the_new_endpoint() {
 
 #[tokio::test]
 async fn client_fails_over_from_a_node_without_a_leader() {
-    let lonely = Fake::start(|_| Reply::problem(Code::NoLeader)).await;
+    let lonely = Fake::start(|_| Reply::problem(ErrorCode::NoLeader)).await;
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     client(&[&lonely.url, &server.url]).kv().put("a", "1").await.unwrap();
     assert_eq!((lonely.seen().len(), server.seen().len()), (1, 1));
@@ -89,10 +89,16 @@ async fn client_fails_over_from_a_silent_node_after_the_attempt_timeout() {
 
 #[tokio::test]
 async fn rejections_are_not_retried() {
-    for code in [Code::LockHeld, Code::RevisionMismatch, Code::FenceStale, Code::TooLarge, Code::Compacted] {
+    for code in [
+        ErrorCode::LockHeld,
+        ErrorCode::RevisionMismatch,
+        ErrorCode::FenceStale,
+        ErrorCode::TooLarge,
+        ErrorCode::Compacted,
+    ] {
         let server = Fake::start(in_turn(vec![Reply::problem(code)])).await;
         let error = client(&[&server.url]).kv().put("a", "1").if_match(41).await.unwrap_err();
-        assert_eq!((error.code(), error.effect()), (Some(code), Effect::None));
+        assert_eq!((error.error_code(), error.effect()), (Some(code), Effect::None));
         assert_eq!(server.seen().len(), 1);
         assert_eq!(server.seen()[0].header("if-match"), Some("\"41\""));
     }
@@ -110,23 +116,22 @@ async fn deadline_ends_retries_and_the_error_reports_the_possible_effect() {
 
     // The last response reports no effect, but an earlier attempt may have been applied.
     let mut first = true;
-    let server =
-        Fake::start(
-            move |_| if std::mem::take(&mut first) { Reply::Cut } else { Reply::problem(Code::NoLeader) },
-        )
-        .await;
+    let server = Fake::start(move |_| {
+        if std::mem::take(&mut first) { Reply::Cut } else { Reply::problem(ErrorCode::NoLeader) }
+    })
+    .await;
     let error = short(&server.url).kv().put("a", "1").await.unwrap_err();
-    assert_eq!((error.code(), error.effect()), (Some(Code::NoLeader), Effect::Unknown));
+    assert_eq!((error.error_code(), error.effect()), (Some(ErrorCode::NoLeader), Effect::Unknown));
 
     // The last attempt has too little time for a response, so the previous error is reported.
     let mut first = true;
     let slow = move |_: &crate::fake::Request| {
-        if std::mem::take(&mut first) { Reply::problem(Code::NoLeader) } else { Reply::Hang }
+        if std::mem::take(&mut first) { Reply::problem(ErrorCode::NoLeader) } else { Reply::Hang }
     };
     let server = Fake::start(slow).await;
     let client = client(&[&server.url]).with_deadline(Duration::from_millis(400));
     let error = client.kv().get("a").await.unwrap_err();
-    assert_eq!(error.code(), Some(Code::NoLeader), "{error:?}");
+    assert_eq!(error.error_code(), Some(ErrorCode::NoLeader), "{error:?}");
 }
 
 #[tokio::test]
@@ -173,7 +178,7 @@ async fn keys_and_values_are_bytes() {
 
 #[tokio::test]
 async fn a_missing_key_is_no_error() {
-    let server = Fake::start(|_| Reply::problem(Code::KeyNotFound)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::KeyNotFound)).await;
     assert_eq!(client(&[&server.url]).kv().get("x").await.unwrap(), None);
 }
 
@@ -213,7 +218,7 @@ async fn first_attempt_with_an_expired_idempotency_key_is_retried_with_a_newer_k
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
     let forgotten = u64::try_from(now).unwrap() + 7_200_000;
     let expired = || {
-        let mut problem = coracle_client::api::Problem::new(Code::IdempotencyKeyExpired, "");
+        let mut problem = coracle_client::api::Problem::from_code(ErrorCode::IdempotencyKeyExpired, "");
         let until = coracle_client::api::Instant::from_unix_ms(forgotten).to_string();
         problem.extra.insert("forgotten_until".into(), until.into());
         Reply::json(problem.status, serde_json::to_string(&problem).unwrap())
@@ -237,28 +242,30 @@ async fn first_attempt_with_an_expired_idempotency_key_is_retried_with_a_newer_k
     assert!(made(&seen[0]) < forgotten && made(&seen[1]) > forgotten && made(&seen[2]) > forgotten);
     // After an attempt that may have been applied, the effect is unknown.
     let error = client.kv().put("a", "1").await.unwrap_err();
-    assert_eq!(error.code(), Some(Code::IdempotencyKeyExpired));
+    assert_eq!(error.error_code(), Some(ErrorCode::IdempotencyKeyExpired));
     assert_eq!(server.seen().len(), 5);
 }
 
 #[tokio::test]
 async fn rejection_before_the_handler_leaves_the_effect_of_a_lost_attempt_unknown() {
-    for (code, effect) in [(Code::HostNotAllowed, Effect::Unknown), (Code::RevisionMismatch, Effect::None)] {
+    for (code, effect) in
+        [(ErrorCode::HostNotAllowed, Effect::Unknown), (ErrorCode::RevisionMismatch, Effect::None)]
+    {
         let server = Fake::start(in_turn(vec![Reply::Cut, Reply::problem(code)])).await;
         let error = client(&[&server.url]).kv().put("a", "1").await.unwrap_err();
-        assert_eq!((error.code(), error.effect()), (Some(code), effect));
+        assert_eq!((error.error_code(), error.effect()), (Some(code), effect));
     }
 }
 
 #[tokio::test]
 async fn maximum_duration_is_accepted_by_every_option() {
-    let server = Fake::start(|_| Reply::problem(Code::PermissionDenied)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::PermissionDenied)).await;
     let builder = Coracle::builder().endpoints([&server.url]).attempt_timeout(Duration::MAX);
     let client = builder.build().unwrap().with_deadline(Duration::MAX);
     let sent = client.queue("q").send("x").wait(Duration::MAX).await;
-    assert_eq!(sent.unwrap_err().code(), Some(Code::PermissionDenied));
-    let update = client.events(None).heartbeat(Duration::MAX).from_now().next().await.unwrap();
-    assert_eq!(update.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert_eq!(sent.unwrap_err().error_code(), Some(ErrorCode::PermissionDenied));
+    let update = client.events(None).heartbeat(Duration::MAX).start_now().next().await.unwrap();
+    assert_eq!(update.unwrap_err().error_code(), Some(ErrorCode::PermissionDenied));
     assert!(server.lines().iter().all(|line| line.contains("=10m")), "{:?}", server.lines());
 }
 
@@ -269,10 +276,10 @@ async fn disconnected_watch_does_not_return_to_a_failed_endpoint() {
     let dying = Fake::start(in_turn(vec![synced, Reply::Cut])).await;
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     let client = Coracle::builder().endpoints([&dying.url, &server.url]).build().unwrap();
-    let mut watch = client.events(None).from_now();
-    assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
+    let mut watch = client.events(None).start_now();
+    assert!(matches!(watch.next().await, Some(Ok(WatchUpdate::Synced { .. }))));
     client.kv().put("a", "1").await.unwrap();
-    assert!(matches!(watch.next().await, Some(Ok(Update::Reconnecting { .. }))));
+    assert!(matches!(watch.next().await, Some(Ok(WatchUpdate::Reconnecting { .. }))));
     assert_eq!(client.endpoint(), server.url);
 }
 

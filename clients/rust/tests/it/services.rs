@@ -93,7 +93,7 @@ async fn failed_renewals_are_retried_before_the_registration_expires() {
     // A closed connection, an error and a timeout do not mean that the registration is gone.
     let server = Fake::start(service(|n| match n {
         0 => Reply::Cut,
-        1 => Reply::problem(api::Code::NoLeader),
+        1 => Reply::problem(api::ErrorCode::NoLeader),
         _ => renewed("passing", ""),
     }))
     .await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, LossReason, SessionState};
 use futures::StreamExt;
 use tokio::time::Instant;
@@ -148,7 +148,7 @@ async fn failed_renewals_suspend_a_session_and_its_expiry_is_final() {
 
 #[tokio::test]
 async fn session_is_lost_when_the_server_reports_it_expired() {
-    for code in [Code::SessionExpired, Code::SessionNotFound] {
+    for code in [ErrorCode::SessionExpired, ErrorCode::SessionNotFound] {
         let server = Fake::start(sessions(move || Reply::problem(code))).await;
         let session = client(&server.url).session().open().await.unwrap();
         assert_eq!(session.lost().await, LossReason::Expired);

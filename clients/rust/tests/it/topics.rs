@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Consume, Coracle, MessageUpdate, Messages};
 use futures::StreamExt;
 
@@ -132,7 +132,7 @@ async fn receive_is_retried_with_the_same_acks_after_a_lost_response() {
 async fn stale_receipt_is_no_error_and_a_gap_is_reported() {
     let replies = vec![
         received(&[1], r#","gap":{"from":0,"to":7}"#),
-        Reply::problem(Code::ReceiptStale),
+        Reply::problem(ErrorCode::ReceiptStale),
         received(&[8], ""),
     ];
     let server = Fake::start(in_turn(replies)).await;
@@ -148,9 +148,9 @@ async fn stale_receipt_is_no_error_and_a_gap_is_reported() {
 
 #[tokio::test]
 async fn busy_subscription_is_reported_without_a_retry() {
-    let server = Fake::start(in_turn(vec![Reply::problem(Code::SubscriptionBusy)])).await;
+    let server = Fake::start(in_turn(vec![Reply::problem(ErrorCode::SubscriptionBusy)])).await;
     let error = consume(&server, 1).next().await.unwrap_err();
-    assert_eq!(error.code(), Some(Code::SubscriptionBusy));
+    assert_eq!(error.error_code(), Some(ErrorCode::SubscriptionBusy));
     assert_eq!(server.lines().len(), 1, "no is an answer");
 }
 

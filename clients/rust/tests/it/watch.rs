@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coracle_client::api::{ByeReason, Code, Entry};
-use coracle_client::{ChangesUpdate, Coracle, Error, Update, UpdateV2, Watch};
+use coracle_client::api::{ByeReason, Entry, ErrorCode};
+use coracle_client::{ChangesUpdate, Coracle, Error, Update, Watch, WatchUpdate};
 use futures::StreamExt;
 
 use crate::fake::{Fake, Reply, Request, Then};
@@ -159,10 +159,10 @@ async fn watch_reports_gap_lagged_and_bye_and_continues() {
 
 #[tokio::test]
 async fn rejection_ends_the_watch_but_a_transient_error_does_not() {
-    let server = Fake::start(|_| Reply::problem(Code::Compacted)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::Compacted)).await;
     let mut watch = client(&[&server.url]).kv().watch("a").error_on_gap().after(2);
     let error = watch.next().await.unwrap().unwrap_err();
-    assert_eq!(error.code(), Some(Code::Compacted));
+    assert_eq!(error.error_code(), Some(ErrorCode::Compacted));
     assert!(watch.next().await.is_none());
 
     let calls = Arc::new(Mutex::new(0));
@@ -170,7 +170,7 @@ async fn rejection_ends_the_watch_but_a_transient_error_does_not() {
     let server = Fake::start(move |_| {
         *count.lock().unwrap() += 1;
         if *count.lock().unwrap() == 1 {
-            Reply::problem(Code::NotReady)
+            Reply::problem(ErrorCode::NotReady)
         } else {
             stream(&[&change(3)], Then::Silence)
         }
@@ -197,8 +197,9 @@ async fn watch_that_never_connects_fails_as_unreachable() {
 async fn a_v2_watch_has_the_author_of_a_change() {
     let frame = change(3).replace(r#""op":"put""#, r#""op":"put","principal":"user:ann""#);
     let server = Fake::start(in_turn(vec![stream(&[&frame], Then::Silence)])).await;
-    let update = client(&[&server.url]).events(Some("kv,locks")).after_v2(2).next().await.unwrap().unwrap();
-    let UpdateV2::Change { events, .. } = update else { panic!("{update:?}") };
+    let update =
+        client(&[&server.url]).events(Some("kv,locks")).start_after(2).next().await.unwrap().unwrap();
+    let WatchUpdate::Change { events, .. } = update else { panic!("{update:?}") };
     assert_eq!(events[0].principal.as_deref(), Some("user:ann"));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Job, LossReason, Nack};
 
 use crate::fake::{Fake, Reply, Request, nobody, until};
@@ -79,7 +79,7 @@ async fn receive_is_retried_with_the_same_key_after_a_lost_response() {
 #[tokio::test]
 async fn receive_polls_until_a_message_arrives() {
     let server = Fake::start(queue(
-        vec![nothing(), Reply::problem(Code::ShuttingDown), nothing(), received("")],
+        vec![nothing(), Reply::problem(ErrorCode::ShuttingDown), nothing(), received("")],
         || settled(true),
     ))
     .await;
@@ -124,7 +124,7 @@ async fn settled_or_dropped_delivery_is_no_longer_renewed() {
 
 #[tokio::test]
 async fn delivery_with_a_stale_receipt_is_lost() {
-    let stale: [fn() -> Reply; 2] = [|| Reply::problem(Code::ReceiptStale), || settled(false)];
+    let stale: [fn() -> Reply; 2] = [|| Reply::problem(ErrorCode::ReceiptStale), || settled(false)];
     for renew in stale {
         let server = Fake::start(queue(vec![received(THREE_SECONDS)], renew)).await;
         let job = one_job(&client(&[&server.url])).await;
@@ -212,7 +212,7 @@ async fn a_search_continues_after_an_empty_page() {
 
 #[tokio::test]
 async fn barrier_controls_pass_the_token_of_the_guard() {
-    let server = Fake::start(|_| Reply::problem(Code::QueueNotFound)).await;
+    let server = Fake::start(|_| Reply::problem(ErrorCode::QueueNotFound)).await;
     let (queue, fence) = (client(&[&server.url]).queue("q"), coracle_client::Fence::new("locks/boss", 7));
     queue.open_with(Some(&fence)).await.unwrap_err();
     queue.release(Some(&fence)).await.unwrap_err();

@@ -4,7 +4,7 @@ use std::future::{Ready, pending};
 use std::pin::pin;
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Error, Queue};
 use tokio::sync::Notify;
 
@@ -17,7 +17,7 @@ const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hel
 async fn one_message(then: fn() -> Reply) -> (Fake, Queue) {
     let mut message = Some(Reply::json(200, MESSAGE));
     let fake = Fake::start(move |request| match request.method.as_str() {
-        "GET" => Reply::problem(Code::QueueNotFound),
+        "GET" => Reply::problem(ErrorCode::QueueNotFound),
         _ if request.target.contains("/receive") => message.take().unwrap_or_else(then),
         _ => Reply::json(200, r#"{"items":[{"receipt":"r1:7-0.9","ok":true}],"revision":9}"#),
     })
@@ -27,7 +27,7 @@ async fn one_message(then: fn() -> Reply) -> (Fake, Queue) {
 }
 
 fn denied() -> Reply {
-    Reply::problem(Code::PermissionDenied)
+    Reply::problem(ErrorCode::PermissionDenied)
 }
 
 /// Returns the acks and nacks that the server has seen.
@@ -41,7 +41,7 @@ async fn a_panic_is_a_counted_failure() {
     let expected = ["nack?delay=4s&reason=the%20handler%20panicked"];
     let (fake, queue) = one_message(denied).await;
     let stopped = queue.worker().run(async |_| -> Result<(), Error> { panic!("in the future") }).await;
-    assert_eq!(stopped.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert_eq!(stopped.unwrap_err().error_code(), Some(ErrorCode::PermissionDenied));
     assert_eq!(settled(&fake), expected);
 
     let (fake, queue) = one_message(denied).await;
@@ -66,7 +66,7 @@ async fn a_permanent_error_lets_running_handlers_finish() {
         Ok::<_, Error>(())
     };
     let stopped = queue.worker().concurrency(2).run(handler).await;
-    assert_eq!(stopped.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert_eq!(stopped.unwrap_err().error_code(), Some(ErrorCode::PermissionDenied));
     assert_eq!(settled(&fake), ["ack"]);
 }
 

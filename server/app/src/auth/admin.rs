@@ -2,7 +2,7 @@
 
 use coracle_api::auth::{Secret, is_misplaced};
 use coracle_api::name::fold;
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_raft::runtime;
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, CredentialId, Denial, Digest, PasswordHash, Policy,
@@ -100,7 +100,7 @@ fn check_limit(limit: &str, actual: usize, max: usize) -> Result<(), ApiError> {
 pub fn validate_name(given: &str) -> Result<Box<str>, ApiError> {
     if is_misplaced(given) {
         return Err(ApiError::new(
-            Code::InvalidArgument,
+            ErrorCode::InvalidArgument,
             "expected a name but got an access token; to find the token's name, call GET /v1/auth/me with it",
         ));
     }
@@ -112,7 +112,7 @@ pub fn validate_name(given: &str) -> Result<Box<str>, ApiError> {
         return Ok(name.into());
     }
     Err(ApiError::new(
-        Code::InvalidArgument,
+        ErrorCode::InvalidArgument,
         format!(
             "the name of a role, user or token must be 1 to {NAME_BYTES} bytes long, without control characters, and not `.` or `..`"
         ),
@@ -393,7 +393,7 @@ pub async fn logout(app: &App, auth: &AuthContext, caller: Caller) -> Result<App
         }
         None => Ok(AppReply { revision: app.revision(), replayed: false, outcome: false }),
         _ => Err(ApiError::new(
-            Code::InvalidArgument,
+            ErrorCode::InvalidArgument,
             "only a login token can be logged out; ask an administrator to revoke a named token",
         )),
     }

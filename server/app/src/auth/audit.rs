@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_host::audit::truncate;
 use coracle_store::{Key, Principal, Revision};
 
@@ -54,7 +54,7 @@ impl PendingAudit {
     }
 
     /// Writes the entry with the operation's result.
-    pub fn finish(mut self, result: Result<Revision, Code>) {
+    pub fn finish(mut self, result: Result<Revision, ErrorCode>) {
         self.outcome = result.map_or_else(AuditOutcome::Failed, AuditOutcome::Succeeded);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_api::auth::{Secret, TOKEN_PREFIX};
 use coracle_api::name::fold;
 use coracle_store::auth::{CredentialId, Digest, Policy};
@@ -171,7 +171,7 @@ impl App {
         let is_auth_enabled = self.is_auth_enabled();
         if !is_auth_enabled && self.auth.is_enabling.load(Ordering::Relaxed) {
             return Err(ApiError::new(
-                Code::NotReady,
+                ErrorCode::NotReady,
                 "the cluster has no administrator yet; retry once it has enabled authentication",
             ));
         }
@@ -183,7 +183,7 @@ impl App {
                     Ok(password) => {
                         Some((Principal::user(user), Some(CredentialId::Password(password.salt))))
                     }
-                    Err(error) if is_auth_enabled && error.code != Code::Unauthenticated => {
+                    Err(error) if is_auth_enabled && error.code != ErrorCode::Unauthenticated => {
                         return Err(error);
                     }
                     Err(_) => None,

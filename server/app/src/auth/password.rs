@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_api::auth::{Secret, WEAK_PASSWORD};
 use coracle_raft::runtime;
 use coracle_store::Principal;
@@ -79,7 +79,9 @@ impl PasswordCache {
         let detail = format!(
             "too many wrong passwords from this address; wait before you try again retry_after={seconds}s"
         );
-        Err(ApiError::new(Code::RateLimited, detail).with("limit", "passwords").with("retry_after", seconds))
+        Err(ApiError::new(ErrorCode::RateLimited, detail)
+            .with("limit", "passwords")
+            .with("retry_after", seconds))
     }
 
     fn record_failure(&mut self, source: AttemptSource) {
@@ -170,7 +172,7 @@ impl App {
     ) -> Result<PasswordHash, ApiError> {
         let before = self.password_of(&Principal::user(user));
         let verdict = self.verify_password(client, user, given).await;
-        if verdict.as_ref().is_err_and(|error| error.code == Code::Unauthenticated) {
+        if verdict.as_ref().is_err_and(|error| error.code == ErrorCode::Unauthenticated) {
             self.node
                 .unless_cut_off(self.read_barrier(self.deadline()))
                 .await
@@ -203,9 +205,9 @@ impl App {
         };
         let _waiting = QueuedCheck(&passwords.waiting);
         if passwords.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED {
-            self.count_rejection(Code::Overloaded);
+            self.count_rejection(ErrorCode::Overloaded);
             return Err(ApiError::new(
-                Code::Overloaded,
+                ErrorCode::Overloaded,
                 "too many password checks are queued on this node; retry later, or use an access token",
             ));
         }
@@ -257,7 +259,7 @@ impl App {
     async fn hash_password(&self, user: &str, password: &Secret) -> Result<PasswordHash, ApiError> {
         if !(1..=PASSWORD_BYTES).contains(&password.0.len()) {
             return Err(ApiError::new(
-                Code::InvalidArgument,
+                ErrorCode::InvalidArgument,
                 format!("a password must be 1 to {PASSWORD_BYTES} bytes long"),
             ));
         }
@@ -265,7 +267,7 @@ impl App {
         if length < min {
             let detail =
                 format!("the password is too short: --min-password-length requires {min} characters");
-            return Err(ApiError::new(Code::InvalidArgument, detail));
+            return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
         }
         if length < WEAK_PASSWORD {
             tracing::warn!(

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::Revision;
 use coracle_store::auth::RequiredPermission;
 use futures::{Stream, StreamExt, stream};
@@ -234,7 +234,7 @@ impl<E: GuardedEndpoint> GuardedRequest<E> {
     }
 }
 
-fn is_denial(code: Code) -> bool {
+fn is_denial(code: ErrorCode) -> bool {
     denial_index(code).is_some()
 }
 
@@ -254,14 +254,14 @@ impl<E: GuardedEndpoint> ResponseGuard<E> {
     ///
     /// # Errors
     /// The client lost a permission that the request used. Send this error instead of the response.
-    pub fn recheck(&self, error: Option<Code>) -> Result<(), ApiError> {
+    pub fn recheck(&self, error: Option<ErrorCode>) -> Result<(), ApiError> {
         let GuardedRequest { app, auth, endpoint, .. } = &self.request;
         if endpoint.exposes_state() && !error.is_some_and(is_denial) { auth.recheck(app) } else { Ok(()) }
     }
 
     /// Writes the audit entry if the request is audited or was denied. `error` is the code and the message of a failed
     /// response. `revision` returns that of a successful one, or `None` for the current revision.
-    pub fn audit(&mut self, error: Option<(Code, &str)>, revision: impl FnOnce() -> Option<Revision>) {
+    pub fn audit(&mut self, error: Option<(ErrorCode, &str)>, revision: impl FnOnce() -> Option<Revision>) {
         let (request, detail) = (&self.request, self.audit_detail.take());
         if let Some((code, message)) = error.filter(|(code, _)| is_denial(*code)) {
             request.audit(message, AuditOutcome::Failed(code));

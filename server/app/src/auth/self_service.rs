@@ -1,6 +1,6 @@
 //! Token changes that need no administrator: a token rotates itself, and a user manages its own tokens.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_store::Millis;
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, CredentialId, Denial, Digest, own_token_name,
@@ -35,13 +35,13 @@ pub async fn rotate(
 ) -> Result<AppReply<String>, ApiError> {
     let Some((name, current)) = token_of(app, auth) else {
         let detail = "only an access token can be rotated, not a login, a password or a certificate; authenticate with the token itself";
-        return Err(ApiError::new(Code::InvalidArgument, detail));
+        return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
     };
     let change = AuthChange::Rotate { current, new, overlap: Millis(overlap.unwrap_or(OVERLAP).as_millis()) };
     match admin::propose(app, caller, vec![change]).await? {
         Ok(done) => Ok(done.map(|()| name)),
         Err(Denial::MissingPermission(_)) => Err(ApiError::new(
-            Code::PermissionDenied,
+            ErrorCode::PermissionDenied,
             format!(
                 "this secret was already replaced; only the token's newest secret can rotate it name={name}"
             ),
@@ -62,7 +62,7 @@ fn user_and_label<'a>(
         auth.authenticated.as_ref().is_some_and(|it| it.basis.is_some()) && token_of(app, auth).is_none();
     let Some(user) = auth.principal.user_name().filter(|_| has_password) else {
         let detail = "a user needs its password or a login to create or revoke its own tokens; a token can only rotate itself";
-        return Err(ApiError::new(Code::PermissionDenied, detail));
+        return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
     };
     let label = given.strip_prefix(&own_token_name(user, "")).filter(|it| !it.is_empty());
     Ok((user, label.unwrap_or(given)))
@@ -84,12 +84,12 @@ pub async fn issue(
     let (name, ttl) = (admin::validate_name(&own_token_name(user, label))?, ttl.unwrap_or(TOKEN_TTL));
     if *name != own_token_name(user, label) {
         let detail = "the token's name must not start with a combining character";
-        return Err(ApiError::new(Code::InvalidArgument, detail));
+        return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
     }
     if ttl.is_zero() || ttl > TOKEN_TTL {
         let detail =
             format!("ttl must be more than 0 and at most {TOKEN_TTL} for a user's own token ttl={ttl}");
-        return Err(ApiError::new(Code::InvalidArgument, detail));
+        return Err(ApiError::new(ErrorCode::InvalidArgument, detail));
     }
     let change = AuthChange::IssueOwn { label: label.into(), digest, ttl: Millis(ttl.as_millis()) };
     Ok(admin::change(app, caller, vec![change]).await?.map(|()| name))

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::runtime;
 use coracle_recipes::group;
 use tokio::sync::OnceCell;
@@ -45,7 +45,7 @@ impl AssignmentCache {
         };
         let owners = assignment.owners.get_or_try_init(compute).await;
         owners.cloned().map_err(|_| {
-            ApiError::new(Code::Internal, "the task that assigns the group's slots did not finish")
+            ApiError::new(ErrorCode::Internal, "the task that assigns the group's slots did not finish")
         })
     }
 

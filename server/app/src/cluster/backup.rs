@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 pub use coracle_raft::backup::{Backup, BackupError};
 use coracle_store::{Principal, Selection, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -39,7 +39,7 @@ impl Backups {
     pub(crate) fn acquire_slot(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         self.slots.clone().try_acquire_owned().map_err(|_| {
             let detail = format!("this node is already serving the maximum number of snapshots; retry later or use another node max={MAX_CONCURRENT}");
-            ApiError::new(Code::TooManyStreams, detail).with("max", MAX_CONCURRENT)
+            ApiError::new(ErrorCode::TooManyStreams, detail).with("max", MAX_CONCURRENT)
         })
     }
 }
@@ -85,17 +85,17 @@ async fn create(
     let backup = app.node.backup(app.config.idle_timeout.as_duration(), slot);
     let Ok(backup) = tokio::time::timeout(CHECKPOINT_TIMEOUT, backup).await else {
         let detail = "the checkpoint for the snapshot was not written within a minute: either the disk is slow, or no CPU is idle and checkpoints have the lowest priority. It is still being written; retry, or use another node";
-        return Err(ApiError::new(Code::NotReady, detail));
+        return Err(ApiError::new(ErrorCode::NotReady, detail));
     };
     backup.map_err(|error| {
         let code = match error {
-            BackupError::Empty => Code::NotReady,
-            BackupError::Full | BackupError::LowDiskSpace => Code::DiskFull,
-            BackupError::Stopping => Code::ShuttingDown,
+            BackupError::Empty => ErrorCode::NotReady,
+            BackupError::Full | BackupError::LowDiskSpace => ErrorCode::DiskFull,
+            BackupError::Stopping => ErrorCode::ShuttingDown,
             BackupError::Stalled(_)
             | BackupError::TooLong
             | BackupError::ReaderGone
-            | BackupError::Failed(_) => Code::Internal,
+            | BackupError::Failed(_) => ErrorCode::Internal,
         };
         ApiError::new(code, format!("cannot create the snapshot: {error}"))
     })

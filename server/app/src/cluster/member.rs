@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_host::addresses::{self, AdvertisedAddresses};
 use coracle_raft::node::{MemberError, MemberStatus};
 use coracle_raft::types::Member;
@@ -66,7 +66,7 @@ pub fn read(app: &App, id: u64) -> Result<MemberStatus, ApiError> {
 /// The `member_not_found` error.
 #[must_use]
 pub fn not_found(id: &str) -> ApiError {
-    ApiError::new(Code::MemberNotFound, format!("no such member id={id}")).with("id", id)
+    ApiError::new(ErrorCode::MemberNotFound, format!("no such member id={id}")).with("id", id)
 }
 
 /// Adds a member as a learner, and returns its ID. `reached` is this machine's address on the client's connection.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes as recipes;
 use coracle_store::auth::{PolicyVersion, Rights, Role, Verb};
 use coracle_store::{Principal, ResourceType, Store};
@@ -76,7 +76,13 @@ pub fn authorize(app: &App, client: IpAddr, kind: ResourceType, name: &str) -> R
         Ok(_) => {
             let missing = rules::permission_text(&need);
             let detail = format!("the role in --dns-role lacks a permission missing=\"{missing}\"");
-            app.audit(Some(client), PRINCIPAL, ACTION, &detail, AuditOutcome::Failed(Code::PermissionDenied));
+            app.audit(
+                Some(client),
+                PRINCIPAL,
+                ACTION,
+                &detail,
+                AuditOutcome::Failed(ErrorCode::PermissionDenied),
+            );
             Err(LookupError::Denied(detail))
         }
     }

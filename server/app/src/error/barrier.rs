@@ -1,6 +1,6 @@
 //! Converts the rejections of barrier operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::barrier::{BreakReason, Kind, Rejection};
 
 use crate::ApiError;
@@ -8,36 +8,36 @@ use crate::ApiError;
 /// Converts a barrier rejection into an API error.
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
-        Rejection::NotFound => ApiError::new(Code::BarrierNotFound, "no such barrier"),
+        Rejection::NotFound => ApiError::new(ErrorCode::BarrierNotFound, "no such barrier"),
         Rejection::OtherKind(kind) => {
             let detail = match kind {
                 Kind::Gate => "the barrier is a gate; open it, close it or wait for it",
                 Kind::Cyclic => "the barrier is a cyclic barrier; enter it instead",
                 Kind::Double => "the barrier is a double barrier; enter or leave it instead",
             };
-            ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(*kind))
+            ApiError::new(ErrorCode::AlreadyExists, detail).with("kind", kind_name(*kind))
         }
         Rejection::InUse(config) => {
             let detail = "the barrier exists with a different configuration and is in use; retry when no party is at it";
-            let error = ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(config.kind));
+            let error = ApiError::new(ErrorCode::AlreadyExists, detail).with("kind", kind_name(config.kind));
             error.with("parties", config.parties)
         }
         Rejection::Waiting { waiting, parties } => {
             let detail = format!("not all parties have arrived waiting={waiting} parties={parties}");
-            ApiError::new(Code::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
+            ApiError::new(ErrorCode::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
         }
         Rejection::Broken(generation, why) => broken(*generation, *why),
         Rejection::NotMember(id) => ApiError::new(
-            Code::MemberNotFound,
+            ErrorCode::MemberNotFound,
             format!("the id is not a declared member of the barrier id={id}"),
         )
         .with("id", id),
         Rejection::NotInside => ApiError::new(
-            Code::NotHolder,
+            ErrorCode::NotHolder,
             "the party is not at the barrier, or entered it with another session",
         ),
         Rejection::TooManyWaiters(limit) => ApiError::new(
-            Code::TooManyWaiters,
+            ErrorCode::TooManyWaiters,
             format!("the barrier has reached its limit of waiters; retry later max={limit}"),
         )
         .with("max", limit),
@@ -56,7 +56,7 @@ pub fn broken(generation: u64, why: BreakReason) -> ApiError {
         _ => "the barrier broke before all parties arrived",
     };
     let detail = format!("{what} generation={generation} reason={reason}");
-    ApiError::new(Code::BarrierBroken, detail).with("generation", generation).with("reason", reason)
+    ApiError::new(ErrorCode::BarrierBroken, detail).with("generation", generation).with("reason", reason)
 }
 
 /// The API name of a kind of barrier.

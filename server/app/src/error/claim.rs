@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::{self as recipes, ClaimTerms, lock::Mode};
 use coracle_store::{Revision, SessionId, Timestamp};
 
@@ -59,7 +59,7 @@ impl ClaimConflict {
 
     /// Builds the error that all wait queues use. Its message starts with `what`, such as `lock=deploy`.
     #[must_use]
-    pub fn into_error(self, code: Code, what: &str) -> ApiError {
+    pub fn into_error(self, code: ErrorCode, what: &str) -> ApiError {
         let is_behind = self.blockers.first().is_some_and(|by| by.token.is_none());
         let how = if is_behind { "behind" } else { "held by" };
         let detail = format!("{what} {how}={} waiting={}", blocker_name(&self.blockers), self.waiting);
@@ -67,7 +67,7 @@ impl ClaimConflict {
     }
 
     /// Builds an error with the same fields and a custom message.
-    pub(crate) fn into_error_with(self, code: Code, detail: String) -> ApiError {
+    pub(crate) fn into_error_with(self, code: ErrorCode, detail: String) -> ApiError {
         let Self { position, waiting, blockers, closed_until } = self;
         let mut error = ApiError::new(code, detail).with("blockers", blockers).with("waiting", waiting);
         if let Some(position) = position {
@@ -95,21 +95,21 @@ pub fn blocker_name(blockers: &[Blocker]) -> String {
 pub fn stale_token(current: Option<Revision>) -> ApiError {
     let current_text = current.map_or("none".to_owned(), |current| current.to_string());
     let detail = format!("the fencing token does not belong to a current hold current_token={current_text}");
-    ApiError::new(Code::FenceStale, detail).with("current_token", current)
+    ApiError::new(ErrorCode::FenceStale, detail).with("current_token", current)
 }
 
 /// The `too_many_waiters` error for a full wait queue.
 #[must_use]
 pub fn wait_queue_full(limit: u64) -> ApiError {
     let detail = format!("the wait queue is full; retry later max={limit}");
-    ApiError::new(Code::TooManyWaiters, detail).with("max", limit)
+    ApiError::new(ErrorCode::TooManyWaiters, detail).with("max", limit)
 }
 
 /// The `claim_ended` error, for a request that refers to a claim that is over.
 #[must_use]
 pub fn claim_ended() -> ApiError {
     ApiError::new(
-        Code::ClaimEnded,
+        ErrorCode::ClaimEnded,
         "the claim was released, broken or abandoned; to claim again, use a new claim name and a new Idempotency-Key",
     )
 }

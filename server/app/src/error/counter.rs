@@ -1,6 +1,6 @@
 //! Converts the rejections of counter operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::counter::Rejection;
 
 use crate::ApiError;
@@ -12,13 +12,16 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let detail = format!(
                 "the result would be out of range, so the counter was not changed value={value} min={min} max={max}"
             );
-            ApiError::new(Code::OutOfRange, detail).with("value", value).with("min", min).with("max", max)
+            ApiError::new(ErrorCode::OutOfRange, detail)
+                .with("value", value)
+                .with("min", min)
+                .with("max", max)
         }
         Rejection::Changed(value, revision) => {
             let detail = format!(
                 "precondition failed: the counter is at a different revision value={value} current_revision={revision}"
             );
-            ApiError::new(Code::RevisionMismatch, detail)
+            ApiError::new(ErrorCode::RevisionMismatch, detail)
                 .with("value", value)
                 .with("current_revision", revision.0)
         }

@@ -1,6 +1,6 @@
 //! Converts the rejections of election operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::election::{Leader, Rejection};
 
 use super::claim::{Blocker, blocker_name, stale_token, wait_queue_full};
@@ -12,10 +12,10 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         Rejection::NotElected(leader, waiting) => {
             let blockers = vec![blocker(leader)];
             let detail = format!("held by={} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::NotElected, detail).with("blockers", blockers).with("waiting", waiting)
+            ApiError::new(ErrorCode::NotElected, detail).with("blockers", blockers).with("waiting", waiting)
         }
         Rejection::NotLeader => ApiError::new(
-            Code::NotLeader,
+            ErrorCode::NotLeader,
             "the session is not the leader, or the fencing token does not match",
         ),
         Rejection::FenceStale(current) => stale_token(*current),
@@ -23,7 +23,7 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let detail = format!(
                 "the session is already a candidate or the leader with a different priority; resign first priority={priority}"
             );
-            ApiError::new(Code::WouldDeadlock, detail).with("priority", priority)
+            ApiError::new(ErrorCode::WouldDeadlock, detail).with("priority", priority)
         }
         Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
     }

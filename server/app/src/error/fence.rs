@@ -1,6 +1,6 @@
 //! Converts the rejections of fence operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::fence::Rejection;
 use coracle_store::Revision;
 
@@ -10,7 +10,7 @@ use crate::ApiError;
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     let Rejection::Stale(Revision(current)) = rejection;
     ApiError::new(
-        Code::FenceStale,
+        ErrorCode::FenceStale,
         format!("the fencing token is stale: the fence has seen a newer one current_token={current}"),
     )
     .with("current_token", current)

@@ -1,6 +1,6 @@
 //! Converts the rejections of lock operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::lock::{self, ClosureRule, Hold, LockClosure, Mode, Rejection};
 use coracle_store::Timestamp;
 
@@ -12,17 +12,17 @@ use crate::{ApiError, DeadlockEdge};
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
         Rejection::Gone => ApiError::new(
-            Code::NotReady,
+            ErrorCode::NotReady,
             "the object stored under this unnormalized name was just removed; retry the request",
         ),
         Rejection::Held(holders, waiting) => {
             let blockers: Vec<_> = holders.iter().map(blocker).collect();
             let detail = format!("held by={} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::LockHeld, detail).with("blockers", blockers).with("waiting", waiting)
+            ApiError::new(ErrorCode::LockHeld, detail).with("blockers", blockers).with("waiting", waiting)
         }
         Rejection::Closed(until, waiting) => unnamed_closed_error(*until, *waiting),
         Rejection::NotHolder => ApiError::new(
-            Code::NotHolder,
+            ErrorCode::NotHolder,
             "the session does not hold the lock, or the fencing token does not match",
         ),
         Rejection::FenceStale(current) => stale_token(*current),
@@ -30,11 +30,11 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let mode = mode_name(*mode);
             let detail =
                 format!("the session already holds or waits for the lock in a different mode mode={mode}");
-            ApiError::new(Code::WouldDeadlock, detail).with("mode", mode)
+            ApiError::new(ErrorCode::WouldDeadlock, detail).with("mode", mode)
         }
         Rejection::OtherClaim(lock) => {
             let detail = format!("the session already has a different claim on the lock lock={lock}");
-            ApiError::new(Code::WouldDeadlock, detail).with("lock", lock)
+            ApiError::new(ErrorCode::WouldDeadlock, detail).with("lock", lock)
         }
         Rejection::WouldDeadlock(cycle) => {
             let step = |link: &lock::DeadlockLink| DeadlockEdge {
@@ -45,13 +45,13 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let cycle: Vec<_> = cycle.iter().map(step).collect();
             let names = cycle.iter().map(|step| step.lock.as_str()).collect::<Vec<_>>().join(", ");
             ApiError::new(
-                Code::WouldDeadlock,
+                ErrorCode::WouldDeadlock,
                 format!("waiting would deadlock: the sessions wait for each other's locks locks={names}"),
             )
             .with("cycle", cycle)
         }
         Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
-        Rejection::NotFound => ApiError::new(Code::LockNotFound, "the lock has no holder and no waiter"),
+        Rejection::NotFound => ApiError::new(ErrorCode::LockNotFound, "the lock has no holder and no waiter"),
     }
 }
 
@@ -86,7 +86,7 @@ pub fn closed_error(
     let (until, waiting) = (instant(until), conflict.waiting);
     let advice = "wait, or reopen it with `coracle lock break` or a DELETE request for the lock";
     let detail = format!("{what} is closed by {why}: {advice} closed_until={until} waiting={waiting}");
-    conflict.into_error_with(Code::LockHeld, detail)
+    conflict.into_error_with(ErrorCode::LockHeld, detail)
 }
 
 /// The error for a closed lock whose name is not known.

@@ -1,6 +1,6 @@
 //! Converts the rejections of queue operations into an [`ApiError`].
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::queue::{Kind, Rejection};
 use coracle_store::Millis;
 
@@ -12,47 +12,49 @@ use crate::ApiError;
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
         // The counts were redacted for a principal without read permission.
-        Rejection::Full { length: 0, max_length: 0 } => ApiError::new(Code::QueueFull, "the queue is full"),
+        Rejection::Full { length: 0, max_length: 0 } => {
+            ApiError::new(ErrorCode::QueueFull, "the queue is full")
+        }
         Rejection::Full { length, max_length: max } => {
             let detail = format!("the queue is full length={length} max={max}");
-            ApiError::new(Code::QueueFull, detail).with("length", length).with("max", max)
+            ApiError::new(ErrorCode::QueueFull, detail).with("length", length).with("max", max)
         }
         Rejection::ReceiptStale(receipt) => {
             let detail = format!(
                 "the receipt is stale: its delivery was already settled, timed out or never existed id={}",
                 receipt.id
             );
-            ApiError::new(Code::ReceiptStale, detail)
+            ApiError::new(ErrorCode::ReceiptStale, detail)
                 .with("id", receipt.id.to_string())
                 .with("delivery", receipt.delivery.0)
         }
         Rejection::MessageNotFound(id) => {
-            ApiError::new(Code::MessageNotFound, format!("the queue has no such message id={id}"))
+            ApiError::new(ErrorCode::MessageNotFound, format!("the queue has no such message id={id}"))
                 .with("id", id.to_string())
         }
         Rejection::WrongKind(kind, what) => {
             let kind = kind_name(*kind);
             let detail = format!("{what} is not supported by this kind of queue kind={kind}");
-            ApiError::new(Code::QueueKindMismatch, detail).with("kind", kind).with("what", what)
+            ApiError::new(ErrorCode::QueueKindMismatch, detail).with("kind", kind).with("what", what)
         }
         Rejection::SessionRequired => ApiError::new(
-            Code::SessionRequired,
+            ErrorCode::SessionRequired,
             "the queue is single_active and identifies its consumer by session; give session, ttl or hold=true",
         ),
         Rejection::TooManyWaiters(max) => wait_queue_full(*max),
         Rejection::NotEmpty(length) => {
             let detail = format!("the kind of a queue can be changed only while it is empty length={length}");
-            ApiError::new(Code::QueueNotEmpty, detail).with("length", length)
+            ApiError::new(ErrorCode::QueueNotEmpty, detail).with("length", length)
         }
         Rejection::TicketGone => ApiError::new(
-            Code::SessionExpired,
+            ErrorCode::SessionExpired,
             "the receiver is no longer in the wait queue: it left, or its session ended",
         ),
         Rejection::NotActive(active) => {
             let active = active.map(|session| session.to_string());
             let active_text = active.as_deref().unwrap_or("none");
             ApiError::new(
-                Code::NotConsumer,
+                ErrorCode::NotConsumer,
                 format!("the session is not the queue's active consumer consumer={active_text}"),
             )
             .with("consumer", active)
@@ -64,13 +66,13 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         Rejection::NotInCharge(claim) => {
             let detail =
                 format!("only the holder of the configured claim can control the queue claim={claim}");
-            ApiError::new(Code::FenceStale, detail).with("claim", claim)
+            ApiError::new(ErrorCode::FenceStale, detail).with("claim", claim)
         }
         Rejection::DelayPastRetention { delay, retention: most } => {
             delay_too_long(*delay, "retention", *most)
         }
         Rejection::DelayPastTtl { delay, ttl: most } => delay_too_long(*delay, "ttl", *most),
-        Rejection::NotFound => ApiError::new(Code::QueueNotFound, "no such queue"),
+        Rejection::NotFound => ApiError::new(ErrorCode::QueueNotFound, "no such queue"),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Converts rejections by the state machine, and history and membership errors, into an [`ApiError`]. The matches are
 //! exhaustive on purpose.
 
-use coracle_api::{CodeV2 as Code, Instant};
+use coracle_api::{ErrorCode, Instant};
 use coracle_raft::node::{MemberError, RenewError};
 use coracle_recipes::Rejection as Program;
 use coracle_store::{Epoch, HistoryError, Key, Rejection, Revision, SessionId};
@@ -17,39 +17,40 @@ use crate::ApiError;
 pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError {
     let error = match rejection {
         Rejection::Malformed => {
-            ApiError::new(Code::Internal, "the state machine does not recognize this command")
+            ApiError::new(ErrorCode::Internal, "the state machine does not recognize this command")
         }
         Rejection::RevisionMismatch(key, current) => {
             let formatted = key.name().escape_ascii();
             let detail = format!(
                 "precondition failed: the key is at a different revision key={formatted} current_revision={current}"
             );
-            ApiError::new(Code::RevisionMismatch, detail)
+            ApiError::new(ErrorCode::RevisionMismatch, detail)
                 .with("current_revision", current)
                 .with("key", key_text(key))
         }
         Rejection::SessionExpired(session) => session_expired(*session),
         Rejection::SessionExists(session) => {
             let detail = format!("the generated session ID is already in use; retry session={session}");
-            ApiError::new(Code::Internal, detail).with("session", session)
+            ApiError::new(ErrorCode::Internal, detail).with("session", session)
         }
         Rejection::DuplicateKey(key) => {
             let detail = format!("the transaction changes a key twice key={}", key.name().escape_ascii());
-            ApiError::new(Code::DuplicateKey, detail).with("key", key_text(key))
+            ApiError::new(ErrorCode::DuplicateKey, detail).with("key", key_text(key))
         }
-        Rejection::TooManyOperations(limit) => {
-            ApiError::new(Code::TooManyOps, format!("the transaction has too many operations max={limit}"))
-                .with("max", limit)
-        }
+        Rejection::TooManyOperations(limit) => ApiError::new(
+            ErrorCode::TooManyOps,
+            format!("the transaction has too many operations max={limit}"),
+        )
+        .with("max", limit),
         Rejection::OutOfBounds { what, limit: max, actual } => too_large(what, *max, Some(*actual)),
         Rejection::QuotaExceeded { used, quota } => {
             let detail = format!(
                 "the storage quota is exhausted; delete data, or raise it with `coracle cluster set --quota` used={used} quota={quota}"
             );
-            ApiError::new(Code::QuotaExceeded, detail).with("used", used).with("quota", quota)
+            ApiError::new(ErrorCode::QuotaExceeded, detail).with("used", used).with("quota", quota)
         }
         Rejection::IdempotencyKeyReused => ApiError::new(
-            Code::IdempotencyKeyReused,
+            ErrorCode::IdempotencyKeyReused,
             "this Idempotency-Key was already used for a different request; use a new key",
         ),
         Rejection::IdempotencyKeyExpired { created: made, newest_evicted: forgotten } => {
@@ -57,7 +58,7 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             let detail = format!(
                 "the Idempotency-Key is too old to tell whether its request was applied; check the state before you retry with a new key made={made} forgotten_until={forgotten}"
             );
-            ApiError::new(Code::IdempotencyKeyExpired, detail)
+            ApiError::new(ErrorCode::IdempotencyKeyExpired, detail)
                 .with("made", made)
                 .with("forgotten_until", forgotten)
         }
@@ -65,7 +66,7 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             let detail = format!(
                 "the first request with this Idempotency-Key was applied, but its response is no longer stored done_revision={done}"
             );
-            ApiError::new(Code::ReplyForgotten, detail).with("done_revision", done)
+            ApiError::new(ErrorCode::ReplyForgotten, detail).with("done_revision", done)
         }
         Rejection::KeyNotFound(key) => key_not_found(key, revision),
         Rejection::Compacted(oldest) => compacted(*oldest),
@@ -79,10 +80,10 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             let detail = format!(
                 "the transaction deletes too many keys; use DELETE /v1/kv?prefix=, which has no limit max={max}"
             );
-            ApiError::new(Code::TooLarge, detail).with("limit", "transaction_deletes").with("max", max)
+            ApiError::new(ErrorCode::TooLarge, detail).with("limit", "transaction_deletes").with("max", max)
         }
         Rejection::GuardFailed(position) => ApiError::new(
-            Code::FenceStale,
+            ErrorCode::FenceStale,
             format!("precondition failed: a guard does not hold position={position}"),
         )
         .with("position", position),
@@ -90,7 +91,7 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             let detail = format!(
                 "the session has reached its limit of holds; release some, or use another session session={session} max={limit}"
             );
-            ApiError::new(Code::TooLarge, detail)
+            ApiError::new(ErrorCode::TooLarge, detail)
                 .with("limit", "holds_per_session")
                 .with("session", session)
                 .with("max", limit)
@@ -118,7 +119,7 @@ fn recipe_rejection_to_error(bytes: &[u8]) -> ApiError {
         // The only caller of v2 operations handles these rejections itself.
         Ok(Program::V2(rejection)) => ApiError::unexpected_outcome(&rejection),
         Err(_) => ApiError::new(
-            Code::Internal,
+            ErrorCode::Internal,
             "the state machine returned a rejection that this version does not recognize",
         ),
     }
@@ -142,7 +143,7 @@ pub fn name_text(name: &[u8]) -> String {
 /// The `key_not_found` error.
 #[must_use]
 pub fn key_not_found(key: &Key, revision: Revision) -> ApiError {
-    ApiError::new(Code::KeyNotFound, format!("no such key key={}", key.name().escape_ascii()))
+    ApiError::new(ErrorCode::KeyNotFound, format!("no such key key={}", key.name().escape_ascii()))
         .with("key", key_text(key))
         .at_revision(revision)
 }
@@ -150,14 +151,14 @@ pub fn key_not_found(key: &Key, revision: Revision) -> ApiError {
 /// The `session_not_found` error.
 #[must_use]
 pub fn session_not_found(name: &str) -> ApiError {
-    ApiError::new(Code::SessionNotFound, format!("no such session session={name}")).with("session", name)
+    ApiError::new(ErrorCode::SessionNotFound, format!("no such session session={name}")).with("session", name)
 }
 
 /// The `session_expired` error.
 #[must_use]
 pub fn session_expired(session: SessionId) -> ApiError {
     ApiError::new(
-        Code::SessionExpired,
+        ErrorCode::SessionExpired,
         format!("the session has ended or never existed; open a new one session={session}"),
     )
     .with("session", session)
@@ -170,7 +171,7 @@ pub(crate) fn private_session_lost(session: SessionId) -> ApiError {
         return session_expired(session);
     }
     ApiError::new(
-        Code::NotReady,
+        ErrorCode::NotReady,
         "the request lost its place while it waited on this node; retry on another node",
     )
     .with("reason", "wait_interrupted")
@@ -187,7 +188,7 @@ pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {
         _ => "",
     };
     let error = ApiError::new(
-        Code::TooLarge,
+        ErrorCode::TooLarge,
         format!("the request exceeds a limit{remedy} limit={limit} max={max}{formatted}"),
     )
     .with("limit", limit)
@@ -201,7 +202,7 @@ pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {
 /// The `compacted` error. `oldest` is the oldest revision that can still be read.
 #[must_use]
 pub fn compacted(oldest: Revision) -> ApiError {
-    ApiError::new(Code::Compacted, format!("the requested revision has been compacted; read the current state and continue from its revision compact_revision={oldest}"))
+    ApiError::new(ErrorCode::Compacted, format!("the requested revision has been compacted; read the current state and continue from its revision compact_revision={oldest}"))
         .with("compact_revision", oldest)
 }
 
@@ -211,14 +212,14 @@ pub(crate) fn epoch_changed(what: &str, epoch: Epoch) -> ApiError {
     let detail = format!(
         "the {what} dates from before the cluster was restored and is no longer valid restored={began} epoch={epoch}"
     );
-    ApiError::new(Code::EpochChanged, detail).with("epoch", epoch.0).with("restored", began)
+    ApiError::new(ErrorCode::EpochChanged, detail).with("epoch", epoch.0).with("restored", began)
 }
 
 impl From<RenewError> for ApiError {
     fn from(error: RenewError) -> Self {
         match error {
             RenewError::Expired => {
-                Self::new(Code::SessionExpired, "the session has ended or never existed; open a new one")
+                Self::new(ErrorCode::SessionExpired, "the session has ended or never existed; open a new one")
             }
             RenewError::Unavailable(unavailable) => unavailable.into(),
         }
@@ -231,7 +232,7 @@ impl From<HistoryError> for ApiError {
             HistoryError::Compacted(oldest) => compacted(oldest),
             HistoryError::BeforeRestore(epoch) => epoch_changed("revision or cursor", epoch),
             HistoryError::Archived | HistoryError::Missing => Self::new(
-                Code::NotReady,
+                ErrorCode::NotReady,
                 "this node cannot read that part of the history at the moment, or not within --request-timeout; retry on another node, or read less at once",
             )
             .with("reason", "history_unavailable"),
@@ -247,38 +248,38 @@ impl From<MemberError> for ApiError {
     fn from(error: MemberError) -> Self {
         match error {
             MemberError::Unknown(id) => {
-                Self::new(Code::MemberNotFound, format!("no such member id={id}")).with("id", id.to_string())
+                Self::new(ErrorCode::MemberNotFound, format!("no such member id={id}")).with("id", id.to_string())
             }
             MemberError::Exists(id) => {
                 let detail = format!(
                     "member {id} already has this name or peer address; choose another, or run `coracle cluster replace {id}` if that member is permanently lost"
                 );
-                Self::new(Code::AlreadyExists, detail).with("id", id.to_string())
+                Self::new(ErrorCode::AlreadyExists, detail).with("id", id.to_string())
             }
             MemberError::WouldLoseQuorum => {
-                Self::new(Code::WouldLoseQuorum, "after this change, the reachable voters would not be a majority; restore the unreachable members first")
+                Self::new(ErrorCode::WouldLoseQuorum, "after this change, the reachable voters would not be a majority; restore the unreachable members first")
             }
             MemberError::NotCaughtUp { matched, last } => {
-                Self::new(Code::NotCaughtUp, format!("the learner has not caught up with the leader; retry later matched={matched} last={last}"))
+                Self::new(ErrorCode::NotCaughtUp, format!("the learner has not caught up with the leader; retry later matched={matched} last={last}"))
                     .with("matched", matched)
                     .with("last", last)
             }
-            MemberError::Busy => Self::new(Code::Overloaded, "another membership change is in progress; retry later"),
+            MemberError::Busy => Self::new(ErrorCode::Overloaded, "another membership change is in progress; retry later"),
             MemberError::Silent(id) => {
-                Self::new(Code::NotCaughtUp, format!("the member is unreachable; start it first id={id}"))
+                Self::new(ErrorCode::NotCaughtUp, format!("the member is unreachable; start it first id={id}"))
                     .with("id", id.to_string())
             }
             MemberError::NoVoter(id) => {
-                Self::new(Code::NotCaughtUp, format!("the member is not a voter; promote it first id={id}"))
+                Self::new(ErrorCode::NotCaughtUp, format!("the member is not a voter; promote it first id={id}"))
                     .with("id", id.to_string())
             }
             MemberError::Loopback(id) => Self::new(
-                Code::InvalidArgument,
+                ErrorCode::InvalidArgument,
                 format!("members on other machines cannot reach the loopback address of member {id}; restart it with --peer-listen set to an address of its machine"),
             )
             .with("id", id.to_string()),
             MemberError::Replaced(id) => Self::new(
-                Code::AlreadyExists,
+                ErrorCode::AlreadyExists,
                 format!("member {id} already has this name or peer address, with a different data directory; choose another --name, or run `coracle cluster replace {id}` if that member is permanently lost"),
             )
             .with("id", id.to_string()),

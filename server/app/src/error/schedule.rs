@@ -1,19 +1,19 @@
 //! Converts the rejections of schedule operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::schedule::Rejection;
 
 use crate::ApiError;
 
 pub fn rejection_error(rejection: &Rejection) -> ApiError {
     match rejection {
-        Rejection::NotFound => ApiError::new(Code::ScheduleNotFound, "no such schedule"),
+        Rejection::NotFound => ApiError::new(ErrorCode::ScheduleNotFound, "no such schedule"),
         Rejection::NeverDue => ApiError::invalid_argument(
             "body",
             "the schedule would never be due: its time has passed, or its date does not exist",
         ),
         Rejection::TimingChanged => ApiError::new(
-            Code::RevisionMismatch,
+            ErrorCode::RevisionMismatch,
             "the schedule's times were changed during the request; resume it again",
         ),
     }

@@ -1,6 +1,6 @@
 //! Converts the rejections of semaphore operations into an [`ApiError`].
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::semaphore::{Hold, Rejection};
 
 use super::claim::{Blocker, blocker_name, stale_token, wait_queue_full};
@@ -12,13 +12,13 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         Rejection::Exhausted { blockers: holders, free, waiting } => {
             let blockers: Vec<_> = holders.iter().map(blocker).collect();
             let detail = format!("held by={} free={free} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::PermitsExhausted, detail)
+            ApiError::new(ErrorCode::PermitsExhausted, detail)
                 .with("blockers", blockers)
                 .with("free", free)
                 .with("waiting", waiting)
         }
         Rejection::NotHolder => ApiError::new(
-            Code::NotHolder,
+            ErrorCode::NotHolder,
             "the session holds no permits, or the fencing token does not match",
         ),
         Rejection::FenceStale(current) => stale_token(*current),
@@ -26,17 +26,17 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             let detail = format!(
                 "the semaphore's limit differs from the given one, or is lower than the requested permits limit={limit}"
             );
-            ApiError::new(Code::LimitMismatch, detail).with("limit", limit)
+            ApiError::new(ErrorCode::LimitMismatch, detail).with("limit", limit)
         }
         Rejection::OtherClaim(permits) => {
             let detail = format!(
                 "the session already holds or waits for a different number of permits permits={permits}"
             );
-            ApiError::new(Code::WouldDeadlock, detail).with("permits", permits)
+            ApiError::new(ErrorCode::WouldDeadlock, detail).with("permits", permits)
         }
         Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
         Rejection::NotFound => ApiError::new(
-            Code::SemaphoreNotFound,
+            ErrorCode::SemaphoreNotFound,
             "no such semaphore; to create it, acquire with the limit parameter",
         ),
     }

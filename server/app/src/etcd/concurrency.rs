@@ -8,7 +8,7 @@
 //! its key ([`coracle_store::session::claim`]). A waiting key is deleted when its latest request gives up. A holding key is
 //! deleted only when all its requests have given up, because one of them may have reported the grant.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::runtime;
 use coracle_store::ClaimStep::{Abandon, Request, Withdraw};
 use coracle_store::command::Comparison;
@@ -173,7 +173,7 @@ async fn wait_until_first(app: &App, name: &[u8], place: &WaiterKey) -> Result<R
             |(key, record): &(Key, Record)| *key == place.key && record.create_revision == place.created;
         if !found.items.iter().any(is_own) {
             return Err(ApiError::new(
-                Code::ClaimEnded,
+                ErrorCode::ClaimEnded,
                 "the waiter's key was deleted, or its lease has ended",
             ));
         }
@@ -270,7 +270,7 @@ impl ElectionObserver {
             while let Some(at) = self.pending_revisions.pop() {
                 let query = RangeQuery { at, ..self.oldest.clone() };
                 let (mut found, newest) = match kv::range_local(&self.app, &query).await {
-                    Err(error) if at.is_none() || error.code == Code::Compacted => {
+                    Err(error) if at.is_none() || error.code == ErrorCode::Compacted => {
                         self.pending_revisions.insert(0, None);
                         continue;
                     }

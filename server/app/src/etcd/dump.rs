@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::node::ReadBudget;
 use coracle_store::etcd::EtcdKeyRange;
 use coracle_store::{
@@ -49,12 +49,12 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphor
         // A backup may take longer than a request.
         match ReadBudget::BACKGROUND.scope(Box::pin(attempt(app))).await {
             Ok(Some(dump)) => return Ok((dump, slot)),
-            Err(error) if error.code != Code::Compacted => return Err(error),
+            Err(error) if error.code != ErrorCode::Compacted => return Err(error),
             _ => {}
         }
     }
     Err(ApiError::new(
-        Code::Compacted,
+        ErrorCode::Compacted,
         "the history was compacted during every attempt to take the snapshot; retry, or keep more history",
     ))
 }

@@ -6,7 +6,7 @@ mod scan;
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::etcd::{
     EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, max_bump_revision,
 };
@@ -64,7 +64,7 @@ fn check_deadline(deadline: Instant) -> Result<(), ApiError> {
     if Instant::now() < deadline {
         return Ok(());
     }
-    Err(ApiError::new(Code::CommitTimeout, "the keys could not be read before the request timed out"))
+    Err(ApiError::new(ErrorCode::CommitTimeout, "the keys could not be read before the request timed out"))
 }
 
 /// Runs a transaction. One without writes is served as a read, without a log entry.
@@ -130,7 +130,7 @@ pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revis
     while app.node.read(|store| store.has_pending_etcd_compaction() && store.compact_revision() < floor) {
         if Instant::now() >= deadline {
             return Err(ApiError::new(
-                Code::CommitTimeout,
+                ErrorCode::CommitTimeout,
                 "the compaction was accepted, but has not finished yet",
             ));
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::node::{RenewError, Unavailable};
 use coracle_store::etcd::EtcdCommand;
 use coracle_store::{Key, Millis, ResourceType, Revision, Selection, SessionId};
@@ -124,5 +124,5 @@ pub async fn all(app: &App, caller: &Caller, auth: &AuthContext) -> Result<Vec<S
 /// Whether a request failed because its lease has ended.
 #[must_use]
 pub fn is_gone(error: &ApiError) -> bool {
-    matches!(error.code, Code::SessionExpired | Code::EpochChanged)
+    matches!(error.code, ErrorCode::SessionExpired | ErrorCode::EpochChanged)
 }

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::node::Unavailable;
 use coracle_recipes as recipes;
 use coracle_store::{Rejection, Reply};
@@ -13,18 +13,18 @@ use crate::error::rejection::rejection_to_error;
 use crate::{ApiError, App};
 
 /// The error codes that are counted. Role limits are counted in [`crate::auth::AuthState`].
-const REASONS: [Code; 11] = [
-    Code::QuotaExceeded,
-    Code::DiskFull,
-    Code::Overloaded,
-    Code::NoLeader,
-    Code::CommitTimeout,
-    Code::QueueFull,
-    Code::TopicFull,
-    Code::TooManyWaiters,
-    Code::TooManyStreams,
-    Code::TooManyInFlight,
-    Code::NoHealthyInstance,
+const REASONS: [ErrorCode; 11] = [
+    ErrorCode::QuotaExceeded,
+    ErrorCode::DiskFull,
+    ErrorCode::Overloaded,
+    ErrorCode::NoLeader,
+    ErrorCode::CommitTimeout,
+    ErrorCode::QueueFull,
+    ErrorCode::TopicFull,
+    ErrorCode::TooManyWaiters,
+    ErrorCode::TooManyStreams,
+    ErrorCode::TooManyInFlight,
+    ErrorCode::NoHealthyInstance,
 ];
 
 /// One counter for each capacity-related error code.
@@ -33,7 +33,7 @@ pub struct CapacityRejections([AtomicU64; REASONS.len()]);
 
 impl App {
     /// Counts one rejection for the metrics and the summary. Codes that are not about capacity are ignored.
-    pub fn count_rejection(&self, code: Code) {
+    pub fn count_rejection(&self, code: ErrorCode) {
         if let Some(index) = REASONS.iter().position(|reason| *reason == code) {
             self.rejections.0[index].fetch_add(1, Relaxed);
             self.node.record_rejection(code.as_str());
@@ -61,7 +61,7 @@ impl App {
 
     /// Every reason with its count, including 0: Prometheus sees no increase in a series that starts with the first
     /// rejection.
-    pub fn rejected(&self) -> impl Iterator<Item = (Code, u64)> {
+    pub fn rejected(&self) -> impl Iterator<Item = (ErrorCode, u64)> {
         REASONS.into_iter().zip(&self.rejections.0).map(|(code, count)| (code, count.load(Relaxed)))
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that the cluster has the feature level that an operation needs.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::{FeatureLevel, Store};
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ impl App {
             return Ok(());
         }
         let detail = "the cluster's feature level is too low for this request; upgrade every member to this version, and remove --hold-level";
-        Err(ApiError::new(Code::NotImplemented, detail))
+        Err(ApiError::new(ErrorCode::NotImplemented, detail))
     }
 
     /// Whether the cluster has reached a feature level. The node catches up before it returns false.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::Node;
 use coracle_raft::node::PinnedReader;
 pub use coracle_raft::runtime::run_blocking_serially as aside;
@@ -55,7 +55,7 @@ impl<T> ObjectReader<T> {
     /// # Errors
     /// There is no such recipe.
     pub fn selection(&self, name: &str) -> Result<Selection, ApiError> {
-        let missing = || ApiError::new(Code::Internal, "the recipe is not registered");
+        let missing = || ApiError::new(ErrorCode::Internal, "the recipe is not registered");
         recipes::selection(self.recipe, name).ok_or_else(missing)
     }
 

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_raft::node::{Node, ReadBudget, Unavailable, Watch};
 use coracle_raft::runtime;
 use coracle_store::{HistoryError, Revision, Selection, Store};
@@ -70,7 +70,7 @@ impl App {
         let detail = format!(
             "this node did not reach the requested revision in time; retry, or use another node min_revision={revision} newest={newest}"
         );
-        let error = ApiError::new(Code::NotReady, detail);
+        let error = ApiError::new(ErrorCode::NotReady, detail);
         Err(error.with("min_revision", revision).with("newest", newest).at_revision(newest))
     }
 

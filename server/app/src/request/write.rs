@@ -1,6 +1,6 @@
 //! The write path: proposes one operation to the Raft log and decodes its outcome.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_raft::node::Unavailable;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{Action, Operation, Outcome, Rejection, Reply, Revision};
@@ -166,32 +166,32 @@ impl From<Unavailable> for ApiError {
     fn from(unavailable: Unavailable) -> Self {
         let error = match &unavailable {
             Unavailable::NoLeader => Self::new(
-                Code::NoLeader,
+                ErrorCode::NoLeader,
                 "this node has no reachable leader, or has not caught up with it; retry on another node, with the same Idempotency-Key if the request has one",
             ),
             Unavailable::Overloaded => Self::new(
-                Code::Overloaded,
+                ErrorCode::Overloaded,
                 "too many requests are queued; retry later, with the same Idempotency-Key if the request has one",
             ),
             Unavailable::CommitTimeout => Self::new(
-                Code::CommitTimeout,
+                ErrorCode::CommitTimeout,
                 "the request was proposed, but its commit was not confirmed in time; retry with the same Idempotency-Key to get the result",
             ),
             Unavailable::Lost => Self::new(
-                Code::CommitTimeout,
+                ErrorCode::CommitTimeout,
                 "the connection to the leader was lost after the request was forwarded; retry with the same Idempotency-Key to get the result",
             ),
             Unavailable::Behind => Self::new(
-                Code::CommitTimeout,
+                ErrorCode::CommitTimeout,
                 "the request was committed, but this node did not catch up in time to respond; retry with the same Idempotency-Key to get the result",
             ),
             Unavailable::Full => Self::new(
-                Code::DiskFull,
+                ErrorCode::DiskFull,
                 "the leader's disk is full; only requests that free resources are accepted until it has space again",
             ),
-            Unavailable::ShuttingDown => Self::new(Code::ShuttingDown, "the node is shutting down"),
+            Unavailable::ShuttingDown => Self::new(ErrorCode::ShuttingDown, "the node is shutting down"),
             Unavailable::Stopped(reason) => {
-                Self::new(Code::NotReady, format!("the node has stopped reason={reason}"))
+                Self::new(ErrorCode::NotReady, format!("the node has stopped reason={reason}"))
                     .with("reason", &**reason)
             }
         };

@@ -3,7 +3,7 @@
 
 mod entry;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::barrier::{self, Barrier, Create, Kind, Operation, Outcome, Party};
 use coracle_store::{FeatureLevel, Millis, Revision, Selection, View};
 
@@ -153,7 +153,7 @@ pub async fn wait(
             Some(_) if keep => return Ok((false, revision)),
             Some(_) => {
                 let detail = format!("the gate is closed barrier={name}");
-                ApiError::new(Code::BarrierWaiting, detail).with("barrier", &name)
+                ApiError::new(ErrorCode::BarrierWaiting, detail).with("barrier", &name)
             }
         };
         Err(error.at_revision(revision))
@@ -163,5 +163,5 @@ pub async fn wait(
 /// The `barrier_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::BarrierNotFound, format!("no such barrier barrier={name}")).with("barrier", name)
+    ApiError::new(ErrorCode::BarrierNotFound, format!("no such barrier barrier={name}")).with("barrier", name)
 }

@@ -1,6 +1,6 @@
 //! Elections: one leader, the value that it proclaims, and a wait queue of candidates.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::election::{
     self, Candidacy, CandidateRef as Held, ElectionDetails, Leader, NAME, Operation, Outcome, Rejection,
 };
@@ -144,13 +144,13 @@ impl Claim for ElectionClaim {
 
     fn not_granted_error(&self, _: &App, conflict: ClaimConflict) -> ApiError {
         let election = &self.0.election;
-        conflict.into_error(Code::NotElected, &format!("election={election}")).with("election", election)
+        conflict.into_error(ErrorCode::NotElected, &format!("election={election}")).with("election", election)
     }
 }
 
 /// The `election_vacant` error. There is no "not found" for elections, because every name reads as an election.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::ElectionVacant, format!("the election has no leader election={name}"))
+    ApiError::new(ErrorCode::ElectionVacant, format!("the election has no leader election={name}"))
         .with("election", name)
 }

@@ -1,6 +1,6 @@
 //! Groups: their live members, and the assignment of work slots to those members.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::group::{self, GroupSummary, Join, Leave, Operation, Outcome};
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
@@ -158,7 +158,7 @@ pub async fn member(
     let ObjectAtRevision { value: (member, ids), revision, .. } =
         objects::read_one(&app.node, slots.map(|_| group::NAME), name, read).await?;
     let Some((session, payload)) = member else {
-        let error = ApiError::new(Code::MemberNotFound, format!("no such member group={name} id={id}"));
+        let error = ApiError::new(ErrorCode::MemberNotFound, format!("no such member group={name} id={id}"));
         return Err(error.with("group", name).with("id", id).at_revision(revision));
     };
     let mut member = GroupMemberInfo { id: id.to_owned(), session, data: payload, slots: None };

@@ -4,7 +4,7 @@ pub mod attribution;
 
 use std::sync::Arc;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes as recipes;
 use coracle_store::{
     Cause, Change, Event, HistoryError, Principal, Record, ResourceType, Revision, Selection, Session, Store,
@@ -92,7 +92,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
                 "the next change is too large to list; select fewer objects, or set `until` to an earlier time \
                  revision={large}"
             );
-            return Err(ApiError::new(Code::Compacted, detail).with("compact_revision", large));
+            return Err(ApiError::new(ErrorCode::Compacted, detail).with("compact_revision", large));
         }
         done => done?,
     }
@@ -113,7 +113,7 @@ async fn revision_until(app: &App, until: Timestamp) -> Result<Revision, ApiErro
         instant(until),
         since.unwrap_or_default()
     );
-    Err(ApiError::new(Code::Compacted, detail).with("compact_revision", oldest))
+    Err(ApiError::new(ErrorCode::Compacted, detail).with("compact_revision", oldest))
 }
 
 /// Adds the events before `before` to the page. After an error, `page.next` is where the search has stopped.

@@ -1,6 +1,6 @@
 //! Countdown latches: a latch opens permanently when its count reaches zero.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::latch::{self, CountDown, Create, Latch, Operation, Outcome};
 use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, View};
 
@@ -162,14 +162,15 @@ async fn opened(app: &App, name: &str, begin: Revision) -> (Option<Result<Latch,
 /// The `latch_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::LatchNotFound, format!("no such latch latch={name}")).with("latch", name)
+    ApiError::new(ErrorCode::LatchNotFound, format!("no such latch latch={name}")).with("latch", name)
 }
 
 fn closed_error(name: &str, snapshot: LatchSnapshot) -> ApiError {
     let LatchSnapshot { latch: Latch { count, left }, missing, .. } = snapshot;
-    let error = ApiError::new(Code::LatchClosed, format!("the latch is closed latch={name} left={left}"))
-        .with("latch", name)
-        .with("count", count)
-        .with("left", left);
+    let error =
+        ApiError::new(ErrorCode::LatchClosed, format!("the latch is closed latch={name} left={left}"))
+            .with("latch", name)
+            .with("count", count)
+            .with("left", left);
     if missing.is_empty() { error } else { error.with("missing", missing) }
 }

@@ -1,6 +1,6 @@
 //! Locks: exclusive or shared, acquired singly or several at once, and granted in strict order.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::lock::{
     self, Config, Hold, LockClaimRef as Held, LockDetails, Operation, Outcome, Rejection,
 };
@@ -311,7 +311,7 @@ impl Claim for MultiLockClaim {
 /// The `lock_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::LockNotFound, format!("the lock has no holder and no waiter lock={name}"))
+    ApiError::new(ErrorCode::LockNotFound, format!("the lock has no holder and no waiter lock={name}"))
         .with("lock", name)
 }
 
@@ -332,7 +332,7 @@ fn lock_conflict(rejection: recipes::Rejection) -> Option<ClaimConflict> {
 fn not_granted_error(app: &App, conflict: ClaimConflict, names: &[impl AsRef<str>], what: &str) -> ApiError {
     let is_held = conflict.blockers.iter().any(|by| by.token.is_some());
     let Some(until) = conflict.closed_until.filter(|_| !is_held) else {
-        return conflict.into_error(Code::LockHeld, what);
+        return conflict.into_error(ErrorCode::LockHeld, what);
     };
     let closure = app.node.read(|store| {
         names

@@ -9,7 +9,7 @@ pub mod receive;
 mod redrive;
 mod search;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::queue::{
     self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Send, Sent,
     Statistics, WaitingReceiver,
@@ -193,7 +193,7 @@ fn watch_stable(app: &App, what: impl Fn(View<'_>) -> Vec<Selection>) -> WaiterW
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     ApiError::new(
-        Code::QueueNotFound,
+        ErrorCode::QueueNotFound,
         format!("no such queue: it has no messages and no configuration queue={name}"),
     )
     .with("queue", name)

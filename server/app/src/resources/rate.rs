@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::rate::{self, Operation, Outcome, Rate, Take, Taken};
 use coracle_store::{FeatureLevel, Timestamp, View};
 use tokio::time::Instant;
@@ -74,5 +74,5 @@ pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     let detail = format!("the rate limit is not in use: its bucket is full name={name}");
-    ApiError::new(Code::RateNotFound, detail).with("name", name)
+    ApiError::new(ErrorCode::RateNotFound, detail).with("name", name)
 }

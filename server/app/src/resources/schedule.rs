@@ -6,7 +6,7 @@ mod plan;
 mod rewind;
 mod timetable;
 
-use coracle_api::{CodeV2 as Code, Instant, Span};
+use coracle_api::{ErrorCode, Instant, Span};
 use coracle_recipes::schedule::{self, Definition, Operation, Outcome, Run, Schedule};
 use coracle_store::{Action, FeatureLevel, Millis, Timestamp};
 
@@ -86,7 +86,9 @@ pub async fn trigger(app: &App, caller: Caller, name: &str) -> Result<AppReply<R
     let time = time_text(current_time(app, &caller).await?);
     // The caller may have no permission to see the target's counts.
     let without_counts = |error: ApiError| match error.code {
-        Code::QueueFull | Code::TopicFull => ApiError::new(error.code, "the schedule's target is full"),
+        ErrorCode::QueueFull | ErrorCode::TopicFull => {
+            ApiError::new(error.code, "the schedule's target is full")
+        }
         _ => error,
     };
     app.run_recipe(caller, Operation::Trigger { name: name.into(), time })
@@ -129,7 +131,8 @@ pub fn run_id(name: &str, run: &Run) -> String {
 /// The `schedule_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::ScheduleNotFound, format!("no such schedule schedule={name}")).with("schedule", name)
+    ApiError::new(ErrorCode::ScheduleNotFound, format!("no such schedule schedule={name}"))
+        .with("schedule", name)
 }
 
 /// Times fire in order, so a jitter that reaches past the next time would make that one late.

@@ -1,6 +1,6 @@
 //! Semaphores: a limited number of permits, and a wait queue of the sessions that request them.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::semaphore::{
     self, Hold, Operation, Outcome, PermitClaimRef as Held, Rejection, SemaphoreDetails,
 };
@@ -186,8 +186,8 @@ impl Claim for SemaphoreClaim {
 
     fn not_granted_error(&self, _: &App, conflict: ClaimConflict) -> ApiError {
         let semaphore::Acquire { semaphore, permits, .. } = &self.0;
-        let error =
-            conflict.into_error(Code::PermitsExhausted, &format!("semaphore={semaphore} permits={permits}"));
+        let error = conflict
+            .into_error(ErrorCode::PermitsExhausted, &format!("semaphore={semaphore} permits={permits}"));
         error.with("semaphore", semaphore).with("permits", permits)
     }
 
@@ -205,5 +205,5 @@ impl Claim for SemaphoreClaim {
 pub fn not_found(name: &str) -> ApiError {
     let detail =
         format!("no such semaphore; to create it, acquire with the limit parameter semaphore={name}");
-    ApiError::new(Code::SemaphoreNotFound, detail).with("semaphore", name)
+    ApiError::new(ErrorCode::SemaphoreNotFound, detail).with("semaphore", name)
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::{AttachmentCounts, CodeV2 as Code, Span};
+use coracle_api::{AttachmentCounts, ErrorCode, Span};
 use coracle_raft::node::RenewError;
 use coracle_recipes::EventDescription;
 use coracle_store::command::{OpenSession, UpdateSession};
@@ -191,7 +191,9 @@ pub async fn close(
 ) -> Result<AppReply<Vec<EventDescription>>, ApiError> {
     let deadline = caller.deadline;
     let done = match app.write(caller, Operation::CloseSession(id)).await {
-        Err(error) if error.code == Code::SessionExpired => return Err(session_not_found(&id.to_string())),
+        Err(error) if error.code == ErrorCode::SessionExpired => {
+            return Err(session_not_found(&id.to_string()));
+        }
         done => done?,
     };
     app.renewals.forget(id);

@@ -6,7 +6,7 @@ mod receive;
 mod subscription;
 mod watch;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_recipes::topic::{self, Operation, Outcome, Publish, Retention, TopicDetails};
 use coracle_store::Revision;
 
@@ -102,7 +102,7 @@ pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<T
         let caller = caller.part(part).with_deadline(app.deadline());
         let done = match app.run_recipe(caller, Operation::Delete(name.into())).await {
             // A concurrent request deleted the rest.
-            Err(error) if part > 0 && error.code == Code::TopicNotFound => break,
+            Err(error) if part > 0 && error.code == ErrorCode::TopicNotFound => break,
             done => done?,
         };
         let Outcome::Deleted { messages, subscriptions, more } = done.outcome else {
@@ -123,5 +123,5 @@ pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<T
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     let detail = format!("no such topic: it has no messages, settings or subscriptions topic={name}");
-    ApiError::new(Code::TopicNotFound, detail).with("topic", name)
+    ApiError::new(ErrorCode::TopicNotFound, detail).with("topic", name)
 }

@@ -14,7 +14,7 @@ mod session_keeper;
 
 use std::future::Future;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, ClaimStep, Revision, SessionId, Timestamp, session};
 use tokio::time::Instant;
@@ -287,7 +287,7 @@ impl<H: HoldTarget> HoldStream<H> {
     async fn update(&mut self) {
         match Box::pin(self.target.update(&mut self.holding)).await {
             Ok(()) => {}
-            Err(error) if error.code == Code::SessionExpired => {
+            Err(error) if error.code == ErrorCode::SessionExpired => {
                 let reason = session_end_reason(&self.holding.app, self.holding.session).await;
                 self.holding.lost(reason.unwrap_or(SESSION_EXPIRED), None);
             }

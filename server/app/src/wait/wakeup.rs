@@ -3,7 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::task::Poll;
 
-use coracle_api::{ByeReason, CodeV2 as Code};
+use coracle_api::{ByeReason, ErrorCode};
 use coracle_raft::node::{Node, Watch};
 use coracle_raft::telemetry::request_trace::{self, TraceStage};
 use coracle_store::{HistoryError, Selection};
@@ -91,11 +91,12 @@ impl From<EvictionReason> for ApiError {
     fn from(why: EvictionReason) -> Self {
         match why {
             EvictionReason::Draining => {
-                Self::new(Code::ShuttingDown, "the node is shutting down; retry on another node")
+                Self::new(ErrorCode::ShuttingDown, "the node is shutting down; retry on another node")
             }
-            EvictionReason::CutOff => {
-                Self::new(Code::NoLeader, "the node has lost contact with its cluster; retry on another node")
-            }
+            EvictionReason::CutOff => Self::new(
+                ErrorCode::NoLeader,
+                "the node has lost contact with its cluster; retry on another node",
+            ),
             EvictionReason::HistoryMissing => HistoryError::Missing.into(),
         }
     }

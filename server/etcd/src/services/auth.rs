@@ -4,7 +4,7 @@ mod permission;
 pub mod roles;
 pub mod users;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_api::auth::Secret;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
@@ -38,7 +38,7 @@ pub async fn status(call: EtcdCall, _: EmptyMessage) -> GrpcResult<AuthStatusRes
 pub async fn enable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderResponse> {
     if !call.app.is_auth_enabled() {
         let root = admin::find::<User>(&call.app, ROOT);
-        let (root, _) = with_etcd_error(root, Code::UserNotFound, "root user does not exist")?;
+        let (root, _) = with_etcd_error(root, ErrorCode::UserNotFound, "root user does not exist")?;
         if !root.roles.iter().any(|role| &**role == ROOT) {
             return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
         }
@@ -46,7 +46,7 @@ pub async fn enable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderRespons
         // This must not use the text above: etcdctl reacts to it by granting the role, and then retries forever.
         with_etcd_error(
             enabled,
-            Code::LastAdmin,
+            ErrorCode::LastAdmin,
             "root needs the rule `admin *`, and must either have a password or send this request with its client certificate",
         )?;
     }
@@ -94,7 +94,7 @@ fn header_response(call: &EtcdCall) -> HeaderResponse {
 }
 
 /// Converts `result` for etcd clients. An error with `code` becomes `FailedPrecondition` with etcd's `text`.
-fn with_etcd_error<T>(result: Result<T, ApiError>, code: Code, text: &str) -> GrpcResult<T> {
+fn with_etcd_error<T>(result: Result<T, ApiError>, code: ErrorCode, text: &str) -> GrpcResult<T> {
     result.map_err(|error| {
         if error.code == code {
             errors::with_cause(errors::etcd(FailedPrecondition, text), &error)

@@ -1,6 +1,6 @@
 //! etcd's Cluster service, and `Maintenance.MoveLeader`.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::cluster::member;
 use coracle_app::etcd;
 use coracle_raft::node::MemberStatus;
@@ -80,7 +80,7 @@ pub async fn promote(call: EtcdCall, request: MemberRequest) -> GrpcResult<Membe
         return Err(errors::etcd(FailedPrecondition, "can only promote a learner member"));
     }
     match member::promote(&call.app, call.caller(), request.id).await {
-        Err(error) if error.code == Code::NotCaughtUp => Err(errors::etcd(
+        Err(error) if error.code == ErrorCode::NotCaughtUp => Err(errors::etcd(
             FailedPrecondition,
             "can only promote a learner member which is in sync with leader",
         )),
@@ -106,7 +106,7 @@ pub async fn update(call: EtcdCall, request: MemberUpdateRequest) -> GrpcResult<
 pub async fn move_leader(call: EtcdCall, request: MoveLeaderRequest) -> GrpcResult<HeaderResponse> {
     call.audit_detail(|| format!("id={}", request.target));
     match member::transfer(&call.app, call.caller(), request.target).await {
-        Err(error) if matches!(error.code, Code::NotCaughtUp | Code::MemberNotFound) => {
+        Err(error) if matches!(error.code, ErrorCode::NotCaughtUp | ErrorCode::MemberNotFound) => {
             Err(errors::etcd(FailedPrecondition, "bad leader transferee"))
         }
         moved => moved.or_status().map(|_| HeaderResponse::default()),

@@ -3,7 +3,7 @@
 //! etcd implements them as clients of its other services, so their errors have the gRPC code `Unknown`.
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::ApiError;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::etcd::concurrency::{self, ElectionObserver, EtcdGrant, WaiterKey};
@@ -25,7 +25,7 @@ use crate::wire::concurrency::{
 fn status(error: &ApiError) -> Status {
     match error.code {
         _ if is_gone(error) => Status::unknown(errors::NO_LEASE),
-        Code::ClaimEnded => Status::unknown("mutex: session is expired"),
+        ErrorCode::ClaimEnded => Status::unknown("mutex: session is expired"),
         _ => errors::status(error),
     }
 }

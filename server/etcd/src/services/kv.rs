@@ -4,7 +4,7 @@ mod request;
 mod write;
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::etcd::kv;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::etcd::{EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeResult};
@@ -175,7 +175,7 @@ pub async fn bump_revision(call: EtcdCall, request: LeapRequest) -> GrpcResult<H
     };
     // Clients would retry `ResourceExhausted` forever.
     let revision = revision.map_err(|error| match error.code {
-        Code::TooLarge => Status::out_of_range(error.into_details().detail),
+        ErrorCode::TooLarge => Status::out_of_range(error.into_details().detail),
         _ => errors::status(&error),
     });
     Ok(HeaderResponse { header: call.header(revision?) })

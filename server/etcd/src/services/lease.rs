@@ -1,7 +1,7 @@
 //! etcd's Lease service. All TTLs are whole seconds.
 
 use bytes::Bytes;
-use coracle_api::CodeV2::PermissionDenied;
+use coracle_api::ErrorCode::PermissionDenied;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::auth::audit::PendingAudit;
 use coracle_app::etcd::{has_lost_leader, lease};

@@ -1,6 +1,6 @@
 //! The errors of the v2 API, with etcd's error codes, messages and HTTP statuses.
 
-use coracle_api::CodeV2::{
+use coracle_api::ErrorCode::{
     InvalidArgument, LimitReached, PermissionDenied, RateLimited, TooLarge, Unauthenticated,
 };
 use coracle_app::ApiError;

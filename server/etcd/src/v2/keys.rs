@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 
 use bytes::Bytes;
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::auth::UsageKind;
 use coracle_app::auth::audit::{Audit, PendingAudit};
 use coracle_app::cluster;
@@ -55,7 +55,7 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
                 audit.finish(match &changed {
                     Ok(_) => Ok(app.revision()),
                     Err(V2RequestError::Api(error)) => Err(error.code),
-                    Err(V2RequestError::Rejected(_)) => Err(Code::InvalidArgument),
+                    Err(V2RequestError::Rejected(_)) => Err(ErrorCode::InvalidArgument),
                 });
             }
             let event = changed.map_err(|error| redactor.redact_error(error, creates))?;

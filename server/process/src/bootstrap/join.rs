@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_api::{Cluster, MemberAdded, Page};
+use coracle_api::{ClusterInfo, MemberAdded, ResultPage};
 use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::MemberKey;
@@ -128,7 +128,7 @@ impl JoiningNode<'_> {
     async fn choose_name(&self, url: &str) -> Result<String, JoinFailure> {
         let members =
             JoinClient(self.config).request(url, &Method::GET, "/v1/members", &Bytes::new()).await?;
-        let members: Page<coracle_api::Member> = parse_response(&members)?;
+        let members: ResultPage<coracle_api::Member> = parse_response(&members)?;
         if members.items.is_empty() {
             return Err(JoinFailure::Temporary("that node has only just started".to_owned()));
         }
@@ -206,7 +206,7 @@ pub async fn data_dir_conflict(config: &Config, data_dir: &NodeIdentity) -> Opti
     for url in &config.join {
         let query = client.request(url, &Method::GET, "/v1/cluster", &nothing);
         let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), query).await else { continue };
-        let Ok(cluster) = parse_response::<Cluster>(&response) else { continue };
+        let Ok(cluster) = parse_response::<ClusterInfo>(&response) else { continue };
         return if cluster.cluster_id != coracle_http::cluster_id(data_dir.cluster) {
             Some(format!("holds its own cluster, and {url} belongs to a different one"))
         } else if cluster.member_id == data_dir.node.to_string() {

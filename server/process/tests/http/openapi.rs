@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ use crate::support::server::start;
 pub static DOCUMENT: LazyLock<Value> = LazyLock::new(resolved);
 
 /// Error codes of features that do not exist yet. Remove a code from this list once an operation returns it.
-const LATER: &[Code] = &[Code::NotAcceptable, Code::IdempotencyInFlight];
+const LATER: &[ErrorCode] = &[ErrorCode::NotAcceptable, ErrorCode::IdempotencyInFlight];
 
 /// The OpenAPI document as committed in the repository.
 pub fn committed() -> Value {
@@ -162,7 +162,7 @@ fn lists_every_problem_code() {
         }
     }
     let mut wrong = Vec::new();
-    for code in Code::ALL {
+    for code in ErrorCode::ALL {
         match (answered.contains(code.as_str()), LATER.contains(code)) {
             (false, false) => {
                 wrong.push(format!("no operation answers {code}: say which in its row, or add it to LATER"));

@@ -1,7 +1,7 @@
 //! Keeps a small quota full of messages, beside the run's other workloads. Only sends may be rejected for it (C16).
 //! Workers commit a result with each acknowledgement, and in the end every message has exactly one (C15).
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::App;
 use coracle_app::resources::{queue as app, txn};
 use coracle_recipes as recipes;
@@ -36,7 +36,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
                     .await
                     .map(drop)
             };
-            if call(&producer, (NAME, "send"), &[Code::QuotaExceeded], send).await?.is_none() {
+            if call(&producer, (NAME, "send"), &[ErrorCode::QuotaExceeded], send).await?.is_none() {
                 write(&producer, producer.rng.draw(1..=3 * MESSAGE_BYTES)).await?;
                 producer.rng.sleep_millis(500..=1_500).await;
             }
@@ -75,7 +75,7 @@ async fn work(client: &Client) -> Result<bool, Violation> {
     };
     let transaction = Transaction { conditions: Vec::new(), then, otherwise: Vec::new() };
     let commit = async move |app, caller| txn::run(&app, caller, transaction.clone()).await.map(drop);
-    call(client, (NAME, "commit"), &[Code::ReceiptStale], commit).await.map(|_| true)
+    call(client, (NAME, "commit"), &[ErrorCode::ReceiptStale], commit).await.map(|_| true)
 }
 
 async fn write(client: &Client, bytes: usize) -> Verdict {

@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::claim::claiming_session;
 use coracle_app::resources::barrier;
 use coracle_app::{ApiError, Caller, ErrorField};
@@ -165,7 +165,7 @@ fn check_arrival_count(
         .enumerate()
     {
         let is_broken = |fault: &&ApiError| {
-            fault.code == Code::BarrierBroken
+            fault.code == ErrorCode::BarrierBroken
                 && fault.fields.contains(&("generation", logged_claim.token.into()))
                 && !fault.fields.contains(&("reason", ErrorField::from("forgotten")))
         };
@@ -179,7 +179,7 @@ fn check_arrival_count(
         let is_refused = claim_attempt.requests.iter().all(|request| {
             request
                 .rejection()
-                .is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= claim_attempt.let_go)
+                .is_some_and(|(at, it)| it.code == ErrorCode::BarrierWaiting && at <= claim_attempt.let_go)
         });
         ensure!(!is_refused, "B1", NAME, "{logged_claim} passed, but all its requests got barrier_waiting");
         ensure!(
@@ -218,7 +218,9 @@ impl ClaimKind for Barrier {
                 barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
             match awaited(left).await {
                 // The participant has left, and a retry would get the same error.
-                Err(fault) if matches!(fault.code, Code::SessionExpired | Code::ClaimEnded) => Ok(None),
+                Err(fault) if matches!(fault.code, ErrorCode::SessionExpired | ErrorCode::ClaimEnded) => {
+                    Ok(None)
+                }
                 left => Ok(Some(left?.outcome)),
             }
         };
@@ -278,7 +280,7 @@ mod tests {
         script(1, async move |cluster| {
             let client = Client::new(cluster, "party", SeededRng::new(0));
             let call = client.call(NAME, "leave", Duration::from_secs(5), request).await;
-            ensure!(call.success() == Some(&Some(Code::ClaimEnded)), "B2", NAME, "{call:?}");
+            ensure!(call.success() == Some(&Some(ErrorCode::ClaimEnded)), "B2", NAME, "{call:?}");
             Ok(())
         });
     }
@@ -304,7 +306,7 @@ mod tests {
         script(1, async move |cluster| {
             let client = Client::new(cluster, "party", SeededRng::new(0));
             let call = client.call(NAME, "enter", Duration::from_secs(5), request).await;
-            ensure!(call.success() == Some(&Some(Code::SessionExpired)), "B1", NAME, "{call:?}");
+            ensure!(call.success() == Some(&Some(ErrorCode::SessionExpired)), "B1", NAME, "{call:?}");
             Ok(())
         });
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::resources::counter::{self, CounterUpdate};
 use coracle_app::{AppReply, Caller};
 use coracle_recipes::counter::Add;
@@ -97,7 +97,7 @@ async fn add(load_context: &LoadContext, client: &Client) -> Result<Vec<Addition
                 "idempotency key {} was accepted for a different request",
                 addition.key.key
             );
-            if call.failure().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
+            if call.failure().is_some_and(|fault| fault.code == ErrorCode::IdempotencyKeyReused) {
                 load_context.count("counters: reused key rejected");
             }
         } else {

@@ -6,7 +6,7 @@ mod model;
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::resources::{kv, session};
 use coracle_app::stream::hold::HoldStreamFrame;
 use coracle_app::wait::renewals::NOT_RENEWED;
@@ -218,7 +218,7 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
                     lease.told_over()?;
                 }
             }
-            Err(fault) if fault.code == Code::SessionExpired => lease.told_over()?,
+            Err(fault) if fault.code == ErrorCode::SessionExpired => lease.told_over()?,
             Err(_) => {}
         }
     }

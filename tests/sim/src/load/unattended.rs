@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self, ReceiveRequest};
 use coracle_app::resources::{lock, schedule, session};
@@ -72,7 +72,7 @@ pub async fn repeat(
 pub async fn call<T: Debug + 'static>(
     client: &Client,
     (subject, what): (&str, &str),
-    expected: &[Code],
+    expected: &[ErrorCode],
     request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
 ) -> Result<Option<T>, Violation> {
     // A permanent error ends a program even if its effect is unknown.
@@ -81,8 +81,10 @@ pub async fn call<T: Debug + 'static>(
     };
     match client.call_until_decided(subject, what, WAIT + CALL_TIMEOUT, request).await.result {
         CallResult::Success(answer) => Ok(Some(answer)),
-        CallResult::Failure(error) if error.code != Code::DiskFull && !expected.contains(&error.code) => {
-            let rule = if error.code == Code::QuotaExceeded { "C16" } else { "S5" };
+        CallResult::Failure(error)
+            if error.code != ErrorCode::DiskFull && !expected.contains(&error.code) =>
+        {
+            let rule = if error.code == ErrorCode::QuotaExceeded { "C16" } else { "S5" };
             Err(Violation::new(rule, subject, format!("{} cannot {what}: {}", client.name, error.detail)))
         }
         _ => Ok(None),
@@ -107,7 +109,7 @@ pub async fn take_lock(client: &Client) -> Result<Option<()>, Violation> {
         let options = WaitOptions { attach, private: Some(private), wait: Some(WAIT.into()), keep: false };
         awaited(app.claim(caller, options, claim).await?).await.map(drop)
     };
-    call(client, (NAME, "lock"), &[Code::LockHeld], acquire).await
+    call(client, (NAME, "lock"), &[ErrorCode::LockHeld], acquire).await
 }
 
 /// Waits for one message.
@@ -129,7 +131,7 @@ async fn run_job(client: &Client) -> Result<Option<()>, Violation> {
     let Some(receipts) = receive(client, NAME).await? else { return Ok(None) };
     client.rng.sleep_millis(10..=1_500).await;
     let ack = async move |app, caller| queue::ack(&app, caller, receipts.clone()).await.map(drop);
-    call(client, (NAME, "acknowledge"), &[Code::ReceiptStale], ack).await
+    call(client, (NAME, "acknowledge"), &[ErrorCode::ReceiptStale], ack).await
 }
 
 async fn pause_briefly(client: &Client) -> Result<Option<()>, Violation> {

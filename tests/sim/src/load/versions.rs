@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::resources::{kv, versions};
 use coracle_app::{ApiError, App};
 use coracle_store::command::{Delete, Precondition, Put};
@@ -78,7 +78,7 @@ async fn edit(load_context: &LoadContext, client: &Client) {
         })
     };
     let call = client.call(PREFIX, what, random_timeout(rng), request).await;
-    if call.failure().is_some_and(|error| error.code == Code::Compacted) {
+    if call.failure().is_some_and(|error| error.code == ErrorCode::Compacted) {
         load_context.count("versions: rollback to a removed version rejected");
     }
 }

@@ -5,7 +5,7 @@ mod position;
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::App;
 use coracle_app::request::read::{Freshness, LongPoll};
 use coracle_app::stream::watch::{OnGap, WatchScope, WatchSnapshotKind, WatchStart};
@@ -103,7 +103,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
                 last_received = trace::now();
                 position.take(&frame)?;
             }
-            Ok(Some(Err(fault))) if fault.code == Code::Compacted => return position.is_compacted(),
+            Ok(Some(Err(fault))) if fault.code == ErrorCode::Compacted => return position.is_compacted(),
             Ok(_) => break,
             Err(_) => {}
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use coracle_client::api::auth::{Limits, RoleConfig, RoleConfigV2, RoleV2 as RoleInfo};
-use coracle_client::api::{ByteSize, Code};
+use coracle_client::api::auth::{Limits, RoleInfo, RoleSpec};
+use coracle_client::api::{ByteSize, ErrorCode};
 use coracle_client::curl::escape;
 use coracle_client::{Auth, Expect};
 use serde_json::json;
@@ -113,12 +113,12 @@ pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failu
             // The printed request cannot depend on the current role, so it always names the write rate.
             let mut config = set.apply_to(RoleInfo::default())?;
             config.write_rate.get_or_insert(0);
-            print_role(connection, &auth.configure_role(&set.name, &config, Expect::Anything).await?)
+            print_role(connection, &auth.set_role_config(&set.name, &config, Expect::Anything).await?)
         }
         RoleCommand::Set(set) => print_role(connection, &set.send(&auth).await?),
-        RoleCommand::Show { name } => print_role(connection, &auth.role_v2(&name).await?),
+        RoleCommand::Show { name } => print_role(connection, &auth.role_info(&name).await?),
         RoleCommand::Ls => {
-            connection.output().list(&auth.roles_v2().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
+            connection.output().list(&auth.list_roles().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
                 let limits: Vec<_> =
                     limit_fields(role).map(|(name, most)| format!("{name}={most}")).collect();
                 vec![
@@ -129,7 +129,7 @@ pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failu
             })
         }
         RoleCommand::Delete { name } => {
-            let deleted = auth.delete_role_v2(&name).await?;
+            let deleted = auth.remove_role(&name).await?;
             if !deleted.removed_from.is_empty() {
                 report!(
                     "coracle: warning: these lose the role's rules and limits, but can still authenticate and open sessions until you revoke or remove them: {}",
@@ -145,18 +145,20 @@ impl RoleSetArgs {
     /// Reads the role, applies the flags and writes it back. Retries if another client changes the role in between.
     async fn send(&self, auth: &Auth) -> Result<RoleInfo, Failure> {
         loop {
-            let (expect, before) = match auth.role_v2(&self.name).await {
+            let (expect, before) = match auth.role_info(&self.name).await {
                 Ok(role) => (Expect::Revision(role.revision), role),
-                Err(error) if error.code() == Some(Code::RoleNotFound) => {
+                Err(error) if error.error_code() == Some(ErrorCode::RoleNotFound) => {
                     (Expect::Absent, RoleInfo::default())
                 }
                 Err(error) => return Err(error.into()),
             };
-            match auth.configure_role(&self.name, &self.apply_to(before)?, expect).await {
+            match auth.set_role_config(&self.name, &self.apply_to(before)?, expect).await {
                 Err(error)
                     if matches!(
-                        error.code(),
-                        Some(Code::RevisionMismatch | Code::AlreadyExists | Code::RoleNotFound)
+                        error.error_code(),
+                        Some(
+                            ErrorCode::RevisionMismatch | ErrorCode::AlreadyExists | ErrorCode::RoleNotFound
+                        )
                     ) => {}
                 done => return Ok(done?),
             }
@@ -187,7 +189,7 @@ impl RoleSetArgs {
         )
     }
 
-    fn apply_to(&self, before: RoleInfo) -> Result<RoleConfigV2, Failure> {
+    fn apply_to(&self, before: RoleInfo) -> Result<RoleSpec, Failure> {
         // The server keeps a write rate that is omitted. Older servers reject the field, so send it only if needed.
         let removal = before.write_rate.map(|_| 0);
         let write_rate = self.write_rate.map_or(removal.filter(|_| self.reset), |rate| rate.0.or(removal));
@@ -213,7 +215,8 @@ impl RoleSetArgs {
             sessions: either(self.sessions, before.limits.sessions),
             bytes: either(self.bytes, before.limits.bytes),
         };
-        let mut config = RoleConfigV2::from(RoleConfig { allow, limits });
+        let mut config = RoleSpec::default();
+        (config.allow, config.limits) = (allow, limits);
         config.write_rate = write_rate;
         Ok(config)
     }

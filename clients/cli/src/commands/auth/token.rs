@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use coracle_client::api::Span;
-use coracle_client::api::auth::{OwnTokenConfig, Rotation, TokenConfig, TokenV2 as TokenInfo, is_misplaced};
+use coracle_client::api::auth::{OwnTokenConfig, Rotation, TokenConfig, TokenInfo, is_misplaced};
 use coracle_client::{Auth, Error, draw_token};
 
 use super::token_file::TokenFile;
@@ -123,14 +123,14 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
         )),
         TokenCommand::New(new) => create(connection, new).await,
         TokenCommand::Show { name } => {
-            let token = with_last_use(connection, async |auth| Ok(vec![auth.token_v2(&name).await?])).await?.remove(0);
+            let token = with_last_use(connection, async |auth| Ok(vec![auth.token_info(&name).await?])).await?.remove(0);
             let overlap = token.previous_expires.map(|end| ("old secret expires", end.to_string()));
             let fields: Vec<_> = fields(&token).into_iter().chain([last_use(&token)]).chain(overlap).collect();
             connection.output().item(&token, &fields)
         }
         TokenCommand::Rotate { overlap, save } => rotate(connection, overlap, save).await,
         TokenCommand::Ls { own } => {
-            let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.tokens_v2().await };
+            let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.list_tokens().await };
             let header = ["TOKEN", "CREATED", "EXPIRES", "USER", "ROLES", "LAST USED"];
             let row = |it: &TokenInfo| fields(it).into_iter().chain([last_use(it)]).map(|(_, value)| value).collect();
             connection.output().list(&with_last_use(connection, list).await?, &header, row)
@@ -157,11 +157,14 @@ async fn create(connection: &Connection, new: TokenNewArgs) -> Result<(), Failur
     let made = if own {
         let mut config = OwnTokenConfig::default();
         (config.ttl, config.token) = (ttl, token);
-        auth.new_own_token(&name, &config).await
+        auth.create_own_token(&name, &config).await
     } else {
         let config = TokenConfig { roles, user: of, ttl, permanent, token };
-        if replace { auth.replace_token(&name, &config).await } else { auth.new_token(&name, &config).await }
-            .map(Into::into)
+        if replace {
+            auth.recreate_token(&name, &config).await
+        } else {
+            auth.create_token(&name, &config).await
+        }
     };
     let made = made.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
     print_new(connection, made, file.is_some())
@@ -226,7 +229,7 @@ async fn rotate(
         report!("coracle: the old secret stays valid until {end}");
     }
     if let (Some(end), Some(secret)) = (rotated.expires, &rotated.token)
-        && let Ok(me) = connection.client()?.with_token(secret)?.auth().me().await
+        && let Ok(me) = connection.client()?.with_token(secret)?.auth().caller_info().await
         && !me.allow.iter().any(|rule| matches!(&**rule, "write own-token" | "admin *"))
     {
         report!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use coracle_client::Coracle;
-use coracle_client::api::{Cluster as Status, ClusterIdentity, Member};
+use coracle_client::api::{ClusterIdentity, ClusterInfo, Member};
 use serde::Serialize;
 
 use crate::support::connection::Connection;
@@ -34,7 +34,7 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let members = client.cluster().members().await?;
     let own = match client.cluster_identity() {
         Some(identity) => Some(identity),
-        None => identity(&client, client.cluster().status().await.ok().as_ref()),
+        None => identity(&client, client.cluster().info().await.ok().as_ref()),
     };
     let advertised = members.iter().map(|member| member.client_url.trim_end_matches('/'));
     let given = connection.url.split(',').map(|url| url.trim().trim_end_matches('/'));
@@ -99,7 +99,7 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
 struct HealthProbe {
     url: String,
     milliseconds: u64,
-    status: Result<Status, String>,
+    status: Result<ClusterInfo, String>,
     /// Why the node is not ready, if it is not.
     unready: Option<String>,
     /// Its warning that the storage quota is full. It is ready nevertheless.
@@ -135,7 +135,7 @@ impl HealthProbe {
 }
 
 /// Servers up to version 0.1.1 identify their cluster only in their status.
-fn identity(client: &Coracle, status: Option<&Status>) -> Option<ClusterIdentity> {
+fn identity(client: &Coracle, status: Option<&ClusterInfo>) -> Option<ClusterIdentity> {
     client.cluster_identity().or_else(|| {
         Some(ClusterIdentity::new(u128::from_str_radix(&status?.cluster_id, 16).ok()?, status?.epoch, None))
     })
@@ -163,7 +163,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
     let quota = warnings.find(|it| it.starts_with("quota full")).map(str::to_owned);
     let unready = checks.err();
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let status = client.cluster().status().await.map_err(|error| error.to_string());
+    let status = client.cluster().info().await.map_err(|error| error.to_string());
     let other_cluster = identity(&client, status.as_ref().ok());
     let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
     HealthProbe { url: url.to_owned(), milliseconds, status, unready, quota, other_cluster }

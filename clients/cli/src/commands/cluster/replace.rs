@@ -99,7 +99,7 @@ async fn ensure_member_is_down(
     };
     if !old.client_url.is_empty() {
         let itself = connection.client_for_node(&old.client_url, Duration::from_secs(1))?;
-        if itself.cluster().status().await.is_ok_and(|status| status.member_id == old.id) {
+        if itself.cluster().info().await.is_ok_and(|status| status.member_id == old.id) {
             return refused(&format!(
                 "it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster delete {}`",
                 old.id

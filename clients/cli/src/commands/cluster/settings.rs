@@ -1,7 +1,7 @@
 //! The `cluster set` command, which changes the settings that all members share.
 
 use clap::Args;
-use coracle_client::api::{ByteSize, ClusterSettingsV2, Limit, SettingsChangeV2, Span, UNLIMITED};
+use coracle_client::api::{ByteSize, Limit, SettingsInfo, SettingsUpdate, Span, UNLIMITED};
 
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -31,18 +31,18 @@ pub struct ClusterSetArgs {
 }
 
 pub async fn run(connection: &Connection, set: ClusterSetArgs) -> Result<(), Failure> {
-    let mut change = SettingsChangeV2::default();
+    let mut change = SettingsUpdate::default();
     change.quota_bytes = set.quota.map(|size| size.0);
     change.history_age = set.history_age.map(|age| age.unwrap_or(Span::MAX));
     change.history_count = set.history_count.map(|count| count.unwrap_or(UNLIMITED));
     change.history_bytes = set.history_bytes.map(|size| size.unwrap_or(ByteSize(UNLIMITED)).0);
     change.history_memory_bytes = set.history_memory.map(|size| size.0);
-    let settings = connection.client()?.cluster().configure_v2(&change).await?;
+    let settings = connection.client()?.cluster().amend_config(&change).await?;
     connection.output().item(&settings, &fields(&settings))
 }
 
 /// Formats the settings as table rows, named like their flags.
-pub fn fields(settings: &ClusterSettingsV2) -> Vec<(&'static str, String)> {
+pub fn fields(settings: &SettingsInfo) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("quota", ByteSize(settings.quota_bytes).to_string()),
         ("history age", Limit::from(settings.history_age).to_string()),

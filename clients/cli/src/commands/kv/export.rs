@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use coracle_client::Kv;
-use coracle_client::api::{Code, KvList, Value};
+use coracle_client::api::{ErrorCode, KvPage, Value};
 use futures::StreamExt;
 use serde::Serialize;
 
@@ -147,7 +147,7 @@ async fn list_keys(kv: &Kv, args: &KvExportArgs) -> Result<(Vec<Vec<u8>>, u64), 
     if let Some(revision) = args.revision {
         list = list.revision(revision);
     }
-    let KvList { items, revision, .. } = list.all().await?;
+    let KvPage { items, revision, .. } = list.read_all().await?;
     let keys: Vec<Vec<u8>> = items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect();
     let names = keys.iter().map(|key| &key[args.prefix.len()..]);
     let files = names.filter(|name| matches!(export_target(name), Ok(ExportTarget::File(_)))).count();
@@ -238,7 +238,7 @@ async fn read(kv: &Kv, key: &[u8], revision: u64) -> Result<Value, Failure> {
             "the key was listed, but was not found when it was read key={}",
             readable(key)
         ))),
-        Err(error) if error.code() == Some(Code::Compacted) => Err(Failure::Other(format!(
+        Err(error) if error.error_code() == Some(ErrorCode::Compacted) => Err(Failure::Other(format!(
             "revision {revision} was compacted during the export; run the command again to continue"
         ))),
         Err(error) => Err(error.into()),

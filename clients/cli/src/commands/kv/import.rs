@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use coracle_client::Kv;
-use coracle_client::api::{LimitsV2, Value};
+use coracle_client::api::{ServerLimits, Value};
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
@@ -108,7 +108,7 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
     let mut summary = KvImportSummary { skipped: skipped.len() as u64, ..KvImportSummary::default() };
     let mut existing = HashSet::new();
     if !connection.curl {
-        let limits = client.limits_v2().await?;
+        let limits = client.server_limits().await?;
         summary.too_large = found.extract_if(.., |file| exceeds_limits(file, &limits)).count() as u64;
         if summary.too_large > 0 && !args.skip_too_large {
             report!(
@@ -169,7 +169,7 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
 }
 
 /// Whether the file or its key exceeds the server's limits. If so, this also prints a message.
-fn exceeds_limits(file: &ImportEntry, limits: &LimitsV2) -> bool {
+fn exceeds_limits(file: &ImportEntry, limits: &ServerLimits) -> bool {
     let (size, key) = (file.size.unwrap_or(0), file.key.len() as u64);
     let is_over = size > limits.value_bytes_max || key > limits.key_bytes_max;
     if is_over {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use coracle_client::api::{Code, Operation, Value};
+use coracle_client::api::{ErrorCode, Operation, Value};
 use coracle_client::{Coracle, Error};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
@@ -52,7 +52,7 @@ pub async fn write(
     if fits {
         match txn.await {
             // A proxy may have a lower size limit. Fall back to separate puts.
-            Err(error) if error.code() == Some(Code::TooLarge) => {}
+            Err(error) if error.error_code() == Some(ErrorCode::TooLarge) => {}
             done => {
                 return Ok(KvImportTotals { keys: first.len() as u64, steps: 1, revision: done?.revision });
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use coracle_client::api::{EntryV2, Prefix};
+use coracle_client::api::{ListedEntry, Prefix};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -70,7 +70,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     let (mut entries, mut prefixes, mut cursor) = (Vec::new(), Vec::new(), None);
     let mut left = args.limit.unwrap_or(u64::MAX);
     loop {
-        let page = list.clone().limit(left.min(1000)).page_v2(cursor.as_deref()).await?;
+        let page = list.clone().limit(left.min(1000)).read_page(cursor.as_deref()).await?;
         left = left.saturating_sub((page.items.len() + page.prefixes.len()) as u64);
         entries.extend(page.items);
         prefixes.extend(page.prefixes);
@@ -84,7 +84,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
 
 fn print_listing(
     connection: &Connection,
-    entries: Vec<EntryV2>,
+    entries: Vec<ListedEntry>,
     prefixes: Vec<Prefix>,
     values: bool,
     desc: bool,
@@ -101,7 +101,7 @@ fn print_listing(
     let is_raw = connection.output().format() == OutputFormat::Raw;
     connection.output().list(&lines, &header, |line| match line {
         ListingRow::Folder(folder) => vec![readable(folder.prefix.as_bytes())],
-        ListingRow::Entry(EntryV2 { key, value: Some(value), .. }) if is_raw && values => {
+        ListingRow::Entry(ListedEntry { key, value: Some(value), .. }) if is_raw && values => {
             vec![format!("{}\t{}", readable(key.as_bytes()), readable(&value.bytes))]
         }
         ListingRow::Entry(entry) => row(entry, values),
@@ -111,7 +111,7 @@ fn print_listing(
 #[derive(serde::Serialize)]
 #[serde(untagged)]
 enum ListingRow {
-    Entry(EntryV2),
+    Entry(ListedEntry),
     Folder(Prefix),
 }
 
@@ -124,7 +124,7 @@ impl ListingRow {
     }
 }
 
-fn row(entry: &EntryV2, values: bool) -> Vec<String> {
+fn row(entry: &ListedEntry, values: bool) -> Vec<String> {
     let mut row = vec![
         readable(entry.key.as_bytes()),
         entry.mod_revision.to_string(),

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use coracle_client::Versions;
-use coracle_client::api::{Code, Entry, KeyDiff, KeyVersion};
+use coracle_client::api::{Entry, ErrorCode, KeyDiff, KeyVersion};
 
 use crate::commands::kv::list::{self, truncate_value};
 use crate::commands::kv::unified_diff;
@@ -184,9 +184,9 @@ pub async fn diff(connection: &Connection, args: KvDiffArgs) -> Result<(), Failu
         diff = diff.to(to);
     }
     match diff.await {
-        Err(error) if args.from.is_none() && error.code() == Some(Code::Compacted) => Err(Failure::Other(
-            format!("the state before the latest change is not kept revision={}", from + 1),
-        )),
+        Err(error) if args.from.is_none() && error.error_code() == Some(ErrorCode::Compacted) => Err(
+            Failure::Other(format!("the state before the latest change is not kept revision={}", from + 1)),
+        ),
         diff => print_diff(connection, &diff?),
     }
 }

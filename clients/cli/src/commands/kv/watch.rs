@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use coracle_client::api::{Entry, EventV2, Frame, Instant, Span};
-use coracle_client::{Update, UpdateV2};
+use coracle_client::WatchUpdate;
+use coracle_client::api::{Entry, EventInfo, Instant, Span};
 use futures::{Stream, StreamExt};
 use serde::Serialize;
 
@@ -78,19 +78,14 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
             return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
         }
     };
+    let watch = match (args.after, args.from_now) {
+        (Some(revision), _) => watch.start_after(revision),
+        (None, true) => watch.start_now(),
+        (None, false) => watch.start_with_snapshot(),
+    };
     if args.command.is_empty() {
-        let watch = match (args.after, args.from_now) {
-            (Some(revision), _) => watch.after_v2(revision),
-            (None, true) => watch.from_now_v2(),
-            (None, false) => watch.from_snapshot_v2(),
-        };
         return print_updates(connection, watch, entry_lines).await;
     }
-    let watch = match (args.after, args.from_now) {
-        (Some(revision), _) => watch.after(revision),
-        (None, true) => watch.from_now(),
-        (None, false) => watch.from_snapshot(),
-    };
     if args.min > 1 && !is_prefix {
         return Err(Failure::Usage(format!(
             "one key cannot reach the minimum; use --prefix min={}",
@@ -103,28 +98,24 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
 /// Prints updates until the stream ends or the process is interrupted.
 pub async fn print_updates<I: Serialize + Clone>(
     connection: &Connection,
-    mut updates: impl Stream<Item = Result<UpdateV2<I>, coracle_client::Error>> + Unpin,
+    mut updates: impl Stream<Item = Result<WatchUpdate<I>, coracle_client::Error>> + Unpin,
     lines: impl Fn(&I) -> String,
 ) -> Result<(), Failure> {
     let json = matches!(connection.output().format(), OutputFormat::Json | OutputFormat::Ndjson);
     while let Some(update) = updates.next().await {
         let mut out = std::io::stdout().lock();
         match update? {
-            UpdateV2::Change { revision, time, events, .. } if json => {
-                output::line(&mut out, &ChangeFrame { revision, time, events })?;
-            }
-            UpdateV2::Change { revision, events, .. } => {
+            WatchUpdate::Change { revision, events, .. } if !json => {
                 for event in &events {
                     writeln!(out, "{revision}  {}", event_line(event))?;
                 }
             }
-            UpdateV2::Snapshot { items, .. } if !json => {
+            WatchUpdate::Snapshot { items, .. } if !json => {
                 for item in &items {
                     writeln!(out, "{}", lines(item))?;
                 }
             }
-            other => {
-                let update = Update::from(other);
+            update => {
                 output::report_stream_status(&update);
                 if let Some(frame) = as_frame(update).filter(|_| json) {
                     output::line(&mut out, &frame)?;
@@ -136,21 +127,43 @@ pub async fn print_updates<I: Serialize + Clone>(
     Ok(())
 }
 
+/// A line of JSON output. It has the format of the server's frame.
 #[derive(Serialize)]
-#[serde(tag = "type", rename = "change")]
-struct ChangeFrame {
-    revision: u64,
-    time: Instant,
-    events: Vec<EventV2>,
+#[serde(tag = "type", rename_all = "snake_case")]
+enum PrintedFrame<I> {
+    Snapshot {
+        revision: u64,
+        items: Vec<I>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        more: bool,
+    },
+    Synced {
+        revision: u64,
+    },
+    Change {
+        revision: u64,
+        time: Instant,
+        events: Vec<EventInfo>,
+    },
+    Progress {
+        revision: u64,
+    },
+    Gap {
+        from: u64,
+        to: u64,
+    },
 }
 
-/// Converts an update other than a change back to its stream frame. Returns `None` for updates about the connection.
-fn as_frame<I>(update: Update<I>) -> Option<Frame<I>> {
+/// Converts an update back to its stream frame. Returns `None` for updates about the connection.
+fn as_frame<I>(update: WatchUpdate<I>) -> Option<PrintedFrame<I>> {
     Some(match update {
-        Update::Snapshot { revision, items, more, .. } => Frame::Snapshot { revision, items, more },
-        Update::Synced { revision } => Frame::Synced { revision },
-        Update::Progress { revision } => Frame::Progress { revision },
-        Update::Gap { from, to } => Frame::Gap { from, to },
+        WatchUpdate::Snapshot { revision, items, more, .. } => {
+            PrintedFrame::Snapshot { revision, items, more }
+        }
+        WatchUpdate::Synced { revision, .. } => PrintedFrame::Synced { revision },
+        WatchUpdate::Change { revision, time, events, .. } => PrintedFrame::Change { revision, time, events },
+        WatchUpdate::Progress { revision, .. } => PrintedFrame::Progress { revision },
+        WatchUpdate::Gap { from, to, .. } => PrintedFrame::Gap { from, to },
         _ => return None,
     })
 }
@@ -160,7 +173,7 @@ fn entry_lines(entry: &Entry) -> String {
     format!("{}  {} = {value}", entry.mod_revision, readable(entry.key.as_bytes()))
 }
 
-fn event_line(event: &EventV2) -> String {
+fn event_line(event: &EventInfo) -> String {
     let mut line = format!("{} {}", event.op, event_subject(event));
     if let Some(value) = &event.value {
         let _ = write!(line, " = {}", truncate_value(&value.bytes));

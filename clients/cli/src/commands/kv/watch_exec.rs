@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use coracle_client::api::Entry;
-use coracle_client::{Error, Kv, Update, Watch};
+use coracle_client::{Error, Kv, WatchUpdate, Watcher};
 
 use super::watch::KvWatchArgs;
 use crate::supervisor::SupervisedCommand;
@@ -18,7 +18,7 @@ pub async fn run_on_each_change(
     kv: &Kv,
     key: &[u8],
     is_prefix: bool,
-    mut watch: Watch<Entry>,
+    mut watch: Watcher<Entry>,
     args: &KvWatchArgs,
 ) -> Result<(), Failure> {
     let (mut reloads, mut read_at) = (Reloads::new(!args.no_retry), 0);
@@ -40,11 +40,11 @@ pub async fn run_on_each_change(
 }
 
 /// Returns whether an update can make the entries that were read at `read_at` out of date.
-fn needs_read(update: &Update<Entry>, read_at: u64) -> bool {
+fn needs_read(update: &WatchUpdate<Entry>, read_at: u64) -> bool {
     output::report_stream_status(update);
     match update {
-        Update::Snapshot { more, .. } => !more,
-        Update::Change { revision, .. } => *revision > read_at,
+        WatchUpdate::Snapshot { more, .. } => !more,
+        WatchUpdate::Change { revision, .. } => *revision > read_at,
         _ => false,
     }
 }
@@ -52,8 +52,8 @@ fn needs_read(update: &Update<Entry>, read_at: u64) -> bool {
 /// Reads the current entries. Also returns a revision up to which they reflect all changes.
 async fn read(kv: &Kv, key: &[u8], is_prefix: bool) -> Result<(Vec<Entry>, u64), Error> {
     if is_prefix {
-        let list = kv.list(key).limit(1000).all().await?;
-        return Ok((list.items, list.revision));
+        let list = kv.list(key).limit(1000).read_all().await?;
+        return Ok((list.items.into_iter().map(Entry::from).collect(), list.revision));
     }
     let entry = kv.get(key).await?;
     let revision = entry.as_ref().map_or(0, |entry| entry.mod_revision);

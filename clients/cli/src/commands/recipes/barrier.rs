@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use coracle_client::Error;
-use coracle_client::api::{Barrier as BarrierInfo, BarrierConfig, BarrierKind, Code, SessionId, Span};
+use coracle_client::api::{Barrier as BarrierInfo, BarrierConfig, BarrierKind, ErrorCode, SessionId, Span};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -189,8 +189,8 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             match client.barrier(name).wait_open(wait).await {
                 Ok(now) => print_gate(connection, now.open),
                 Err(error)
-                    if error.code() == Some(Code::BarrierWaiting)
-                        || (error.code() == Some(Code::BarrierNotFound) && !wait.is_zero()) =>
+                    if error.error_code() == Some(ErrorCode::BarrierWaiting)
+                        || (error.error_code() == Some(ErrorCode::BarrierNotFound) && !wait.is_zero()) =>
                 {
                     report!("coracle: {error}");
                     Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))

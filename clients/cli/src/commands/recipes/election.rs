@@ -142,7 +142,7 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
             }
         }
         ElectionCommand::Observe { name } => {
-            let updates = client.election(name).observe().from_snapshot_v2();
+            let updates = client.election(name).observe().start_with_snapshot();
             print_updates(connection, updates.boxed(), |seen| {
                 fields(seen)
                     .iter()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use coracle_client::api::{Code, Latch as LatchInfo, Span};
+use coracle_client::api::{ErrorCode, Latch as LatchInfo, Span};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -92,11 +92,11 @@ pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Fai
             let wait = wait.map_or(Duration::MAX, Duration::from);
             match client.latch(name).wait(wait).await {
                 Ok(latch) => print_latch(connection, &latch),
-                Err(error) if error.code() == Some(Code::LatchClosed) => {
+                Err(error) if error.error_code() == Some(ErrorCode::LatchClosed) => {
                     report!("coracle: {error}");
                     Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
                 }
-                Err(error) if error.code() == Some(Code::LatchNotFound) && !wait.is_zero() => {
+                Err(error) if error.error_code() == Some(ErrorCode::LatchNotFound) && !wait.is_zero() => {
                     report!("coracle: {error}");
                     Err(Failure::Exit(WAIT_TIMED_OUT))
                 }

@@ -7,7 +7,7 @@ pub(super) mod worker;
 
 use clap::Subcommand;
 use coracle_client::api::queue::{Message, OnBreak, SkipReason};
-use coracle_client::api::{SettledMany, Span};
+use coracle_client::api::{ReceiptResults, Span};
 use coracle_client::{Fence, Nack, Queue, Receive, SendMessage};
 
 use crate::support::bytes_arg::readable;
@@ -270,11 +270,11 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         QueueCommand::Send(args) => send(connection, args).await,
         QueueCommand::Receive(args) => receive(connection, args).await,
         QueueCommand::Ack { queue, receipts } => {
-            print_settled(connection, &named(&queue)?.ack(receipts).await?)
+            print_settled(connection, &named(&queue)?.ack_all(receipts).await?)
         }
         QueueCommand::Nack(args) => {
             let QueueNackArgs { queue, receipts, how } = args;
-            print_settled(connection, &named(&queue)?.nack(receipts, &how.into()).await?)
+            print_settled(connection, &named(&queue)?.nack_all(receipts, &how.into()).await?)
         }
         QueueCommand::Peek(args) => inspect::peek(connection, args).await,
         QueueCommand::DeleteMessage { queue, id } => {
@@ -391,7 +391,7 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
     }
     if args.ack {
         let receipts = jobs.iter().map(|job| job.receipt().to_owned()).collect();
-        queue.ack(receipts).await?;
+        queue.ack_all(receipts).await?;
     }
     Ok(())
 }
@@ -422,7 +422,7 @@ async fn redrive_ids(
 }
 
 /// Prints the outcome of an `ack` or `nack` for each receipt.
-pub fn print_settled(connection: &Connection, settled: &SettledMany) -> Result<(), Failure> {
+pub fn print_settled(connection: &Connection, settled: &ReceiptResults) -> Result<(), Failure> {
     connection.output().list(&settled.items, &["RECEIPT", "OK"], |item| {
         vec![item.receipt.clone(), if item.ok { "yes" } else { "stale" }.to_owned()]
     })

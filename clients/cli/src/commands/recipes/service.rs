@@ -5,11 +5,10 @@ mod config;
 mod dns;
 mod exec;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use coracle_client::api::{self, InstanceV2, Span};
+use coracle_client::api::{self, InstanceInfo, Span};
 use coracle_client::{Coracle, Pick};
 
 use self::check::{CheckedInstance, HealthCheckArgs};
@@ -230,7 +229,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
         }
         ServiceCommand::Ls(args) => list(connection, &args).await,
         ServiceCommand::Show { name } => {
-            let service_info = connection.client()?.service(name).show_v2().await?;
+            let service_info = connection.client()?.service(name).instances().await?;
             if service_info.degraded {
                 report!(
                     "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
@@ -248,7 +247,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             exec::watch(service, &args).await
         }
         ServiceCommand::Drain { name, id, deadline } => {
-            let draining = connection.client()?.service(name).drain_v2(&id, deadline.into()).await?;
+            let draining = connection.client()?.service(name).drain_instance(&id, deadline.into()).await?;
             let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
             connection.output().item(&draining, &[("leaves", leaves)])
         }
@@ -270,18 +269,15 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         address: &address,
         port: args.port,
     })?;
-    let mut registration = api::Registration {
-        address,
-        port: args.port,
-        ports: BTreeMap::new(),
-        scheme: args.scheme,
-        version: args.release,
-        zone: args.zone,
-        weight: args.weight,
-        tags: args.tags,
-        meta: args.meta.into_iter().collect(),
-        status: None,
-    };
+    let mut registration = api::InstanceSpec::default();
+    registration.address = address;
+    registration.port = args.port;
+    registration.scheme = args.scheme;
+    registration.version = args.release;
+    registration.zone = args.zone;
+    registration.weight = args.weight;
+    registration.tags = args.tags;
+    registration.meta = args.meta.into_iter().collect();
     dns::warn_about_names(&args.name, &registration);
     if args.address.is_none() {
         dns::add_own_ip(&mut registration).await;
@@ -298,8 +294,7 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         let request = CurlRequest::new("PUT", &["services", &args.name, "instances", &id]);
         return request.hold_while_connected(Some(args.ttl)).json(&registration)?.show(connection);
     }
-    let instance =
-        coracle_client::Instance::from_registration(registration).id(id.clone()).ttl(args.ttl.into());
+    let instance = coracle_client::Instance::from_spec(registration).id(id.clone()).ttl(args.ttl.into());
     let instance = check.into_iter().fold(instance, coracle_client::Instance::check);
     // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
     let instance =
@@ -310,7 +305,7 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
 }
 
 async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), Failure> {
-    let query = connection.client()?.services().query_v2();
+    let query = connection.client()?.services().search();
     let header = ["SERVICE", "INSTANCES", "HEALTHY", "EJECTED", "PERMANENT"];
     args.print(connection, query, &header, |service| {
         vec![
@@ -326,7 +321,7 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
 
 const HEADER: [&str; 9] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS", "NOTE"];
 
-fn row(instance: &InstanceV2) -> Vec<String> {
+fn row(instance: &InstanceInfo) -> Vec<String> {
     let status = match instance.ejected_until {
         Some(until) => format!("{} (ejected until {until})", instance.status.as_str()),
         None => instance.status.as_str().to_owned(),
@@ -352,7 +347,7 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     if (args.strategy == Some(PickStrategyArg::Sticky)) != args.key.is_some() {
         return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
     }
-    let picked = build_pick(&connection.client()?, &args).several_v2(args.n).await?;
+    let picked = build_pick(&connection.client()?, &args).up_to(args.n).await?;
     if let Some(warning) = &picked.warning {
         report!("coracle: {warning}");
     }

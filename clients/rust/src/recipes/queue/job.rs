@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coracle_api::queue::{Message, MessageState, Received};
-use coracle_api::{SettledMany, Span};
+use coracle_api::{ReceiptResults, Span};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -14,7 +14,7 @@ use crate::call::ApiCall;
 use crate::clock::{self, BootInstant};
 use crate::recipes::receive::DeliveryBatch;
 use crate::transport::ROTATION_POLL;
-use crate::{Error, LossReason, Nack, Update, WatchBuilder};
+use crate::{Error, LossReason, Nack, WatchBuilder, WatchUpdate};
 
 /// The visibility timeout to assume if neither the request nor the message has one.
 const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
@@ -139,9 +139,10 @@ impl Job {
     /// Waits until the message leaves the queue. `None` if a watch ends first.
     async fn is_deleted(&self) -> Option<bool> {
         let call = ApiCall::get(self.queue.message_path(&self.message.id));
-        let mut message = WatchBuilder::<Message>::new(self.queue.client.clone(), call).after(self.revision);
+        let mut message =
+            WatchBuilder::<Message>::new(self.queue.client.clone(), call).start_after(self.revision);
         let removed_at = loop {
-            if let Update::Change { revision, events, .. } = message.next().await?.ok()?
+            if let WatchUpdate::Change { revision, events, .. } = message.next().await?.ok()?
                 && events.iter().any(|event| event.op == "removed")
             {
                 break revision;
@@ -149,16 +150,19 @@ impl Job {
         };
         drop(message);
         // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
-        let mut in_flight = self.queue.watch_messages(Some(MessageState::InFlight)).after(removed_at - 1);
+        let mut in_flight =
+            self.queue.watch_messages(Some(MessageState::InFlight)).start_after(removed_at - 1);
         loop {
             match in_flight.next().await?.ok()? {
-                Update::Change { events, .. } => {
+                WatchUpdate::Change { events, .. } => {
                     return Some(events.iter().any(|event| {
                         event.item.as_ref() == Some(&self.message.id)
                             && event.cause.as_deref() == Some("broken")
                     }));
                 }
-                Update::Synced { revision } | Update::Progress { revision } if revision >= removed_at => {
+                WatchUpdate::Synced { revision, .. } | WatchUpdate::Progress { revision, .. }
+                    if revision >= removed_at =>
+                {
                     return None;
                 }
                 _ => {}
@@ -171,7 +175,7 @@ impl Job {
     /// # Errors
     /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
     pub async fn ack(mut self) -> Result<(), Error> {
-        self.queue.ack(vec![self.receipt().to_owned()]).await?;
+        self.queue.ack_all(vec![self.receipt().to_owned()]).await?;
         self.is_settled = true;
         Ok(())
     }
@@ -181,7 +185,7 @@ impl Job {
     /// # Errors
     /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
     pub async fn nack(mut self, nack: &Nack) -> Result<(), Error> {
-        self.queue.nack(vec![self.receipt().to_owned()], nack).await?;
+        self.queue.nack_all(vec![self.receipt().to_owned()], nack).await?;
         self.is_settled = true;
         Ok(())
     }
@@ -238,7 +242,7 @@ async fn renew_loop(
     loop {
         clock::sleep_until(due.min(until)).await;
         let (requested_at, generation) = (BootInstant::now(), transport.rotation.generation());
-        let renewal = inbox.renew_hedged::<SettledMany>(vec![receipt.clone()], requested, visibility);
+        let renewal = inbox.renew_hedged::<ReceiptResults>(vec![receipt.clone()], requested, visibility);
         match clock::timeout_at(until, renewal).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);

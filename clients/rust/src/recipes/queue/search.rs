@@ -2,8 +2,8 @@
 
 use std::future::IntoFuture;
 
-use coracle_api::Page;
-use coracle_api::queue::{MessageState, MessageV2};
+use coracle_api::ResultPage;
+use coracle_api::queue::{MessageInfo, MessageState};
 
 use super::{Queue, state_name};
 use crate::Error;
@@ -89,7 +89,7 @@ impl MessageSearch {
         self
     }
 
-    /// Returns at most this many bytes of each value. [`MessageV2::truncated`] shows whether a value was cut.
+    /// Returns at most this many bytes of each value. [`MessageInfo::truncated`] shows whether a value was cut.
     pub fn preview(mut self, bytes: u64) -> Self {
         self.preview = Some(bytes);
         self
@@ -101,7 +101,7 @@ impl MessageSearch {
         self
     }
 
-    async fn run(self) -> Result<Vec<MessageV2>, Error> {
+    async fn run(self) -> Result<Vec<MessageInfo>, Error> {
         let call = ApiCall::get(self.queue.path("/messages"))
             .query_some("state", self.state)
             .query_some("generation", self.generation.map(|generation| generation.to_string()))
@@ -113,7 +113,7 @@ impl MessageSearch {
         while (messages.len() as u64) < self.limit {
             let limit = (self.limit - messages.len() as u64).min(MAX_PAGE);
             let call = call.clone().query("limit", limit.to_string()).query_some("cursor", cursor);
-            let page: Page<MessageV2> = self.queue.client.request_json(call).await?;
+            let page: ResultPage<MessageInfo> = self.queue.client.request_json(call).await?;
             messages.extend(page.items);
             cursor = page.next_cursor;
             if cursor.is_none() {
@@ -125,8 +125,8 @@ impl MessageSearch {
 }
 
 impl IntoFuture for MessageSearch {
-    type Output = Result<Vec<MessageV2>, Error>;
-    type IntoFuture = RequestFuture<Vec<MessageV2>>;
+    type Output = Result<Vec<MessageInfo>, Error>;
+    type IntoFuture = RequestFuture<Vec<MessageInfo>>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.run())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{Registration as RegistrationBody, RegistrationV2, Status};
+use coracle_api::{InstanceSpec, Status};
 
 use super::HealthCheck;
 
@@ -15,7 +15,7 @@ const DEFAULT_TTL: Duration = Duration::from_secs(15);
 pub struct Instance {
     pub(super) id: Option<String>,
     pub(super) ttl: Duration,
-    pub(super) body: RegistrationV2,
+    pub(super) body: InstanceSpec,
     pub(super) check: Option<HealthCheck>,
     pub(super) give_up_after: Duration,
     pub(super) stands_by: bool,
@@ -23,20 +23,14 @@ pub struct Instance {
 
 impl Instance {
     pub fn new(address: impl Into<String>, port: u16) -> Self {
-        let body =
-            RegistrationBody { address: address.into(), port: Some(port), ..RegistrationBody::default() };
-        Self::from_registration(body)
+        let mut body = InstanceSpec::default();
+        (body.address, body.port) = (address.into(), Some(port));
+        Self::from_spec(body)
     }
 
     /// Creates an instance from an API request body.
-    ///
-    /// Superseded by [`Self::from_registration_v2`].
-    pub fn from_registration(body: RegistrationBody) -> Self {
-        Self::from_registration_v2(body.into())
-    }
-
-    /// Like [`Self::from_registration`], for a body that can have a `note`.
-    pub fn from_registration_v2(body: RegistrationV2) -> Self {
+    #[doc(alias = "from_registration")]
+    pub fn from_spec(body: InstanceSpec) -> Self {
         Self { id: None, ttl: DEFAULT_TTL, body, check: None, give_up_after: Duration::MAX, stands_by: false }
     }
 

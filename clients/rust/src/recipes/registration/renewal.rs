@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::{Code, Effect, InstanceRenewed, Status};
+use coracle_api::{Effect, ErrorCode, InstanceRenewed, Status};
 use tokio::time::Instant;
 
 use super::{InstanceUpdates, RegistrationEnd, RegistrationShared, RegistrationState, lock};
@@ -136,9 +136,11 @@ async fn renew(
         return Err(InstanceRenewalError::Rejected(reason));
     }
     let problem = error.problem().ok_or(FAILED)?;
-    Err(match problem.code {
-        Code::InstanceReplaced if !shared.stands_by => InstanceRenewalError::Ended(RegistrationEnd::Replaced),
-        Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
+    Err(match problem.error_code() {
+        ErrorCode::InstanceReplaced if !shared.stands_by => {
+            InstanceRenewalError::Ended(RegistrationEnd::Replaced)
+        }
+        ErrorCode::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
             Some("drained") => InstanceRenewalError::Ended(RegistrationEnd::Drained),
             Some("deregistered") => InstanceRenewalError::Ended(RegistrationEnd::Deregistered),
             // The server no longer knows why the instance is gone.
@@ -147,7 +149,7 @@ async fn renew(
             }
             _ => InstanceRenewalError::Gone,
         },
-        Code::SessionExpired | Code::EpochChanged => InstanceRenewalError::Gone,
+        ErrorCode::SessionExpired | ErrorCode::EpochChanged => InstanceRenewalError::Gone,
         _ => InstanceRenewalError::Failed { pause: error.retry_delay(Duration::ZERO) },
     })
 }

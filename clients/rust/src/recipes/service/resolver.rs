@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_api::Code;
+use coracle_api::ErrorCode;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use reqwest::StatusCode;
 use serde::Deserialize;
@@ -146,7 +146,7 @@ impl Service {
                 let HealthyInstances { items, strategy, revision } = response.json()?;
                 (items, strategy, Some(revision))
             }
-            Err(Error::Problem(problem)) if problem.code == Code::ServiceNotFound => {
+            Err(Error::Problem(problem)) if problem.error_code() == ErrorCode::ServiceNotFound => {
                 (Vec::new(), None, problem.revision)
             }
             Err(error) => return Err(error),

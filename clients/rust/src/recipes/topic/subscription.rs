@@ -1,12 +1,11 @@
 //! Durable subscriptions: receiving, acknowledging and seeking.
 
 use std::collections::VecDeque;
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use coracle_api::{
-    Deleted, Gap, SettledMany, Subscription as View, SubscriptionConfig, TopicDelivery, TopicMessage,
-    TopicReceived,
+    Deleted, Gap, ReceiptResults, Subscription as View, SubscriptionConfig, TopicBatch, TopicDelivery,
+    TopicMessage, TopicReceived,
 };
 use reqwest::Method;
 use tokio::sync::watch;
@@ -14,7 +13,6 @@ use tokio::sync::watch;
 use super::Topic;
 use crate::call::ApiCall;
 use crate::escape::escape;
-use crate::kv::RequestFuture;
 use crate::recipes::receive::{DeliveryBatch, DeliverySource, Receive};
 use crate::{Error, Nack};
 
@@ -68,38 +66,27 @@ impl Subscription {
             .await
     }
 
-    /// Prepares to receive messages.
+    /// Prepares to receive messages, with [`Receive::batch`] or [`Receive::consume`].
     pub fn receive(&self) -> Receive<Self> {
         Receive::new(self.clone())
     }
 
     /// Acknowledges deliveries by their receipts, so that they are not redelivered.
-    pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
+    pub async fn ack_all(&self, receipts: Vec<String>) -> Result<ReceiptResults, Error> {
         self.delivery_source().ack(receipts).await
     }
 
     /// Returns deliveries to the subscription for redelivery.
-    pub async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
+    pub async fn nack_all(&self, receipts: Vec<String>, nack: &Nack) -> Result<ReceiptResults, Error> {
         self.delivery_source().nack(receipts, nack).await
     }
 
     /// Restarts the visibility timeout of deliveries. `visibility` defaults to the subscription's setting.
-    ///
-    /// Superseded by [`Self::renew_v2`].
-    pub async fn renew(
+    pub async fn renew_all(
         &self,
         receipts: Vec<String>,
         visibility: Option<Duration>,
-    ) -> Result<SettledMany, Error> {
-        self.delivery_source().renew(receipts, visibility).await
-    }
-
-    /// Like [`Self::renew`], with the time for which each delivery is now valid.
-    pub async fn renew_v2(
-        &self,
-        receipts: Vec<String>,
-        visibility: Option<Duration>,
-    ) -> Result<coracle_api::SettledManyV2, Error> {
+    ) -> Result<ReceiptResults, Error> {
         self.delivery_source().renew(receipts, visibility).await
     }
 
@@ -113,6 +100,14 @@ impl Subscription {
 }
 
 impl Receive<Subscription> {
+    /// Receives one batch of deliveries, which is empty if none arrives within the wait.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn batch(self) -> Result<TopicBatch, Error> {
+        Ok(self.source.delivery_source().receive(&self.options, Vec::new(), |_| {}).await?.0)
+    }
+
     /// Converts the request into an endless consumer of single deliveries. Any `wait` setting is ignored.
     #[must_use]
     pub fn consume(self) -> Consume {
@@ -136,17 +131,6 @@ impl DeliveryBatch for TopicReceived {
 
     fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
         self.items.retain(|delivery| is_renewed(&delivery.receipt));
-    }
-}
-
-impl IntoFuture for Receive<Subscription> {
-    type Output = Result<TopicReceived, Error>;
-    type IntoFuture = RequestFuture<TopicReceived>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            Ok(self.source.delivery_source().receive(&self.options, Vec::new(), |_| {}).await?.0)
-        })
     }
 }
 
@@ -230,7 +214,7 @@ impl Consume {
 
     /// Acknowledges deliveries. A stale receipt is not an error, because its message is simply redelivered.
     async fn ack_ignoring_stale(&self, receipts: Vec<String>) -> Result<(), Error> {
-        match self.receive.source.ack(receipts).await {
+        match self.receive.source.ack_all(receipts).await {
             Err(error) if error.is_stale_receipt() => Ok(()),
             settled => settled.map(drop),
         }
@@ -280,16 +264,16 @@ impl Delivery {
 
     /// Acknowledges the message. Fails with `receipt_stale` if it has been redelivered in the meantime.
     pub async fn ack(self) -> Result<(), Error> {
-        self.subscription.ack(vec![self.delivery.receipt]).await.map(drop)
+        self.subscription.ack_all(vec![self.delivery.receipt]).await.map(drop)
     }
 
     /// Returns the message to the subscription for redelivery.
     pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
-        self.subscription.nack(vec![self.delivery.receipt], nack).await.map(drop)
+        self.subscription.nack_all(vec![self.delivery.receipt], nack).await.map(drop)
     }
 
     /// Restarts the visibility timeout. `visibility` defaults to the subscription's setting.
     pub async fn renew(&self, visibility: Option<Duration>) -> Result<(), Error> {
-        self.subscription.renew(vec![self.delivery.receipt.clone()], visibility).await.map(drop)
+        self.subscription.renew_all(vec![self.delivery.receipt.clone()], visibility).await.map(drop)
     }
 }

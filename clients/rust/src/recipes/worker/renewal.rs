@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coracle_api::{SettledManyV2, Span};
+use coracle_api::{ReceiptResults, Span};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
@@ -127,8 +127,8 @@ impl RenewerShared {
     async fn renew(&self, receipts: &[String]) -> Result<(), Error> {
         let sent = BootInstant::now();
         let renewal = self.source.renew_hedged(receipts.to_vec(), Some(self.visibility), self.visibility);
-        let SettledManyV2 { items, .. } = match renewal.await {
-            Err(error) if error.is_stale_receipt() => SettledManyV2::default(),
+        let ReceiptResults { items, .. } = match renewal.await {
+            Err(error) if error.is_stale_receipt() => ReceiptResults::default(),
             renewed => renewed?,
         };
         let open = self.open();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_api::queue::{Message, MessageV2, ReceivedV2};
-use coracle_api::{Gap, Span, TopicDelivery, TopicDeliveryV2, TopicReceivedV2};
+use coracle_api::queue::{Message, MessageInfo, ReceivedBatch};
+use coracle_api::{Gap, Span, TopicBatch, TopicDelivery, TopicDeliveryInfo};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -85,7 +85,7 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
     fn into_items(self) -> Result<Vec<(Self::Message, DeliveryTerms)>, Error>;
 }
 
-impl WorkBatch for ReceivedV2 {
+impl WorkBatch for ReceivedBatch {
     type Message = Message;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
@@ -101,7 +101,7 @@ impl WorkBatch for ReceivedV2 {
     }
 
     fn into_items(self) -> Result<Vec<(Message, DeliveryTerms)>, Error> {
-        let item = |MessageV2 { message, valid_for, .. }| {
+        let item = |MessageInfo { message, valid_for, .. }| {
             let broadcast =
                 "a worker cannot process a barrier queue with delivery=broadcast, which has no receipts";
             let receipt = message.receipt.clone().ok_or_else(|| Error::Invalid(broadcast.to_owned()))?;
@@ -112,7 +112,7 @@ impl WorkBatch for ReceivedV2 {
     }
 }
 
-impl DeliveryBatch for ReceivedV2 {
+impl DeliveryBatch for ReceivedBatch {
     fn ends_wait(&self) -> bool {
         !self.items.is_empty()
     }
@@ -133,7 +133,7 @@ impl DeliveryBatch for ReceivedV2 {
     }
 }
 
-impl WorkBatch for TopicReceivedV2 {
+impl WorkBatch for TopicBatch {
     type Message = TopicDelivery;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
@@ -145,7 +145,7 @@ impl WorkBatch for TopicReceivedV2 {
     }
 
     fn into_items(self) -> Result<Vec<(TopicDelivery, DeliveryTerms)>, Error> {
-        let item = |TopicDeliveryV2 { delivery, valid_for, .. }| {
+        let item = |TopicDeliveryInfo { delivery, valid_for, .. }| {
             let terms = DeliveryTerms {
                 receipt: delivery.receipt.clone(),
                 deliveries: delivery.deliveries,
@@ -157,7 +157,7 @@ impl WorkBatch for TopicReceivedV2 {
     }
 }
 
-impl DeliveryBatch for TopicReceivedV2 {
+impl DeliveryBatch for TopicBatch {
     fn ends_wait(&self) -> bool {
         !self.items.is_empty() || self.gap.is_some()
     }

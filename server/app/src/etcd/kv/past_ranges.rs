@@ -8,7 +8,7 @@
 //! A range at a revision that this node has not applied stays with the state machine. If that revision is archived by
 //! the time the entry is applied, the entry is rejected without effect, and this node reads the range and tries again.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::Revision;
 use coracle_store::etcd::{
     EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, TXN_RESPONSE_BYTES,
@@ -44,7 +44,7 @@ pub async fn transact(
                 fill(&mut done, branches);
                 return Ok((done, revision));
             }
-            Err(error) if error.code == Code::Compacted => {
+            Err(error) if error.code == ErrorCode::Compacted => {
                 app.read_barrier(caller.deadline).await?;
                 if !proposed.any_op(&|step| matches!(step, EtcdOp::Range(query) if can_resolve(app, query))) {
                     return Err(error);
@@ -92,7 +92,7 @@ impl Resolver<'_> {
         check_deadline(self.deadline)?;
         let found = match range_local(self.app, query).await {
             // The state machine reports this, if it chooses the branch.
-            Err(error) if error.code == Code::Compacted => return Ok(Resolved::Nothing),
+            Err(error) if error.code == ErrorCode::Compacted => return Ok(Resolved::Nothing),
             found => found?.0,
         };
         let bytes = found.response_bytes();

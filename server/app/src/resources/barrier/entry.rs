@@ -1,6 +1,6 @@
 //! Entering and leaving a barrier. An entry is a claim that is granted when all parties have arrived.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Outcome, Rejection};
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Attach, Event, Selection, SessionId, Store, Timestamp};
@@ -225,7 +225,7 @@ impl Claim for BarrierClaim {
         };
         let detail =
             format!("not all parties have arrived barrier={name} waiting={waiting} parties={parties}");
-        let error = ApiError::new(Code::BarrierWaiting, detail)
+        let error = ApiError::new(ErrorCode::BarrierWaiting, detail)
             .with("barrier", name)
             .with("waiting", waiting)
             .with("parties", parties);
@@ -265,7 +265,7 @@ pub async fn leave(
     let done =
         match (app.release_claim(caller, resource, Operation::Leave(claim)).await, requested_generation) {
             // The party has already left, and is checking again whether the others have.
-            (Err(error), Some(generation)) if error.code == Code::ClaimEnded => {
+            (Err(error), Some(generation)) if error.code == ErrorCode::ClaimEnded => {
                 app.read_barrier(app.deadline()).await?;
                 let now = app.node.read(|store| barrier::read(store.view(), &name));
                 let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::{HistoryError, Key, Record, Revision, Selection, Timestamp};
 
 use crate::{ApiError, App};
@@ -56,7 +56,7 @@ pub async fn history(
     };
     if versions.is_empty() && modified.is_none() && before.is_none() {
         let detail = format!("no such key in history key={}", key.name().escape_ascii());
-        return Err(ApiError::new(Code::KeyNotFound, detail).at_revision(revision));
+        return Err(ApiError::new(ErrorCode::KeyNotFound, detail).at_revision(revision));
     }
     let compacted = app.node.read(coracle_store::Store::compact_revision);
     Ok(KeyHistory { versions, more, compacted, revision })

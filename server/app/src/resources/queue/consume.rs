@@ -4,7 +4,7 @@
 //! `max` messages are in flight at a time, and each settled message makes room for the next. The deliveries are
 //! attached to the stream's session, so they return to the queue when it ends.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::RecipeOperation;
 use coracle_recipes::queue::{
     self, ActiveConsumer, Delivered, Operation, Outcome, QueueReceiveOptions, Receive, ReceiverState, Ticket,
@@ -104,7 +104,7 @@ impl HoldTarget for QueueConsumer {
                 let collect = Operation::Collect(self.queue.clone(), ticket);
                 match self.propose(holding, collect).await {
                     // The collection came too late, or the session has ended, which the next proposal will report.
-                    Err(error) if error.code == Code::SessionExpired => None,
+                    Err(error) if error.code == ErrorCode::SessionExpired => None,
                     got => got?,
                 }
             }

@@ -39,7 +39,7 @@ pub async fn renew(
     if instance.session().is_some_and(|it| !app.may_renew_session(&caller.principal, it)) {
         let detail =
             "the instance's session holds something that its owner or the caller has no permission for";
-        return Err(ApiError::new(coracle_api::CodeV2::PermissionDenied, detail));
+        return Err(ApiError::new(coracle_api::ErrorCode::PermissionDenied, detail));
     }
     if !caller.guards.is_empty() || has_changes(&instance, &news) {
         let done = change(app, caller, Operation::Renew(named.clone(), news)).await?;

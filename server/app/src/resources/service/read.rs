@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_raft::runtime::run_blocking;
 use coracle_recipes::service::{
     self, Filter, PickRequest, PickResult, Settings, StoredInstance, is_protection_active,
@@ -137,7 +137,8 @@ pub async fn instance(app: &App, name: &str, id: &str) -> Result<(InstanceSnapsh
     let (found, revision) =
         app.node.read(|store| (service::instance(store.view(), name, id), store.revision()));
     let Some(instance) = found else {
-        let error = ApiError::new(Code::InstanceNotFound, format!("no such instance service={name} id={id}"));
+        let error =
+            ApiError::new(ErrorCode::InstanceNotFound, format!("no such instance service={name} id={id}"));
         return Err(error.with("service", name).with("id", id).at_revision(revision));
     };
     let valid_for = match (instance.session(), instance.lost) {
@@ -213,9 +214,9 @@ fn require_candidate(
     (picked, revision): (PickResult, Revision),
 ) -> Result<(PickResult, Revision), ApiError> {
     if picked.candidates.is_empty() {
-        app.count_rejection(Code::NoHealthyInstance);
+        app.count_rejection(ErrorCode::NoHealthyInstance);
         let error = ApiError::new(
-            Code::NoHealthyInstance,
+            ErrorCode::NoHealthyInstance,
             format!("the service has no healthy instance that matches the request service={name}"),
         );
         return Err(error.with("service", name).at_revision(revision));
@@ -226,7 +227,7 @@ fn require_candidate(
 /// The `service_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::ServiceNotFound, format!("no such service service={name}")).with("service", name)
+    ApiError::new(ErrorCode::ServiceNotFound, format!("no such service service={name}")).with("service", name)
 }
 
 /// What to watch for one instance.

@@ -1,6 +1,6 @@
 //! Reads pages of a topic's messages from a start position, immediately or after waiting for the first one.
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes::topic::{self, LocatedMessage, MessagePosition, ScanLimits};
 use coracle_store::{Revision, Store, Timestamp, View};
 use tokio::time::Instant;
@@ -250,7 +250,7 @@ pub fn message(app: &App, name: &str, seq: u64) -> Result<(LocatedMessage, Revis
         app.node.read(|store| (topic::message(store.view(), name, seq), store.revision()));
     let missing = || {
         let detail = format!("the message does not exist, or is no longer retained topic={name} seq={seq}");
-        ApiError::new(Code::MessageNotFound, detail)
+        ApiError::new(ErrorCode::MessageNotFound, detail)
             .with("topic", name)
             .with("seq", seq)
             .at_revision(revision)

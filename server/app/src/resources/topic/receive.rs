@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::topic::{
     self, MessagePosition, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, Subscription,
@@ -150,8 +150,10 @@ impl SubscriptionReceiver {
         let operation = Operation::Receive(self.receive.clone()).into();
         let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
             match self.app.deliver(caller, &operation, undo).await {
-                Err(error) if error.code == Code::SubscriptionBusy => return Ok(ReceiveAttempt::Busy(error)),
-                Err(error) if error.code == Code::SessionExpired && self.private.is_some() => {
+                Err(error) if error.code == ErrorCode::SubscriptionBusy => {
+                    return Ok(ReceiveAttempt::Busy(error));
+                }
+                Err(error) if error.code == ErrorCode::SessionExpired && self.private.is_some() => {
                     return Err(private_session_lost(claiming_session(&self.receive.attach)));
                 }
                 handed => handed?,

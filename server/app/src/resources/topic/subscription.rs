@@ -234,7 +234,7 @@ async fn read_after(
 fn not_found(name: &SubscriptionName) -> ApiError {
     let SubscriptionName { subject, name } = name;
     let detail = format!("no such subscription topic={subject} subscription={name}");
-    ApiError::new(coracle_api::CodeV2::SubscriptionNotFound, detail)
+    ApiError::new(coracle_api::ErrorCode::SubscriptionNotFound, detail)
         .with("topic", subject)
         .with("subscription", name)
 }

@@ -1,6 +1,6 @@
 //! The role methods of etcd's Auth service. They change only a role's rules for keys, and preserve everything else.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::rules;
 use coracle_app::{ApiError, etcd};
@@ -36,7 +36,8 @@ pub async fn add(call: EtcdCall, NameRequest { name }: NameRequest) -> GrpcResul
         return Err(errors::invalid("role name is empty"));
     }
     let made = create(&call, admin::validate_name(&name).or_status()?).await;
-    with_etcd_error(made, Code::AlreadyExists, "role name already exists").map(|()| header_response(&call))
+    with_etcd_error(made, ErrorCode::AlreadyExists, "role name already exists")
+        .map(|()| header_response(&call))
 }
 
 /// `Auth.RoleGet`. A caller needs no permission to read its own roles.
@@ -92,7 +93,7 @@ fn check_wildcard_rules(role: &Role, key: &[u8], end: &[u8], left: Verbs) -> Res
     wider.map_or(Ok(()), |wider| {
         let detail =
             format!("the role has this permission through a rule that covers more than keys; change it with `coracle role set` rule={:?}", rules::text(wider));
-        Err(ApiError::new(Code::InvalidArgument, detail))
+        Err(ApiError::new(ErrorCode::InvalidArgument, detail))
     })
 }
 
@@ -127,7 +128,11 @@ pub async fn revoke(call: EtcdCall, request: RevokePermissionRequest) -> GrpcRes
         check_wildcard_rules(&role, &key, &range_end, Verbs::default())?;
         let before = role.rules.len();
         role.rules.retain(|it| !(is_key_rule(it) && has_range(it, &key, &range_end)));
-        if role.rules.len() < before { Ok(role) } else { Err(ApiError::new(Code::KeyNotFound, NOT_GRANTED)) }
+        if role.rules.len() < before {
+            Ok(role)
+        } else {
+            Err(ApiError::new(ErrorCode::KeyNotFound, NOT_GRANTED))
+        }
     };
-    with_etcd_error(edit(&call, &role, revoke).await, Code::KeyNotFound, NOT_GRANTED)
+    with_etcd_error(edit(&call, &role, revoke).await, ErrorCode::KeyNotFound, NOT_GRANTED)
 }

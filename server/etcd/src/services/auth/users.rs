@@ -1,6 +1,6 @@
 //! The user methods of etcd's Auth service, which manage users, their passwords and their roles.
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_api::auth::Secret;
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::{ApiError, etcd};
@@ -49,7 +49,8 @@ pub async fn add(call: EtcdCall, request: UserAddRequest) -> GrpcResult<HeaderRe
         if has_none { None } else { hash_password(&call, &name, password, &hashed_password).await? };
     let change = User { roles: Vec::new(), password }.change(name, Precondition::Absent).or_status()?;
     let added = admin::change(&call.app, call.caller(), vec![change]).await;
-    with_etcd_error(added, Code::AlreadyExists, "user name already exists").map(|_| header_response(&call))
+    with_etcd_error(added, ErrorCode::AlreadyExists, "user name already exists")
+        .map(|_| header_response(&call))
 }
 
 /// `Auth.UserGet`. A user needs no permission to read its own list of roles.
@@ -89,7 +90,7 @@ pub async fn grant(
     // etcd allows granting `root` without adding the role first.
     if &*role == ROOT {
         match roles::create(&call, role.clone()).await {
-            Err(error) if error.code != Code::AlreadyExists => return Err(errors::status(&error)),
+            Err(error) if error.code != ErrorCode::AlreadyExists => return Err(errors::status(&error)),
             _ => {}
         }
     }
@@ -115,8 +116,8 @@ pub async fn revoke(
     }
     let revoke = |mut user: User| {
         let index = user.roles.iter().position(|it| *it == role);
-        user.roles.remove(index.ok_or_else(|| ApiError::new(Code::RoleNotFound, NOT_GRANTED))?);
+        user.roles.remove(index.ok_or_else(|| ApiError::new(ErrorCode::RoleNotFound, NOT_GRANTED))?);
         Ok(user)
     };
-    with_etcd_error(edit(&call, &name, revoke).await, Code::RoleNotFound, NOT_GRANTED)
+    with_etcd_error(edit(&call, &name, revoke).await, ErrorCode::RoleNotFound, NOT_GRANTED)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::auth::{AuthContext, UsageKind};
 use coracle_app::{ApiError, App, etcd};
 use coracle_store::auth::Verb;
@@ -66,7 +66,7 @@ impl EtcdWatchStream {
     /// The `cancel_reason` for a watch that is rejected or ended. Returns an error if the whole stream must end.
     pub(super) fn cancel_reason(&self, error: &ApiError) -> GrpcResult<String> {
         let status = errors::status(error);
-        if error.code != Code::Unauthenticated && self.call.audit_if_denied(error) {
+        if error.code != ErrorCode::Unauthenticated && self.call.audit_if_denied(error) {
             Ok(go_error_text(&status))
         } else {
             Err(status)

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_api::{Code, Problem, Retry};
+use coracle_api::{ErrorCode, Problem, Retry};
 use coracle_raft::transport::stream::Stream;
 use coracle_raft::transport::tls::Connector;
 use http::{HeaderValue, Method, Request, header};
@@ -235,15 +235,15 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
 fn classify_problem(problem: &Problem) -> JoinFailure {
     // An error that names a member can end when that member is reconfigured or replaced.
     let is_retryable = problem.retry != Retry::Never || problem.extra.contains_key("id");
-    match problem.code {
+    match problem.error_code() {
         _ if problem.extra.contains_key("wrong_port") => JoinFailure::Permanent(problem.detail.clone()),
-        Code::Unrecognised if !is_retryable => {
+        ErrorCode::Unrecognised if !is_retryable => {
             JoinFailure::Permanent(format!("the server is not a Coracle node: {problem}"))
         }
-        Code::Unauthenticated | Code::PermissionDenied => JoinFailure::Permanent(format!(
+        ErrorCode::Unauthenticated | ErrorCode::PermissionDenied => JoinFailure::Permanent(format!(
             "{problem}: --join-token-file must name a token with the rule `write join`"
         )),
-        Code::AlreadyExists => JoinFailure::AlreadyExists(problem.to_string()),
+        ErrorCode::AlreadyExists => JoinFailure::AlreadyExists(problem.to_string()),
         _ if is_retryable => JoinFailure::Temporary(problem.to_string()),
         _ => JoinFailure::Permanent(problem.to_string()),
     }

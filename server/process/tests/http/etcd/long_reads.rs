@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::etcd::kv;
 use coracle_app::{ApiError, App, Caller};
 use coracle_server::Config;
@@ -92,11 +92,14 @@ async fn a_read_only_transaction_has_time_and_size_limits() {
     let (_running, app) = filled().await;
     let code = |read: Result<_, ApiError>| read.err().map(|fault| fault.code);
     let late = kv::transact(&app, caller(Duration::ZERO), counts(2), true).await;
-    assert_eq!(code(late), Some(Code::CommitTimeout));
+    assert_eq!(code(late), Some(ErrorCode::CommitTimeout));
     put(&app, 0..1, &vec![0; 1 << 20]).await;
     let ranges = |times| EtcdTxn { then: vec![EtcdOp::Range(RangeQuery::all(all())); times], ..counts(0) };
     assert_eq!(code(kv::transact(&app, caller(PATIENCE), ranges(2), true).await), None);
-    assert_eq!(code(kv::transact(&app, caller(PATIENCE), ranges(128), true).await), Some(Code::TooLarge));
+    assert_eq!(
+        code(kv::transact(&app, caller(PATIENCE), ranges(128), true).await),
+        Some(ErrorCode::TooLarge)
+    );
 }
 
 #[tokio::test]
@@ -106,9 +109,9 @@ async fn a_read_that_compaction_always_overtakes_ends() {
     config.request_timeout = short_timeout.into();
     let (hurried, query) = (App::new(running.server.node().clone(), config), RangeQuery::all(all()));
     let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(PATIENCE), &query, true)).await;
-    assert_eq!(range.unwrap_err().code, Code::CommitTimeout);
+    assert_eq!(range.unwrap_err().code, ErrorCode::CommitTimeout);
     let (read, _) = disturbed(&app, true, kv::transact(&app, caller(short_timeout), counts(1), true)).await;
-    assert_eq!(read.unwrap_err().code, Code::CommitTimeout);
+    assert_eq!(read.unwrap_err().code, ErrorCode::CommitTimeout);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::claim::{ClaimResult, WaitOptions};
 use coracle_app::resources::{lock, session};
 use coracle_app::wait::deferred::Deferred;
@@ -313,7 +313,7 @@ async fn a_departed_waiter_is_not_given_another_claims_grant() {
     let mut answer = at_the_door(&app, WaitOptions { attach, private: None, wait: None, keep: false }).await;
     // Its time is up: this proposes the withdrawal, whose answer it reads late.
     if let Poll::Ready(answer) = futures::poll!(&mut answer) {
-        return assert_eq!(answer.err().map(|fault| fault.code), Some(Code::LockHeld));
+        return assert_eq!(answer.err().map(|fault| fault.code), Some(ErrorCode::LockHeld));
     }
     until(&mut client, "/v1/locks/door", |lock| lock["waiters"].as_array().is_some_and(Vec::is_empty)).await;
     client.post(&format!("/v1/locks/door/release?session={}", held["session"].as_str().unwrap()), b"").await;
@@ -321,7 +321,7 @@ async fn a_departed_waiter_is_not_given_another_claims_grant() {
         client.post(&format!("/v1/locks/door/acquire?session={session}&claim=b"), b"").await.status,
         200
     );
-    assert_eq!(answer.await.err().map(|fault| fault.code), Some(Code::LockHeld));
+    assert_eq!(answer.await.err().map(|fault| fault.code), Some(ErrorCode::LockHeld));
 }
 
 /// A stopping node removes its waiters from their wait queues. A waiter that was already granted gets its grant.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::{Action, session};
 
 use super::request::{ClaimReport, Request};
@@ -183,7 +183,7 @@ impl<T> Case<'_, T> {
 
     /// Checks that a session reported as ended has ended, because its client gives up everything attached to it.
     fn is_rightly_refused(&self) -> Verdict {
-        let rejection = self.request.rejection().filter(|(_, fault)| fault.code == Code::SessionExpired);
+        let rejection = self.request.rejection().filter(|(_, fault)| fault.code == ErrorCode::SessionExpired);
         let Some((id, (at, _))) = self.visit.manner.session.zip(rejection) else { return Ok(()) };
         let (ledger, key) = (self.scene.ledger(), session::key(id));
         let mut events = ledger.changes().take_while(|(it, _)| it.at <= at).flat_map(|(_, it)| &it.events);

@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Display};
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::resources::kv::{self, KeyListQuery, KeyListRow};
 use coracle_app::{ApiError, App, ErrorField};
 use coracle_store::{Key, Order, Revision, Selection};
@@ -121,11 +121,11 @@ async fn as_of<T: Debug + 'static>(
             let oldest = ledger.entry_of_revision(before).map_or(Revision(0), |entry| entry.compacted);
             *observed == at && (oldest..=newest).contains(&at)
         }
-        Err(fault) if fault.code == Code::Compacted => {
+        Err(fault) if fault.code == ErrorCode::Compacted => {
             reader.scene.count("keys: rejected as compacted");
             matches!(fault.fields[..], [(_, ErrorField::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
         }
-        Err(fault) if fault.code == Code::NotReady && at < newest => {
+        Err(fault) if fault.code == ErrorCode::NotReady && at < newest => {
             reader.scene.count("keys: history missing on the node");
             true
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_store::{Action, Cause, Millis, SessionId, session};
 use tokio::time::sleep;
 
@@ -15,12 +15,12 @@ use crate::verdict::{Verdict, ensure};
 /// How long a session may outlive its ttl in a healthy cluster.
 const SLACK: Duration = Duration::from_secs(3);
 /// The error codes that report an ended session.
-const OVER: [Code; 5] = [
-    Code::SessionExpired,
-    Code::SessionNotFound,
-    Code::FenceStale,
-    Code::InstanceNotFound,
-    Code::InstanceReplaced,
+const OVER: [ErrorCode; 5] = [
+    ErrorCode::SessionExpired,
+    ErrorCode::SessionNotFound,
+    ErrorCode::FenceStale,
+    ErrorCode::InstanceNotFound,
+    ErrorCode::InstanceReplaced,
 ];
 
 /// The rules violated if a session ends too early, ends too late, or is wrongly reported as alive or ended.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::queue::{Barrier, Delivery, Names, QueueBackoff, QueueConfig, QueueKind};
+use coracle_client::api::queue::{Barrier, Delivery, Names, QueueBackoff, QueueKind, QueueSpec};
 use coracle_client::{Coracle, Error, Job, Nack, Queue, SendMessage};
 use serde_json::json;
 use tokio::time::sleep;
@@ -111,13 +111,13 @@ impl Workload {
     async fn run(&self, client: &Coracle) {
         let queue = client.queue(self.queue);
         let (min, max) = (Duration::from_secs(20).into(), Duration::from_mins(5).into());
-        let config =
-            QueueConfig { retry: Some(QueueBackoff { min, max, factor: 2 }), ..QueueConfig::default() };
-        retry(self.queue, async || queue.configure(&config).await.map(drop)).await;
+        let mut config = QueueSpec::default();
+        config.retry = Some(QueueBackoff { min, max, factor: 2 });
+        retry(self.queue, async || queue.set_config(&config).await.map(drop)).await;
 
         let mut sent = 0;
         let producer = repeat(self.queue, self.send_every, async || {
-            while queue.show().await?.length < self.backlog_max {
+            while queue.info().await?.length < self.backlog_max {
                 (self.message)(&queue, sent).await?;
                 sent += 1;
                 if sent >= self.initial {
@@ -149,7 +149,7 @@ impl Workload {
     async fn process(&self, queue: &Queue, job: Job, number: usize) -> Result<(), Error> {
         let fatal = number <= self.failures.len() || number.is_multiple_of(100);
         let transient = number.is_multiple_of(13);
-        if (fatal || transient) && !self.failures.is_empty() && queue.show().await?.dead < DEAD_LETTERS_MAX {
+        if (fatal || transient) && !self.failures.is_empty() && queue.info().await?.dead < DEAD_LETTERS_MAX {
             let reason =
                 if fatal { cycle(self.failures, number) } else { "the connection timed out after 10s" };
             return job.nack(&Nack { fatal, reason: Some(reason.to_owned()), ..Nack::default() }).await;
@@ -168,8 +168,10 @@ async fn collect_reports(client: &Coracle) {
         delivery: Delivery::Batch,
         ..Barrier::default()
     };
-    let config = QueueConfig { kind: QueueKind::Barrier, barrier: Some(barrier), ..QueueConfig::default() };
-    retry("reporter", async || queue.configure(&config).await.map(drop)).await;
+    let mut config = QueueSpec::default();
+    config.kind = QueueKind::Barrier;
+    config.barrier = Some(barrier);
+    retry("reporter", async || queue.set_config(&config).await.map(drop)).await;
     repeat("reporter", Duration::from_secs(1), async || {
         // An ID counts once per generation, so sending these again adds nothing.
         for (index, region) in REGIONS.into_iter().enumerate().filter(|(_, region)| *region != "south") {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::{ServiceConfig, Status};
+use coracle_client::api::{ServiceSpec, Status};
 use coracle_client::{Coracle, Error, Instance, Registration, Service};
 use tokio::time::sleep;
 
@@ -59,8 +59,9 @@ pub async fn run(client: &Coracle) {
 
 impl Deployment {
     async fn run(&self, service: Service) {
-        let config = ServiceConfig { eject_for: Some(OUT_OF_SERVICE.into()), ..ServiceConfig::default() };
-        retry(self.service, async || service.configure(&config).await.map(drop)).await;
+        let mut config = ServiceSpec::default();
+        config.eject_for = Some(OUT_OF_SERVICE.into());
+        retry(self.service, async || service.set_config(&config).await.map(drop)).await;
         let service = &service;
         let instances = (0..self.instances.len()).map(|index| {
             repeat(self.service, Duration::from_secs(5), async move || {
@@ -86,7 +87,7 @@ impl Deployment {
             });
         let registration = service.register(instance).await?;
         if condition == Draining {
-            service.drain(registration.id(), OUT_OF_SERVICE).await?;
+            service.drain_instance(registration.id(), OUT_OF_SERVICE).await?;
         }
         tokio::select! {
             _ = registration.ended() => Ok(()),
@@ -97,7 +98,7 @@ impl Deployment {
 
 async fn keep_ejected(service: &Service, registration: &Registration) -> Result<(), Error> {
     loop {
-        let is_ejected = service.report(registration.id(), false).await?.ejected_until.is_some();
+        let is_ejected = service.report_instance(registration.id(), false).await?.ejected_until.is_some();
         sleep(Duration::from_secs(if is_ejected { 30 } else { 1 })).await;
     }
 }

@@ -93,9 +93,9 @@ async fn consume(topic: &Topic, name: &str, lag: u64) -> Result<(), Error> {
             tokio::time::sleep(Duration::from_secs(5)).await;
             max = if subscription.show().await?.lag > lag { 10 } else { 1 };
         }
-        let deliveries = subscription.receive().max(max).wait(Duration::from_secs(20)).await?.items;
+        let deliveries = subscription.receive().max(max).wait(Duration::from_secs(20)).batch().await?.items;
         if !deliveries.is_empty() {
-            subscription.ack(deliveries.into_iter().map(|delivery| delivery.receipt).collect()).await?;
+            subscription.ack_all(deliveries.into_iter().map(|item| item.delivery.receipt).collect()).await?;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The `queue config` command, which shows or replaces a queue's configuration, or changes only its flow control.
 
-use coracle_client::api::queue::{QueueConfigV2, QueueDedup, QueueFlow, QueueOrder};
+use coracle_client::api::queue::{QueueDedup, QueueFlow, QueueOrder, QueueSpec};
 use coracle_client::api::{Limit, Rate};
 
 use crate::support::connection::Connection;
@@ -91,12 +91,12 @@ pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), F
     let queue = connection.client()?.queue(&args.queue);
     let configured = match &args.json {
         Some(json) => {
-            let mut config: QueueConfigV2 = input::json(&input::value(json)?.bytes, "a configuration")?;
+            let mut config: QueueSpec = input::json(&input::value(json)?.bytes, "a configuration")?;
             config.set_flow(args.flow.over(config.flow()));
             queue.set_config(&config).await?
         }
         None if args.flow == FlowArgs::default() => {
-            let config = queue.show_v2().await?.full_config();
+            let config = queue.info().await?.full_config();
             return connection.output().item(&config, &[("config", serde_json::to_string(&config)?)]);
         }
         None => queue.set_flow(&args.flow.over(QueueFlow::default())).await?,

@@ -1,7 +1,7 @@
 //! The `queue ls`, `queue show` and `queue peek` commands, which read queues and messages without changing them.
 
 use coracle_client::MessageSearch;
-use coracle_client::api::queue::{MessageState, MessageV2, QueueV2, Totals, WaitingFor};
+use coracle_client::api::queue::{MessageInfo, MessageState, QueueInfo, Totals, WaitingFor};
 
 use super::apply_if_some;
 use crate::support::bytes_arg::readable;
@@ -87,7 +87,7 @@ fn is_flow_limit(reason: WaitingFor) -> bool {
 }
 
 /// Builds a message's table row. A dead letter shows the deliveries, group and reason from its original queue.
-fn message_row(found: &MessageV2, with_waiting_for: bool, value_bytes: usize) -> Vec<String> {
+fn message_row(found: &MessageInfo, with_waiting_for: bool, value_bytes: usize) -> Vec<String> {
     let (message, dead) = (&found.message, found.message.dead.as_ref());
     let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
     let mut row = vec![
@@ -106,10 +106,10 @@ fn message_row(found: &MessageV2, with_waiting_for: bool, value_bytes: usize) ->
 
 pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<(), Failure> {
     let header = ["QUEUE", "KIND", "READY", "DELAYED", "IN FLIGHT", "DEAD", "WAITING", "OLDEST", "DROPPED"];
-    args.print(connection, connection.client()?.queues_v2().query(), &header, |queue| {
+    args.print(connection, connection.client()?.all_queues().query(), &header, |queue| {
         vec![
             readable(queue.name.as_bytes()),
-            format!("{:?}", queue.config.kind).to_lowercase(),
+            format!("{:?}", queue.full_config().kind).to_lowercase(),
             (queue.ready + queue.blocked + queue.held).to_string(),
             queue.delayed.to_string(),
             queue.in_flight.to_string(),
@@ -123,10 +123,10 @@ pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<()
 }
 
 pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
-    let queue = connection.client()?.queue(name).show_v2().await?;
+    let queue = connection.client()?.queue(name).info().await?;
     let mut fields = vec![
         ("queue", readable(queue.name.as_bytes())),
-        ("kind", format!("{:?}", queue.config.kind).to_lowercase()),
+        ("kind", format!("{:?}", queue.full_config().kind).to_lowercase()),
         ("ready", queue.ready.to_string()),
         ("blocked", queue.blocked.to_string()),
         ("delayed", queue.delayed.to_string()),
@@ -146,7 +146,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
             format!("{sent} sent, {acked} acked, {failed} failed, {dead} dead since {since}"),
         ));
     }
-    if queue.config.paused {
+    if queue.full_config().paused {
         fields.push(("paused", "yes".to_owned()));
     }
     fields.extend(flow_fields(&queue));
@@ -164,7 +164,7 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
 }
 
 /// Returns the settings of flow control that differ from their defaults, and what keeps the ready messages waiting.
-fn flow_fields(queue: &QueueV2) -> impl Iterator<Item = (&'static str, String)> {
+fn flow_fields(queue: &QueueInfo) -> impl Iterator<Item = (&'static str, String)> {
     let limit = |limit: u32| if limit == 0 { "unlimited".to_owned() } else { limit.to_string() };
     let fields = [
         ("order", queue.order.map(json_name)),

@@ -1,6 +1,6 @@
 //! The `service config` command, which shows and changes a service's settings.
 
-use coracle_client::api::{DefaultStrategy, Ratio, ServiceConfigV2, Span};
+use coracle_client::api::{DefaultStrategy, Ratio, ServiceSpec, Span};
 
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -44,7 +44,7 @@ pub enum StrategyArg {
 }
 
 pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(), Failure> {
-    let mut config = ServiceConfigV2::default();
+    let mut config = ServiceSpec::default();
     (config.protect, config.deregister_after) = (args.protect, args.deregister_after);
     (config.eject_errors, config.eject_for) = (args.eject_errors, args.eject_for);
     config.slow_start = args.slow_start;
@@ -54,14 +54,14 @@ pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Resu
         StrategyArg::Weighted => DefaultStrategy::Weighted,
     });
     let service = connection.client()?.service(args.name);
-    let changed = match (config == ServiceConfigV2::default(), args.reset) {
+    let changed = match (config == ServiceSpec::default(), args.reset) {
         (true, true) => return show(connection, &service.reset().await?, None),
         (true, false) => {
-            let config = service.show_v2().await?.config;
+            let config = service.instances().await?.config;
             return show(connection, &config.clone().unwrap_or_default(), config);
         }
-        (false, true) => service.configure_v2(&config).await?,
-        (false, false) => service.amend_v2(&config).await?,
+        (false, true) => service.set_config(&config).await?,
+        (false, false) => service.amend_config(&config).await?,
     };
     show(connection, &changed, changed.config.clone())
 }
@@ -69,7 +69,7 @@ pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Resu
 fn show(
     connection: &Connection,
     json: &impl serde::Serialize,
-    config: Option<ServiceConfigV2>,
+    config: Option<ServiceSpec>,
 ) -> Result<(), Failure> {
     let Some(config) = config else {
         return connection.output().item(json, &[("settings", "default".to_owned())]);

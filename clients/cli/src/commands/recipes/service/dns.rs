@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use coracle_client::api::Registration;
+use coracle_client::api::InstanceSpec;
 use coracle_server::DNS_IP_META_KEY;
 use coracle_server::config::dns::is_name;
 use nix::net::if_::InterfaceFlags;
@@ -13,7 +13,7 @@ const METADATA_BYTES: usize = 4096;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Warns about each name or address by which DNS clients cannot find the instance.
-pub fn warn_about_names(service: &str, registration: &Registration) {
+pub fn warn_about_names(service: &str, registration: &InstanceSpec) {
     let warn = |kind: &str, name: &str| {
         report!(
             "coracle: DNS cannot serve this name; if you use DNS, choose one of lower-case letters, digits, - and dots {kind}={name:?}"
@@ -33,11 +33,11 @@ pub fn warn_about_names(service: &str, registration: &Registration) {
 }
 
 /// Adds this machine's IP address to a registration whose address is this machine's host name.
-pub async fn add_own_ip(registration: &mut Registration) {
+pub async fn add_own_ip(registration: &mut InstanceSpec) {
     if registration.meta.contains_key(DNS_IP_META_KEY) || registration.address.parse::<IpAddr>().is_ok() {
         return;
     }
-    let Registration { address, tags, meta, .. } = registration;
+    let InstanceSpec { address, tags, meta, .. } = registration;
     let used = tags.iter().map(|tag| tag.len() + 1).sum::<usize>()
         + meta.iter().map(|(name, value)| name.len() + value.len() + 2).sum::<usize>();
     let reason = match own_ip(address).await.map(|ip| ip.to_string()) {

@@ -4,9 +4,10 @@
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
-use coracle_client::api::{InstanceV2, ServiceInstancesV2};
+use coracle_client::api::{InstanceInfo, InstanceList};
 use coracle_client::{
-    Error, Health, LossReason, Registration, RegistrationEnd, RegistrationState, SeenV2, Service, Update,
+    Error, Health, InstanceCache, LossReason, Registration, RegistrationEnd, RegistrationState, Service,
+    WatchUpdate,
 };
 use futures::StreamExt;
 
@@ -187,15 +188,15 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
 
 /// Prints the instances, or runs a command with them, at startup and on each change.
 pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Failure> {
-    let mut watch = service.watch_v2().from_snapshot();
-    let (mut seen, mut minimum) = (SeenV2::default(), MinimumItems::new("instances", args.min));
+    let mut watch = service.watch_instances().start_with_snapshot();
+    let (mut seen, mut minimum) = (InstanceCache::default(), MinimumItems::new("instances", args.min));
     let mut reloads = Reloads::new(!args.no_retry);
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
         .await?
     {
         let items =
             if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
-        let comparable: Vec<InstanceV2> = items.iter().map(without_volatile_fields).collect();
+        let comparable: Vec<InstanceInfo> = items.iter().map(without_volatile_fields).collect();
         let is_due = reloads.is_due(&comparable);
         if minimum.admits(items.len()) && is_due {
             let code = if args.command.is_empty() {
@@ -211,20 +212,20 @@ pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Fail
 }
 
 /// Applies an update of the watch. Returns whether it can affect the instances to pass on.
-fn apply(seen: &mut SeenV2, update: &Update<InstanceV2>) -> Result<bool, Failure> {
+fn apply(seen: &mut InstanceCache, update: &WatchUpdate<InstanceInfo>) -> Result<bool, Failure> {
     match update {
-        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
-        Update::Gap { from, to } => {
+        WatchUpdate::Reconnecting { detail, .. } => report!("coracle: reconnecting: {detail}"),
+        WatchUpdate::Gap { from, to, .. } => {
             report!("coracle: changes {from}..={to} were compacted; reloading the current state");
         }
         _ => {}
     }
     // A change of settings can affect which instances are returned, even if no instance changed.
-    Ok(seen.update(update)? || matches!(update, Update::Change { .. } | Update::Synced { .. }))
+    Ok(seen.apply(update)? || matches!(update, WatchUpdate::Change { .. } | WatchUpdate::Synced { .. }))
 }
 
 /// Clears the fields that change constantly and do not matter to callers, so that instances can be compared.
-fn without_volatile_fields(instance: &InstanceV2) -> InstanceV2 {
+fn without_volatile_fields(instance: &InstanceInfo) -> InstanceInfo {
     let mut stable = instance.clone();
     (stable.generation, stable.load, stable.up_since) = (0, None, None);
     (stable.session, stable.ttl, stable.valid_for) = (None, None, None);
@@ -233,17 +234,19 @@ fn without_volatile_fields(instance: &InstanceV2) -> InstanceV2 {
 
 /// Fetches the instances that callers should use; empty if the service does not exist. This is a request because the
 /// server applies the protection threshold.
-async fn healthy_instances(service: &Service) -> Result<Vec<InstanceV2>, Failure> {
-    match retry_while_unavailable(|| service.healthy_v2()).await {
-        Ok(ServiceInstancesV2 { items, .. }) => Ok(items),
-        Err(error) if error.code() == Some(coracle_client::api::Code::ServiceNotFound) => Ok(Vec::new()),
+async fn healthy_instances(service: &Service) -> Result<Vec<InstanceInfo>, Failure> {
+    match retry_while_unavailable(|| service.healthy_instances()).await {
+        Ok(InstanceList { items, .. }) => Ok(items),
+        Err(error) if error.error_code() == Some(coracle_client::api::ErrorCode::ServiceNotFound) => {
+            Ok(Vec::new())
+        }
         Err(error) => Err(error.into()),
     }
 }
 
 /// Runs the command, and returns its exit code.
-async fn execute(name: &str, items: &[InstanceV2], argv: &[OsString]) -> Result<u8, Failure> {
-    let addresses: Vec<String> = items.iter().map(InstanceV2::authority).collect();
+async fn execute(name: &str, items: &[InstanceInfo], argv: &[OsString]) -> Result<u8, Failure> {
+    let addresses: Vec<String> = items.iter().map(InstanceInfo::authority).collect();
     let mut json = serde_json::to_vec(items)?;
     json.push(b'\n');
     let end = SupervisedCommand::new(argv)

@@ -188,11 +188,11 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
         }
         SubscriptionCommand::Receive(args) => receive(connection, args).await,
         SubscriptionCommand::Ack { topic, name, receipts } => {
-            print_settled(connection, &named(&topic, &name)?.ack(receipts).await?)
+            print_settled(connection, &named(&topic, &name)?.ack_all(receipts).await?)
         }
         SubscriptionCommand::Nack(args) => {
             let SubscriptionNackArgs { topic, name, receipts, how } = args;
-            print_settled(connection, &named(&topic, &name)?.nack(receipts, &how.into()).await?)
+            print_settled(connection, &named(&topic, &name)?.nack_all(receipts, &how.into()).await?)
         }
         SubscriptionCommand::Seek { topic, name, to } => {
             print_subscription(connection, &named(&topic, &name)?.seek(to).await?)
@@ -218,20 +218,21 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
     if let Some(session) = args.session {
         receive = receive.session(session);
     }
-    let received = receive.await?;
+    let received = receive.batch().await?;
+    let deliveries: Vec<_> = received.items.into_iter().map(|item| item.delivery).collect();
     if let Some(gap) = received.gap {
         report!("coracle: messages after {} up to {} are no longer retained", gap.from, gap.to);
     }
-    if received.items.is_empty() {
+    if deliveries.is_empty() {
         report!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_TIMED_OUT));
     }
     let output = connection.output();
     if output.format() == OutputFormat::Raw {
         // Print only the bodies, as they were published. The other formats include the receipts.
-        output::messages(received.items.iter().map(|it| &*it.message.value.bytes), args.max)?;
+        output::messages(deliveries.iter().map(|it| &*it.message.value.bytes), args.max)?;
     } else {
-        output.list(&received.items, &["RECEIPT", "TOPIC", "SEQ", "TRIES", "VALUE"], |delivery| {
+        output.list(&deliveries, &["RECEIPT", "TOPIC", "SEQ", "TRIES", "VALUE"], |delivery| {
             vec![
                 delivery.receipt.clone(),
                 readable(delivery.message.topic.as_bytes()),
@@ -242,7 +243,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
         })?;
     }
     if args.ack {
-        subscription.ack(received.items.into_iter().map(|delivery| delivery.receipt).collect()).await?;
+        subscription.ack_all(deliveries.into_iter().map(|delivery| delivery.receipt).collect()).await?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Span};
+use coracle_api::{ErrorCode, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::queue::{self, Delivered, Operation, Outcome, Ticket};
 use coracle_store::command::OpenSession;
@@ -217,7 +217,7 @@ impl QueueReceiver {
     fn is_position_lost(&self, error: &ApiError) -> bool {
         let tried_its_old_session =
             self.private.is_some() && matches!(self.request.attach, Attach::Session(_));
-        error.code == Code::SessionExpired && (self.ticket.is_some() || tried_its_old_session)
+        error.code == ErrorCode::SessionExpired && (self.ticket.is_some() || tried_its_old_session)
     }
 
     /// Prepares to join the wait queue again. The request's receipts are already settled, and its private session may

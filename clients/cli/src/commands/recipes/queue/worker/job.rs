@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
@@ -84,7 +84,7 @@ pub async fn process(
     };
     if matches!(
         settle(queue, &job, nack.as_ref(), &mut stages).await,
-        Some(Code::ReceiptStale | Code::EpochChanged)
+        Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged)
     ) {
         end.kill_leftovers();
     }
@@ -175,8 +175,8 @@ async fn nack_for_failure(
 
 /// Returns the retry delay after this many failures, or `None` if the queue has its own `retry` setting.
 async fn backoff(queue: &Queue, failures: u32) -> Option<Duration> {
-    let queue_info = tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.show()).await.ok().and_then(Result::ok);
-    let config = queue_info.map(|queue_info| queue_info.config).unwrap_or_default();
+    let queue_info = tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.info()).await.ok().and_then(Result::ok);
+    let config = queue_info.map(|queue_info| queue_info.full_config()).unwrap_or_default();
     // With a short retention, leave enough time for the remaining attempts.
     let most = config.retention.map_or(MAX_RETRY_DELAY, |span| MAX_RETRY_DELAY.min(span.as_duration() / 8));
     let delay = FIRST_RETRY_DELAY * 2_u32.saturating_pow(failures.saturating_sub(1));
@@ -198,14 +198,14 @@ async fn settle(
     job: &Job,
     nack: Option<&Nack>,
     stages: &mut watch::Receiver<WorkerStage>,
-) -> Option<Code> {
+) -> Option<ErrorCode> {
     // No receipt survives a restore.
-    let should_retry = |error: &Error| may_pass(error) && error.code() != Some(Code::EpochChanged);
+    let should_retry = |error: &Error| may_pass(error) && error.error_code() != Some(ErrorCode::EpochChanged);
     let settled = retry_while(should_retry, || async {
         let receipts = vec![job.receipt().to_owned()];
         match nack {
-            Some(nack) => queue.nack(receipts, nack).await,
-            None => queue.ack(receipts).await,
+            Some(nack) => queue.nack_all(receipts, nack).await,
+            None => queue.ack_all(receipts).await,
         }
     });
     let given_up = async {
@@ -219,7 +219,7 @@ async fn settle(
     tokio::select! {
         settled = settled => if let Err(error) = settled {
             report!("coracle: {error} message={id}");
-            return error.code();
+            return error.error_code();
         },
         () = given_up => report!("coracle: cannot acknowledge or requeue the message: no node responded in time message={id}"),
     }

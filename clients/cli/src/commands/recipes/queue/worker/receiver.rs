@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_client::api::Code;
+use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Error, Job, Queue, Session};
 use tokio::sync::Mutex;
 
@@ -66,7 +66,7 @@ impl<'a> Receiver<'a> {
                     return Ok((queue, jobs, session));
                 }
                 Ok(None) => {}
-                Err(error) if error.code() == Some(Code::QueueNotFound) => {}
+                Err(error) if error.error_code() == Some(ErrorCode::QueueNotFound) => {}
                 Err(error) => report!(
                     "coracle: warning: cannot receive from the schedule's previous queue: {error} queue={}",
                     queue.name()
@@ -105,8 +105,10 @@ impl<'a> Receiver<'a> {
             match self.receive_with(queue, session.as_ref(), wait).await {
                 Err(error)
                     if matches!(
-                        error.code(),
-                        Some(Code::SessionExpired | Code::EpochChanged | Code::SessionRequired)
+                        error.error_code(),
+                        Some(
+                            ErrorCode::SessionExpired | ErrorCode::EpochChanged | ErrorCode::SessionRequired
+                        )
                     ) =>
                 {
                     let open = || self.client.session().name(format!("queue work {}", queue.name())).open();
@@ -134,8 +136,8 @@ impl<'a> Receiver<'a> {
         let mut visibility = self.work.options.visibility;
         if session.is_some() && visibility.is_none() {
             // With a session, the server does not apply the queue's timeout by itself.
-            let queue = queue.show_v2().await;
-            visibility = queue.ok().and_then(|queue| queue.config.visibility);
+            let queue = queue.info().await;
+            visibility = queue.ok().and_then(|queue| queue.full_config().visibility);
         }
         if let Some(visibility) = visibility {
             receive = receive.visibility(visibility.into());
@@ -146,11 +148,11 @@ impl<'a> Receiver<'a> {
         if let Some(session) = session {
             receive = receive.session(session.id());
         }
-        let should_retry = |error: &Error| match error.code() {
+        let should_retry = |error: &Error| match error.error_code() {
             // Servers before 0.1.4 report the end of the session that they opened for the wait.
-            Some(Code::SessionExpired | Code::EpochChanged) => session.is_none(),
+            Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => session.is_none(),
             // No node has responded to the first receive, so the URL may be wrong.
-            None | Some(Code::Unrecognised) if wait.is_none() => false,
+            None | Some(ErrorCode::Unrecognised) if wait.is_none() => false,
             _ => may_pass(error),
         };
         retry_while(should_retry, || receive.clone().wait(wait.unwrap_or_default())).await

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_client::api::{self, CodeV2};
-use coracle_client::{Schedule, UpdateV2, WatchV2};
+use coracle_client::api::{self, ErrorCode};
+use coracle_client::{Schedule, WatchUpdate, Watcher};
 use futures::{Stream, StreamExt};
 
 use crate::support::connection::retry_while_unavailable;
@@ -27,7 +27,7 @@ pub fn queue_of(name: &str, config: api::ScheduleConfig) -> Result<String, Failu
 
 /// Yields the schedule's new queue whenever it changes, starting from `queue`. Waits out any outage.
 pub fn moves(schedule: Schedule, queue: String) -> impl Stream<Item = Result<String, Failure>> {
-    let changes = schedule.watch().from_snapshot_v2();
+    let changes = schedule.watch().start_with_snapshot();
     futures::stream::unfold(Target { schedule, changes, queue, is_missing: false }, |mut target| async move {
         Some((target.next_queue().await, target))
     })
@@ -35,7 +35,7 @@ pub fn moves(schedule: Schedule, queue: String) -> impl Stream<Item = Result<Str
 
 struct Target {
     schedule: Schedule,
-    changes: WatchV2<api::Schedule>,
+    changes: Watcher<api::Schedule>,
     queue: String,
     is_missing: bool,
 }
@@ -46,7 +46,7 @@ impl Target {
             self.changed().await;
             let (schedule, name) = (&self.schedule, self.schedule.name());
             let shown = match retry_while_unavailable(|| schedule.show()).await {
-                Err(error) if error.code_v2() == Some(CodeV2::ScheduleNotFound) => {
+                Err(error) if error.error_code() == Some(ErrorCode::ScheduleNotFound) => {
                     if !std::mem::replace(&mut self.is_missing, true) {
                         report!(
                             "coracle: warning: the schedule does not exist; waiting for `schedule set` schedule={name}"
@@ -73,11 +73,11 @@ impl Target {
     /// Waits until the schedule may have changed.
     async fn changed(&mut self) {
         while let Some(Ok(update)) = self.changes.next().await {
-            if matches!(update, UpdateV2::Synced { .. } | UpdateV2::Change { .. }) {
+            if matches!(update, WatchUpdate::Synced { .. } | WatchUpdate::Change { .. }) {
                 return;
             }
         }
         tokio::time::sleep(REOPEN_DELAY).await;
-        self.changes = self.schedule.watch().from_snapshot_v2();
+        self.changes = self.schedule.watch().start_with_snapshot();
     }
 }

@@ -2,23 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::{Instance, InstanceV2};
+use coracle_api::InstanceInfo;
 use serde::de::DeserializeOwned;
 
-use crate::{Error, Update};
+use crate::{Error, WatchUpdate};
 
-/// The current instances of a service, maintained from the updates of a watch.
+/// The current instances of a service, maintained from the updates of [`crate::Service::watch_instances`].
 #[derive(Debug, Clone, Default, PartialEq)]
-#[doc(alias = "instance cache")]
-pub struct Seen {
-    instances: BTreeMap<String, Instance>,
+pub struct InstanceCache {
+    instances: BTreeMap<String, InstanceInfo>,
     /// The instances of a snapshot whose last chunk has not arrived.
-    arriving: Option<BTreeMap<String, Instance>>,
+    arriving: Option<BTreeMap<String, InstanceInfo>>,
 }
 
-impl Seen {
+impl InstanceCache {
     /// Returns the instances, sorted by ID.
-    pub fn instances(&self) -> impl Iterator<Item = &Instance> + use<'_> {
+    pub fn instances(&self) -> impl Iterator<Item = &InstanceInfo> + use<'_> {
         self.instances.values()
     }
 
@@ -26,43 +25,19 @@ impl Seen {
     ///
     /// # Errors
     /// [`Error::Protocol`] if an event's value is not an instance.
-    pub fn update(&mut self, update: &Update<Instance>) -> Result<bool, Error> {
+    pub fn apply(&mut self, update: &WatchUpdate<InstanceInfo>) -> Result<bool, Error> {
         apply(&mut self.instances, &mut self.arriving, update, |instance| &instance.id)
     }
 }
 
-/// Like [`Seen`], for the updates of [`Service::watch_v2`](crate::Service::watch_v2).
-#[derive(Debug, Clone, Default, PartialEq)]
-#[doc(alias = "instance cache")]
-pub struct SeenV2 {
-    instances: BTreeMap<String, InstanceV2>,
-    /// The instances of a snapshot whose last chunk has not arrived.
-    arriving: Option<BTreeMap<String, InstanceV2>>,
-}
-
-impl SeenV2 {
-    /// Returns the instances, sorted by ID.
-    pub fn instances(&self) -> impl Iterator<Item = &InstanceV2> + use<'_> {
-        self.instances.values()
-    }
-
-    /// Applies an update from the watch. Returns true if the instances changed.
-    ///
-    /// # Errors
-    /// [`Error::Protocol`] if an event's value is not an instance.
-    pub fn update(&mut self, update: &Update<InstanceV2>) -> Result<bool, Error> {
-        apply(&mut self.instances, &mut self.arriving, update, |instance| &instance.id)
-    }
-}
-
-fn apply<I: Clone + PartialEq + DeserializeOwned>(
+pub(crate) fn apply<I: Clone + PartialEq + DeserializeOwned>(
     instances: &mut BTreeMap<String, I>,
     arriving: &mut Option<BTreeMap<String, I>>,
-    update: &Update<I>,
+    update: &WatchUpdate<I>,
     id_of: fn(&I) -> &str,
 ) -> Result<bool, Error> {
     match update {
-        Update::Snapshot { items, first, more, .. } => {
+        WatchUpdate::Snapshot { items, first, more, .. } => {
             let mut all = arriving.take().filter(|_| !first).unwrap_or_default();
             all.extend(items.iter().map(|instance| (id_of(instance).to_owned(), instance.clone())));
             if *more {
@@ -73,7 +48,7 @@ fn apply<I: Clone + PartialEq + DeserializeOwned>(
             *instances = all;
             Ok(changed)
         }
-        Update::Change { events, .. } => {
+        WatchUpdate::Change { events, .. } => {
             let mut changed = false;
             for event in events {
                 let Some(id) = &event.item else { continue };
@@ -92,11 +67,11 @@ fn apply<I: Clone + PartialEq + DeserializeOwned>(
             }
             Ok(changed)
         }
-        Update::Synced { .. }
-        | Update::Progress { .. }
-        | Update::Gap { .. }
-        | Update::Lagged { .. }
-        | Update::Bye { .. }
-        | Update::Reconnecting { .. } => Ok(false),
+        WatchUpdate::Synced { .. }
+        | WatchUpdate::Progress { .. }
+        | WatchUpdate::Gap { .. }
+        | WatchUpdate::Lagged { .. }
+        | WatchUpdate::Bye { .. }
+        | WatchUpdate::Reconnecting { .. } => Ok(false),
     }
 }
