@@ -21,7 +21,7 @@ BREAKS = {
         ("src/coracle_client/counter.py", "reserve(self, count:", "reserve(self, size:", "count"),
         ("src/coracle_client/__init__.py", '    "Latch",\n', "", "Latch"),
         ("src/coracle_client/generated/models.py", "    previous: int\n", "", "previous"),
-        ("src/coracle_client/celery/__init__.py", '["Transport"]', "[]", "Transport"),
+        ("src/coracle_client/celery/__init__.py", ', "Transport"]', "]", "Transport"),
     ],
     "typescript": [
         ("src/counter.ts", "  min?: number", "  step: number;\n  min?: number", "step is new"),
