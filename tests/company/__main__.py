@@ -46,7 +46,10 @@ async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) 
         await servers.start()
         servers.nodes.sort(key=lambda node: node.name)
         programs = Programs(servers, timeline, tasks, cleanup)
-        await programs.start(binary, directory)
+        try:
+            await programs.start(binary, directory)
+        finally:
+            cleanup.callback(programs.stop)
         await programs.check_progress()
         faults = Faults(servers, programs)
         for names in options.rounds or plan(faults, random, options.seconds):

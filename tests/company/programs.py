@@ -56,7 +56,7 @@ class Programs:
         cleanup: contextlib.AsyncExitStack,
     ) -> None:
         self._servers, self._timeline, self._cleanup = servers, timeline, cleanup
-        self._tasks = tasks
+        self._tasks, self._running = tasks, list[asyncio.Task[None]]()
         self.processes: list[asyncio.subprocess.Process] = []
         self.sent: set[str] = set()
         self._done: set[str] = set()
@@ -77,6 +77,11 @@ class Programs:
         lines += [(self.sent.add, SHELL_PRODUCER)]
         for report, line in lines:
             await self._start_shell(line, report, directory)
+
+    def stop(self) -> None:
+        """Stops all work. Call it before the cleanup, because the teams depend on each other."""
+        for task in self._running:
+            task.cancel()
 
     async def check_progress(self, *, with_messages: bool = True) -> None:
         """Rolls out a release, and waits until every program has seen it or has done new work."""
@@ -104,7 +109,7 @@ class Programs:
         raise Failure(f"programs without progress: {idle}; lost jobs: {sorted(sent - self._done)}")
 
     def _spawn(self, program: Coroutine[None, None, None]) -> None:
-        self._cleanup.callback(self._tasks.create_task(program).cancel)
+        self._running.append(self._tasks.create_task(program))
 
     def _counter(self, name: str) -> Report:
         """Returns the function with which a program reports a piece of work."""
