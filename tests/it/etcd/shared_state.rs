@@ -84,8 +84,12 @@ async fn a_watch_begins_at_the_compacted_revision_and_not_before() {
         (&json!(true), &json!("3"))
     );
     let mut frames = watch(http, &[from(3), json!({"progress_request": {}})]).await;
-    let received = frames.next().await.unwrap();
-    let events = received["result"]["events"].as_array().unwrap();
+    // The compacted revision comes from the archive, so it may have a response of its own.
+    let mut events = Vec::new();
+    while events.len() < 2 {
+        let received = frames.next().await.unwrap();
+        events.extend_from_slice(received["result"]["events"].as_array().unwrap());
+    }
     // Revision 2 is compacted, so the first event has no `prev_kv`. Kubernetes' storage tests expect that.
     assert_eq!(events.iter().map(|event| event["prev_kv"].is_object()).collect::<Vec<_>>(), [false, true]);
     let progress = &frames.next().await.unwrap()["result"];

@@ -147,7 +147,7 @@ async fn peers_trust_only_their_own_ca() {
             "rejects our certificate",
         ),
         ("expired", peers(&ours.issue_expired("old"), &ours), "which has expired"),
-        ("plain", Vec::new(), "speaks TLS and this one does not"),
+        ("plain", vec!["--peer-allow-plain".to_owned()], "speaks TLS and this one does not"),
     ] {
         cluster.nodes[node].kill9();
         cluster.nodes[node].clear_arguments();
