@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::fmt::{Debug, Display};
 use std::time::Duration;
 
+use coracle_api::CodeV2 as Code;
 use coracle_app::error::rejection::rejection_to_error;
 use coracle_app::request::read::Freshness;
 use coracle_app::{ApiError, App, AppReply, Caller};
@@ -128,6 +129,8 @@ pub struct Write<T> {
     /// A principal unique to this call, used to find its entries. It starts with the subject.
     author: Principal,
     is_repeated: bool,
+    /// A retry found that the write was applied, but a compaction had removed its response.
+    is_forgotten: bool,
     pub call: Call<AppReply<T>>,
 }
 
@@ -143,20 +146,31 @@ impl<T: Debug + 'static> Write<T> {
         let (principal, is_repeated) = (author.clone(), client.rng.chance(0.4));
         let signed = async move |app, caller| {
             let caller = Caller { principal: principal.clone(), ..caller };
-            in_time(subject, caller, async |caller| request(app, caller).await).await
+            match in_time(subject, caller, async |caller| request(app, caller).await).await {
+                // This error is final, but the client would retry it because its effect is unknown.
+                Err(error) if error.code == Code::ReplyForgotten => Ok(None),
+                result => result.map(Some),
+            }
         };
-        let call = if is_repeated {
+        let Call { sent_at, answered_at, result } = if is_repeated {
             client.call_until_decided(subject, what, random_timeout(&client.rng), signed).await
         } else {
             client.call(subject, what, random_timeout(&client.rng), signed).await
         };
-        Self { subject, author, is_repeated, call }
+        let is_forgotten = matches!(result, CallResult::Success(None));
+        let result = match result {
+            CallResult::Success(Some(reply)) => CallResult::Success(reply),
+            CallResult::Failure(error) => CallResult::Failure(error),
+            CallResult::Success(None) | CallResult::Unknown => CallResult::Unknown,
+        };
+        let call = Call { sent_at, answered_at, result };
+        Self { subject, author, is_repeated, is_forgotten, call }
     }
 
     /// Finds the entry that applied the write. There is one after a success (C1), none after a failure (C5), and never
     /// two (C10).
     pub fn effect<'a>(&self, ledger: &'a Ledger) -> Result<Option<&'a Entry>, Violation> {
-        let Self { subject, author, is_repeated, call } = self;
+        let Self { subject, author, is_repeated, is_forgotten, call } = self;
         let since = &ledger.entries[ledger.entries.partition_point(|entry| entry.at < call.sent_at)..];
         let is_own = |entry: &&Entry| entry.command.as_ref().is_some_and(|it| it.principal == *author);
         let own = || since.iter().filter(is_own);
@@ -168,6 +182,12 @@ impl<T: Debug + 'static> Write<T> {
             "C10",
             subject,
             "a write was applied at {made:?} and then again: {call:?}"
+        );
+        ensure!(
+            !is_forgotten || made.is_some(),
+            "C1",
+            subject,
+            "a write with a forgotten reply is not in the log: {call:?}"
         );
         if let Some(done) = call.success() {
             ensure!(
