@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fmt::{Debug, Display};
 use std::time::Duration;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::error::rejection::rejection_to_error;
 use coracle_app::request::read::Freshness;
 use coracle_app::{ApiError, App, AppReply, Caller};
@@ -148,7 +148,7 @@ impl<T: Debug + 'static> Write<T> {
             let caller = Caller { principal: principal.clone(), ..caller };
             match in_time(subject, caller, async |caller| request(app, caller).await).await {
                 // This error is final, but the client would retry it because its effect is unknown.
-                Err(error) if error.code == Code::ReplyForgotten => Ok(None),
+                Err(error) if error.code == ErrorCode::ReplyForgotten => Ok(None),
                 result => result.map(Some),
             }
         };
