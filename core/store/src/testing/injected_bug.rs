@@ -1,9 +1,9 @@
 //! Defines bugs that can be injected to prove that the simulator detects them (docs/internals/simulation.md).
 //!
-//! The switch exists only with the `flaws` feature, and only the simulator uses it. Without the feature,
+//! The switch exists only with the `injected-bugs` feature, and only the simulator uses it. Without the feature,
 //! [`InjectedBug::is_on`] is always false and the code behind it is compiled out.
 
-macro_rules! flaws {
+macro_rules! injected_bugs {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
         /// A bug that the simulator can inject. Its command line shows the names of the variants.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,7 @@ macro_rules! flaws {
     };
 }
 
-flaws! {
+injected_bugs! {
     // Log, disk and membership.
     /// An entry is acknowledged before it is synced.
     AckBeforeSync,
@@ -142,10 +142,10 @@ impl InjectedBug {
     }
 }
 
-#[cfg(feature = "flaws")]
+#[cfg(feature = "injected-bugs")]
 pub use switch::switch_on;
 
-#[cfg(feature = "flaws")]
+#[cfg(feature = "injected-bugs")]
 mod switch {
     #![allow(clippy::disallowed_types, reason = "it is the same for all nodes of a simulation")]
 
@@ -167,7 +167,7 @@ mod switch {
     }
 }
 
-#[cfg(not(feature = "flaws"))]
+#[cfg(not(feature = "injected-bugs"))]
 mod switch {
     #[inline]
     pub(super) fn on() -> Option<super::InjectedBug> {
