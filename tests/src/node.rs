@@ -204,7 +204,7 @@ impl Node {
             match answer {
                 Ok(reply) if reply.status == 200 => return,
                 other => {
-                    assert!(Instant::now() < end, "{} not ready within {timeout:?}: {other:?}", self.name)
+                    assert!(Instant::now() < end, "{} not ready within {timeout:?}: {other:?}", self.name);
                 }
             }
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -56,6 +56,9 @@ impl Default for FeatureLevel {
     }
 }
 
+/// One of the predicates in the table of rules, such as [`FeatureLevel::rate_limits`].
+pub type FeatureRule = fn(FeatureLevel) -> bool;
+
 /// Defines one predicate per rule. It is true from the level under which the rule is listed.
 macro_rules! rules {
     ($($level:ident { $($(#[$doc:meta])+ $rule:ident,)+ })+) => {
@@ -193,6 +196,8 @@ rules! {
         checks_message_delay,
         /// A service stores the number of its permanent instances. Below, no count is stored.
         counts_permanent_instances,
+        /// A transaction can acknowledge a delivery of a subscription. Below, the server rejects the request.
+        acks_subscriptions_in_transactions,
     }
     ETCD_API {
         /// etcd's transactions, leases, compaction and v2 keys are applied. Below, they are rejected as malformed.
@@ -230,6 +235,8 @@ rules! {
         receiver_owners,
         /// Dead letters can be redriven by ID. Below, the operation is rejected as malformed.
         redrive_by_id,
+        /// Breaking a lock can be limited to holds up to a fencing token. Below, the server rejects the request.
+        breaks_up_to_token,
         /// A change records the user or token that made it, and the causes that recipes give for its events. Below, it
         /// records neither.
         annotates_changes,

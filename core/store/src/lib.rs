@@ -40,7 +40,7 @@ pub use checkpoint::load::{LoadError, Loader, RowVerifier};
 pub use checkpoint::{Delta, Row, RowCursor, RowSource, Table};
 pub use command::reply::{Outcome, Rejection, Reply};
 pub use command::{Action, Attach, Command, Condition, IdempotencyKey, Operation, Principal, Settings};
-pub use feature_level::FeatureLevel;
+pub use feature_level::{FeatureLevel, FeatureRule};
 pub use ids::{Incarnation, Key, Millis, ResourceType, Revision, SessionId, Timestamp, Value};
 pub use mvcc::annotations::{Annotations, Explanation};
 pub use mvcc::excerpt::Excerpt;

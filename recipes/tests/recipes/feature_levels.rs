@@ -115,7 +115,6 @@ fn check_recordings(levels: impl IntoIterator<Item = u8>) {
 /// For every recorded operation, a user with all verbs gets the same reply as with authentication disabled, a user with
 /// none is denied, and the bytes counted for a role survive a restart.
 #[test]
-#[ignore = "slow tier: replays a whole recording"]
 fn every_recorded_operation_is_authorized() {
     let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
     let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));

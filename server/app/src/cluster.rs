@@ -63,7 +63,7 @@ pub async fn configure(
     requested: PartialSettings,
 ) -> Result<AppReply<Settings>, ApiError> {
     if requested.history_memory.is_some() {
-        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+        app.require_rule(FeatureLevel::archives_history, caller.deadline).await?;
     }
     if caller.basis.is_some() {
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.

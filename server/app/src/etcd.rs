@@ -155,7 +155,7 @@ pub async fn ensure_ready(app: &App, caller: &Caller) -> Result<(), ApiError> {
 }
 
 async fn initialize(app: &App, caller: &Caller) -> Result<(), ApiError> {
-    app.require_level(FeatureLevel::ETCD_API, caller.deadline).await?;
+    app.require_rule(FeatureLevel::etcd_commands, caller.deadline).await?;
     if app.revision() < FIRST_REVISION {
         AppReply::of(
             app.propose(caller.unconditional(), Action::Etcd(EtcdCommand::BumpRevision(FIRST_REVISION)))

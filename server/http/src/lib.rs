@@ -4,23 +4,29 @@
 //! A request passes through these modules in order:
 //!
 //! 1. `listener` accepts connections and speaks HTTP/1.1 and HTTP/2.
-//! 2. `middleware` applies admission control, checks `Host` and `Origin`, authenticates, and traces the request.
-//! 3. [`routes`] finds the handler. Its tables also produce the OpenAPI document.
-//! 4. `handlers` has one module per resource type. Handlers parse with `request` and serialize with `response`.
+//! 2. `router` is the axum router. It is built from the `endpoint`s, as is the OpenAPI document.
+//! 3. `middleware` has the tower layers, such as admission control and authentication.
+//! 4. `handlers` has the endpoints, with one module per resource type. Their extractors are in `request`, and their
+//!    responses in `response`.
 //!
-//! Imports point in the same direction. Below these modules are `state`, which all requests share, `message` with the
-//! request and response types, and `socket`, which detects dead clients. `metrics` renders `/metrics`, and `docs`
-//! serves the manual and the web console.
+//! Below these modules are `state`, which all requests share, `message` with the types of a connection's requests and
+//! responses, and `socket`, which detects dead clients. `metrics` renders `/metrics`.
 
-mod docs;
+#[cfg_attr(
+    not(feature = "openapi"),
+    expect(dead_code, reason = "only the generator reads the documentation")
+)]
+mod endpoint;
 mod handlers;
 mod listener;
 mod message;
 mod metrics;
 mod middleware;
+#[cfg(feature = "openapi")]
+mod openapi;
 mod request;
 mod response;
-mod routes;
+mod router;
 mod socket;
 mod state;
 
@@ -28,8 +34,9 @@ pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
 pub use message::Request;
 pub use message::delegate::{DelegatedRequest, ProtocolMatcher};
+#[cfg(feature = "openapi")]
+pub use openapi::{acquiring_paths, text as document};
 pub use request::json::JsonBody;
 pub use response::wire::cluster_id;
-pub use routes::openapi::text as document;
-pub use state::HttpState;
 pub use state::hosts::AllowedHosts;
+pub use state::{Assets, HttpState};

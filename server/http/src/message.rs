@@ -1,4 +1,4 @@
-//! Defines the request, response and body types that pass between connections and handlers.
+//! Defines the request, response and body types of connections, and converts the responses of the router to them.
 
 pub mod delegate;
 pub mod http2_body;
@@ -10,9 +10,10 @@ use std::task::{Context, Poll};
 
 use axum::body;
 use bytes::Bytes;
-use coracle_app::request::body_budget::{Packed, TooSlow};
-use futures::Stream;
-use http_body::{Frame, SizeHint};
+use futures::FutureExt;
+use http::{StatusCode, header};
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
 
 use crate::message::delegate::DelegatedBody;
 pub use crate::message::incoming::Incoming;
@@ -33,30 +34,46 @@ pub fn is_overwritten(authority: &str) -> bool {
 pub type Request = http::Request<Incoming>;
 pub type Response = http::Response<Body>;
 
-/// The body of a response. Most are a single buffer, which avoids the allocation and dynamic dispatch of axum's body.
+/// Marks a response whose body is packed JSON. Its `Content-Length` is the unpacked length.
+#[derive(Clone, Copy)]
+pub struct IsPacked;
+
+pub fn is_stream(body: &body::Body) -> bool {
+    body.size_hint().exact().is_none()
+}
+
+/// Takes the bytes out of a body that is not a stream.
+pub fn take_whole(body: &mut body::Body) -> Option<Bytes> {
+    (!is_stream(body))
+        .then(|| body.frame().now_or_never().and_then(|it| it?.ok()?.into_data().ok()).unwrap_or_default())
+}
+
+/// Converts a response of the router for the connection.
+pub fn outgoing(mut response: axum::response::Response) -> Response {
+    // axum gives every empty body a length, which these must not have.
+    if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
+    let is_packed = response.extensions().get::<IsPacked>().is_some();
+    response.map(|mut body| match take_whole(&mut body) {
+        Some(bytes) if is_packed && !bytes.is_empty() => Body::Packed(bytes),
+        Some(bytes) => Body::Whole(bytes),
+        None => Body::Streamed(body),
+    })
+}
+
+/// The body of a response, by how the connection must account for its memory.
 #[derive(Default)]
 pub enum Body {
     #[default]
     Empty,
     Whole(Bytes),
     /// Large JSON. `InFlightRequest::track_response` turns it into a stream that unpacks it.
-    Packed(Box<Packed>),
+    Packed(Bytes),
     Streamed(body::Body),
     /// The body of a delegated response. `InFlightRequest::track_response` turns it into [`Self::Streamed`] before it
     /// is sent.
     Delegated(DelegatedBody),
-}
-
-impl Body {
-    pub fn streamed(frames: impl Stream<Item = Result<Bytes, TooSlow>> + Send + 'static) -> Self {
-        Self::Streamed(body::Body::from_stream(frames))
-    }
-}
-
-impl<T: Into<Bytes>> From<T> for Body {
-    fn from(bytes: T) -> Self {
-        Self::Whole(bytes.into())
-    }
 }
 
 impl http_body::Body for Body {
@@ -72,7 +89,7 @@ impl http_body::Body for Body {
         }
         match std::mem::take(&mut *self) {
             Self::Whole(bytes) if !bytes.is_empty() => Poll::Ready(Some(Ok(Frame::data(bytes)))),
-            Self::Packed(json) => Poll::Ready(Some(Ok(Frame::data(json.unpack())))),
+
             _ => Poll::Ready(None),
         }
     }
@@ -89,8 +106,7 @@ impl http_body::Body for Body {
         match self {
             Self::Empty => SizeHint::with_exact(0),
             Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Self::Packed(json) => SizeHint::with_exact(json.length as u64),
-            Self::Streamed(_) | Self::Delegated(_) => SizeHint::default(),
+            Self::Packed(_) | Self::Streamed(_) | Self::Delegated(_) => SizeHint::default(),
         }
     }
 }

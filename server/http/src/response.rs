@@ -2,12 +2,14 @@
 
 pub mod cursor;
 pub mod event;
+pub mod event_kinds;
 pub mod frame;
 pub mod frame_cache;
 pub mod json;
 pub mod legacy;
 pub mod overload;
 pub mod problem;
+pub mod reply;
 pub mod respond;
 pub mod values;
 pub mod wire;

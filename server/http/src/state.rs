@@ -7,6 +7,7 @@ pub mod identity;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use coracle_api::ErrorCode;
 use coracle_app::App;
 use http::HeaderValue;
 
@@ -17,6 +18,19 @@ use crate::response::overload::OverloadResponse;
 use crate::state::hosts::AllowedHosts;
 use crate::state::identity::ClusterHeader;
 
+/// The files and pages that a node serves. Another crate embeds them, so that editing one does not rebuild this crate.
+pub struct Assets {
+    pub openapi: &'static str,
+    /// Returns a file of the web console by its path.
+    pub console_file: fn(&str) -> Option<&'static [u8]>,
+    /// Renders the manual's contents, or the results of a search.
+    pub front_page: fn(Option<&str>) -> String,
+    /// Renders a page of the manual by its name.
+    pub page: fn(&str) -> Option<String>,
+    /// Renders the page of an error code for a terminal.
+    pub problem_text: fn(ErrorCode) -> Option<String>,
+}
+
 /// The [`App`] together with the state that only HTTP needs. Clones are cheap.
 #[derive(Clone)]
 pub struct HttpState(Arc<HttpStateInner>);
@@ -26,6 +40,7 @@ pub struct HttpStateInner {
     pub app: App,
     pub metrics: HttpMetrics,
     pub hosts: AllowedHosts,
+    pub assets: Assets,
     pub delegate: ProtocolMatcher,
     pub frame_cache: FrameCache,
     /// This node's ID as a header value.
@@ -51,13 +66,14 @@ impl Deref for HttpStateInner {
 
 impl HttpState {
     #[must_use]
-    pub fn new(app: App, hosts: AllowedHosts, delegate: ProtocolMatcher) -> Self {
+    pub fn new(app: App, hosts: AllowedHosts, delegate: ProtocolMatcher, assets: Assets) -> Self {
         Self(Arc::new(HttpStateInner {
             member: HeaderValue::from(app.id()),
             identity: ClusterHeader::new(&app),
             overload: OverloadResponse::new(app.config.max_requests),
             metrics: HttpMetrics::default(),
             hosts,
+            assets,
             delegate,
             frame_cache: FrameCache::default(),
             app,

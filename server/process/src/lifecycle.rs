@@ -14,7 +14,7 @@ use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
-use coracle_http::{AllowedHosts, ClientListener, DelegatedRequest, HttpState, ProbeListener};
+use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
 use coracle_raft::node::{Node, Options, PartialSettings, StartMode};
 use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
@@ -186,7 +186,7 @@ impl Server {
         tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
         log_how_to_add_members(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
-        let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd);
+        let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
         if let Some(file) = audit {
             edge.auth.audit.write_to(file);
         }
@@ -301,6 +301,14 @@ async fn hand_over(node: &Node, within: Duration) {
         tracing::warn!(?error, "leadership could not be handed over");
     }
 }
+
+const ASSETS: Assets = Assets {
+    openapi: coracle_manual::OPENAPI,
+    console_file: coracle_manual::console_file,
+    front_page: coracle_manual::front_page,
+    page: coracle_manual::page,
+    problem_text: coracle_manual::problem_text,
+};
 
 /// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
 fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {

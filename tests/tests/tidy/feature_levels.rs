@@ -45,5 +45,5 @@ fn comparisons_are_distinguished_from_values() {
     assert!(compares_levels("(FeatureLevel::EPOCHS <= level).then(f)"));
     assert!(compares_levels("level.0 > FeatureLevel::NEWEST.0"));
     assert!(!compares_levels("_ => FeatureLevel::FIRST,"));
-    assert!(!compares_levels("app.require_level(FeatureLevel::EPOCHS, deadline)"));
+    assert!(!compares_levels("levels.max().unwrap_or(FeatureLevel::EPOCHS)"));
 }

@@ -31,6 +31,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server/host", &["coracle-api", "coracle-store", "coracle-raft"]),
     ("server/app", &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host"]),
     ("server/http", BELOW_A_PROTOCOL),
+    ("server/manual", &["coracle-api"]),
     ("server/dns", &["coracle-host", "coracle-app"]),
     (
         "server/etcd",
@@ -55,6 +56,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coracle-host",
             "coracle-app",
             "coracle-http",
+            "coracle-manual",
             "coracle-etcd",
             "coracle-dns",
         ],
@@ -79,7 +81,6 @@ const ONLY_IN: &[(&str, &str)] = &[
     ("redb", "core/raft"),
     ("axum", "server/http"),
     ("tonic", "server/etcd"),
-    ("matchit", "server/http"),
 ];
 
 /// Dependencies that a crate must not have, because application logic is independent of the protocols.

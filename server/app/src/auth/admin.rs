@@ -217,11 +217,9 @@ pub(super) async fn propose(
     caller: Caller,
     changes: Vec<AuthChange>,
 ) -> Result<Result<AppReply<()>, Denial>, ApiError> {
-    app.require_level(
-        changes.iter().map(AuthChange::required_level).max().unwrap_or(FeatureLevel::ACCESS_CONTROL),
-        caller.deadline,
-    )
-    .await?;
+    let required =
+        changes.iter().map(AuthChange::required_level).max().unwrap_or(FeatureLevel::ACCESS_CONTROL);
+    app.require_rule(|level| level >= required, caller.deadline).await?;
     let reply = app.propose(caller, Action::Auth(changes)).await?;
     if let Err(Rejection::Denied(denial)) = reply.result {
         return Ok(Err(*denial));

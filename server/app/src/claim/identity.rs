@@ -34,7 +34,7 @@ impl App {
     /// Generates an identity for a new request of the caller's claim. `None` while the feature level tracks only
     /// sessions.
     pub(crate) async fn new_requester(&self, caller: &Caller) -> Result<Option<Requester>, ApiError> {
-        let knows_claims = self.has_level(FeatureLevel::CLAIM_TRACKING, caller.deadline).await?;
+        let knows_claims = self.has_rule(FeatureLevel::tracks_claims, caller.deadline).await?;
         Ok(knows_claims.then(|| Requester { claim: caller.claim, request: Some(runtime::random()) }))
     }
 

@@ -18,7 +18,7 @@ impl App {
         operation: fn(NamePrefix) -> V,
         deleted_batch: fn(&V::Outcome) -> Option<&DeletedBatch>,
     ) -> Result<AppReply<u64>, ApiError> {
-        self.require_level(FeatureLevel::UNIQUE_TOKENS, caller.deadline).await?;
+        self.require_rule(FeatureLevel::delete_by_prefix, caller.deadline).await?;
         let (mut deleted, mut part, mut after, mut replayed) = (0, 0, None, false);
         loop {
             let names = NamePrefix { prefix: prefix.into(), after };

@@ -7,21 +7,29 @@ use tokio::time::Instant;
 use crate::{ApiError, App};
 
 impl App {
-    /// Requires that the cluster has reached a feature level. See [`FeatureLevel`].
+    /// Requires that the cluster's feature level has a rule, such as [`FeatureLevel::rate_limits`].
     ///
     /// # Errors
     /// `not_implemented` if it has not, or the leader cannot be reached in time.
-    pub async fn require_level(&self, level: FeatureLevel, deadline: Instant) -> Result<(), ApiError> {
-        if self.has_level(level, deadline).await? {
+    pub async fn require_rule(
+        &self,
+        rule: impl Fn(FeatureLevel) -> bool,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        if self.has_rule(rule, deadline).await? {
             return Ok(());
         }
         let detail = "the cluster's feature level is too low for this request; upgrade every member to this version, and remove --hold-level";
         Err(ApiError::new(ErrorCode::NotImplemented, detail))
     }
 
-    /// Whether the cluster has reached a feature level. The node catches up before it returns false.
-    pub(crate) async fn has_level(&self, level: FeatureLevel, deadline: Instant) -> Result<bool, ApiError> {
-        let exists = || self.node.read(Store::level) >= level;
+    /// Whether the cluster's feature level has a rule. The node catches up before it returns false.
+    pub(crate) async fn has_rule(
+        &self,
+        rule: impl Fn(FeatureLevel) -> bool,
+        deadline: Instant,
+    ) -> Result<bool, ApiError> {
+        let exists = || rule(self.node.read(Store::level));
         if exists() {
             return Ok(true);
         }

@@ -58,7 +58,7 @@ impl App {
     /// # Errors
     /// The leader cannot be reached in time.
     pub async fn sync_normalization_level(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.has_level(FeatureLevel::EPOCHS, deadline).await.map(drop)
+        self.has_rule(FeatureLevel::normalizes_names, deadline).await.map(drop)
     }
 }
 

@@ -67,7 +67,7 @@ pub fn missing(app: &App, name: &str) -> Vec<String> {
 /// The barrier has a different configuration and is in use.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppReply<BarrierCreated>, ApiError> {
     if create.ttl.is_some() {
-        app.require_level(FeatureLevel::UNIQUE_TOKENS, caller.deadline).await?;
+        app.require_rule(FeatureLevel::idle_ttl, caller.deadline).await?;
     }
     let name = create.barrier.clone();
     let done = app.run_recipe(caller, Operation::Create(create)).await?;

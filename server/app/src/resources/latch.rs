@@ -56,7 +56,7 @@ impl LatchSnapshot {
 /// A latch with this name has a different configuration.
 pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppReply<LatchCreated>, ApiError> {
     if create.ttl.is_some() {
-        app.require_level(FeatureLevel::UNIQUE_TOKENS, caller.deadline).await?;
+        app.require_rule(FeatureLevel::idle_ttl, caller.deadline).await?;
     }
     let name = create.latch.clone();
     let done = app.run_recipe(caller, Operation::Create(create)).await?;

@@ -80,7 +80,7 @@ pub async fn break_all(
     max_token: Option<coracle_store::Revision>,
 ) -> Result<AppReply<LockBroken>, ApiError> {
     if let Some(max_token) = max_token {
-        app.require_level(coracle_store::FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+        app.require_rule(coracle_store::FeatureLevel::breaks_up_to_token, caller.deadline).await?;
         caller.guards.push(coracle_recipes::Condition::LockTokensUpTo(name.into(), max_token).encode());
     }
     app.run_recipe(caller, Operation::Break { name: name.into(), reason }).await?.and_then(|outcome| {

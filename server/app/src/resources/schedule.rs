@@ -60,7 +60,7 @@ pub async fn put(
 /// # Errors
 /// There is no such schedule.
 pub async fn pause(app: &App, caller: Caller, name: &str) -> Result<AppReply<Schedule>, ApiError> {
-    require_level(app, &caller).await?;
+    require_schedules(app, &caller).await?;
     read_after(app, app.run_recipe(caller, Operation::Pause(name.into())).await?, name).await
 }
 
@@ -105,7 +105,7 @@ pub async fn trigger(app: &App, caller: Caller, name: &str) -> Result<AppReply<R
 /// # Errors
 /// There is no such schedule.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    require_level(app, &caller).await?;
+    require_schedules(app, &caller).await?;
     Ok(app.run_recipe(caller, Operation::Delete(name.into())).await?.map(|_| 1))
 }
 
@@ -114,7 +114,7 @@ pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u6
 /// # Errors
 /// The write fails (see [`App::write`]).
 pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<AppReply<u64>, ApiError> {
-    require_level(app, caller).await?;
+    require_schedules(app, caller).await?;
     app.delete_prefix(caller, prefix, Operation::DeleteByPrefix, |outcome| match outcome {
         Outcome::DeletedByPrefix(deleted) => Some(deleted),
         _ => None,
@@ -157,14 +157,14 @@ fn timetable(definition: &Definition) -> Result<Timetable, ApiError> {
     Timetable::new(&definition.timing).map_err(|detail| ApiError::invalid_argument("body", detail))
 }
 
-async fn require_level(app: &App, caller: &Caller) -> Result<(), ApiError> {
-    app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await
+async fn require_schedules(app: &App, caller: &Caller) -> Result<(), ApiError> {
+    app.require_rule(FeatureLevel::schedules, caller.deadline).await
 }
 
 /// Returns the cluster's calendar time, and brings this node's state up to date. That takes a log entry, because a follower
 /// that has restarted in an idle cluster knows only the time of the last one.
 async fn current_time(app: &App, caller: &Caller) -> Result<Timestamp, ApiError> {
-    require_level(app, caller).await?;
+    require_schedules(app, caller).await?;
     AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     app.read_barrier(caller.deadline).await?;
     Ok(app.node.calendar_time())

@@ -91,10 +91,12 @@ pub async fn register(
     mut register: Register,
 ) -> Result<(AppReply<InstanceRegistered>, UndoGuard), ApiError> {
     if register.unverified.is_some() {
-        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+        app.require_rule(FeatureLevel::instance_health_details, caller.deadline).await?;
     }
     // As in a renewal, a note must not keep an instance from being registered.
-    if register.note.is_some() && !app.has_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await? {
+    if register.note.is_some()
+        && !app.has_rule(FeatureLevel::instance_health_details, caller.deadline).await?
+    {
         register.note = None;
     }
     let received = caller.received;
@@ -179,7 +181,7 @@ pub async fn configure(
     settings: Settings,
 ) -> Result<AppReply<ServiceConfigured>, ApiError> {
     if settings.strategy.is_some() {
-        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+        app.require_rule(FeatureLevel::service_strategies, caller.deadline).await?;
     }
     let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;
     app.catch_up(done.revision).await?;

@@ -45,7 +45,7 @@ pub async fn is_oversized(app: &App, caller: &Caller, transaction: &Transaction)
     /// No key and value together are larger. Only the etcd APIs can write one of more than 1 MiB.
     const ENTRY_BYTES: usize = 2 * 1024 * 1024;
     if gets(transaction).count() * ENTRY_BYTES <= limits::TRANSACTION_RESPONSE_BYTES
-        || app.has_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await?
+        || app.has_rule(FeatureLevel::limits_transaction_cost, caller.deadline).await?
     {
         return Ok(false);
     }

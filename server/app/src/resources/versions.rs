@@ -13,9 +13,6 @@ use crate::{ApiError, App, Caller};
 
 pub use read::{DiffPage, VersionPage, VersionPosition, diff, list, resolve_cursor_name};
 
-/// The feature level that versions and comments require.
-pub const LEVEL: FeatureLevel = FeatureLevel::HISTORY_ARCHIVE;
-
 /// Returns the policies of the prefixes that the caller may read, in order.
 #[must_use]
 pub fn policies(app: &App, filter: &ReadFilter) -> (Vec<(Key, VersionPolicy)>, Revision) {
@@ -100,7 +97,7 @@ async fn run(
     caller: Caller,
     command: VersionCommand,
 ) -> Result<AppReply<VersionOutcome>, ApiError> {
-    app.require_level(LEVEL, caller.deadline).await?;
+    app.require_rule(FeatureLevel::keeps_versions, caller.deadline).await?;
     let reply = app.propose(caller, Action::Versions(Box::new(command))).await?;
     match reply.result {
         Ok(Outcome::Versions(outcome)) => {

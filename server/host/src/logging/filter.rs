@@ -43,6 +43,7 @@ const MOVED_TARGETS: &[(&str, &[&str])] = &[
     ("coracle_host::telemetry", &["logging"]),
     ("coracle_http::door", &["listener", "middleware", "metrics", "socket"]),
     ("coracle_http::door::account", &["middleware::request_log"]),
+    ("coracle_http::middleware::service", &["middleware::report"]),
     ("coracle_http::say", &["response"]),
     ("coracle_server::certificates", &["tls::certificates"]),
     ("coracle_server::closing", &["auth"]),

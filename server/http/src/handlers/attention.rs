@@ -4,21 +4,35 @@ use coracle_api::AttentionList;
 use coracle_app::attention::FAMILIES;
 use coracle_app::request::scan::{ObjectFilter, ObjectScan};
 use coracle_recipes::{self as recipes, auth};
-use coracle_store::auth::Verb;
 use coracle_store::{ResourceType, Selection};
-use http::StatusCode;
 
-use crate::request::call::HttpCall;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
 
-/// `GET /v1/attention`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let family = call.query.one_of("family", &FAMILIES.map(|it| (it, it)))?;
-    let family = family.ok_or_else(|| bad_query("family", "required"))?;
-    let (prefix, name) = (call.query.text("prefix")?, call.query.text("name")?);
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/attention", list, Authenticated)
+            .summary("List the problems of objects, each with its remedy.")
+            .description(
+                "The rules are those of the summary. This needs `read` on the name or the prefix, and \
+                 examines at most 20,000 objects.",
+            )
+            .operation_id("attention")
+            .example_query("family=queues"),
+    ]
+}
+
+params! { struct AttentionParams {
+    /// The resource type.
+    family: &'static str = one_of(&FAMILIES).example("queues"),
+    /// Include only names that start with this prefix.
+    prefix: Option<String>,
+    /// Include only the object with this name, or the session with this ID.
+    name: Option<String>,
+    freshness: Freshness,
+}}
+
+async fn list(Query(params): Query<AttentionParams>, mut call: Call) -> ApiResult<api::AttentionList> {
+    let AttentionParams { family, prefix, name, freshness } = params;
     let is_exact = name.is_some();
     let start = match (recipes::resource_type_by_name(family), prefix, name) {
         (_, Some(_), Some(_)) => return Err(bad_query("name", "cannot be combined with prefix")),
@@ -51,5 +65,5 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     (body.items, body.total) = (found.problems.worst().to_vec(), found.problems.total());
     (body.scanned, body.complete) = (found.scanned, found.resume_after.is_none());
     body.revision = found.revision.0;
-    Ok(respond::json(StatusCode::OK, found.revision, &body))
+    Ok(Reply::read(found.revision, &body))
 }

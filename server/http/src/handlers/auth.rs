@@ -1,80 +1,90 @@
 //! Administrative handlers under `/v1/auth`: enable authentication, and create or change roles, users and tokens.
-//!
-//! Secrets are never part of an idempotency fingerprint, because fingerprints are stored in the log and are fast to
-//! compute.
 
 pub mod inspect;
 pub mod resources;
 pub mod self_service;
 
+use coracle_api::ErrorCode::{AlreadyExists, LastAdmin, NotImplemented};
 use coracle_api::auth::{self as api, Secret};
-use coracle_api::{CodeV2 as Code, Problem};
 use coracle_app::auth::{admin, denial_error, rules};
-use coracle_app::{ApiError, AppReply, Caller};
-use coracle_store::auth::{AccessToken, AuthChange, AuthKeyKind, Denial, Role, RoleLimits, User};
+use coracle_store::auth::{AccessToken, AuthChange, AuthKeyKind, Denial, Privilege, Role, RoleLimits, User};
 use coracle_store::command::Precondition;
-use coracle_store::{Revision, Selection};
-use http::StatusCode;
 
-use self::resources::{AuthResourceJson, name};
-use crate::handlers::keys::precondition;
-use crate::message::Response;
-use crate::request::call::HttpCall;
+use self::resources::{AuthName, AuthResourceJson};
+use crate::handlers::prelude::*;
+use crate::request::json::SecretBody;
 use crate::response::AuditNote;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::respond;
+
+pub fn group() -> RouteGroup {
+    let description = "Authentication and permissions: roles, users and tokens.";
+    let mut group = RouteGroup::new(
+        "Access",
+        description,
+        &[routes, self_service::routes, inspect::routes, resources::routes],
+    );
+    group.endpoints = group.endpoints.into_iter().map(Endpoint::auth_setup).collect();
+    group
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/auth/status", status, Authenticated)
+            .summary("Check whether authentication is enabled (`closed`)."),
+        Endpoint::put("/v1/auth/status", set_status, Admin)
+            .summary("Enable or disable authentication.")
+            .audited(Audit::Always)
+            .required_body(r#"{"closed":false}"#)
+            .problems(&[LastAdmin, NotImplemented]),
+        Endpoint::post("/v1/auth/init", init, Admin)
+            .summary("Enable authentication and create the first admin token.")
+            .description(
+                "The role and the token are both named `admin`, and replace any existing ones with that \
+                 name.",
+            )
+            .audited(Audit::Always)
+            .required_body("")
+            .statuses(&[201])
+            .problems(&[AlreadyExists, NotImplemented]),
+    ]
+}
+
+const READ_ACCESS: Permission = Permission::Privilege(Privilege::ReadAccess);
 
 pub const ROLE_EXAMPLE: &str = r#"{"allow":["write locks/team-a.*"]}"#;
 
-/// Parses the consistency parameters, and waits until this node can read the access configuration.
-async fn prepare_read(call: &mut HttpCall) -> HandlerResult<()> {
-    let freshness = call.freshness()?;
-    call.query.finish()?;
-    call.await_freshness(&Selection::All, freshness).await
+async fn status(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::Status> {
+    call.await_freshness(&Selection::All, freshness).await?;
+    Ok(Reply::read(call.state.revision(), &api::Status { closed: call.state.is_auth_enabled() }))
 }
 
-/// Attaches `detail` to the response, to be written to the audit log as JSON.
-pub(super) fn with_audit_note(mut response: Response, detail: &impl serde::Serialize) -> Response {
-    response.extensions_mut().insert(AuditNote(serde_json::to_string(detail).unwrap_or_default(), None));
-    response
-}
-
-/// `GET /v1/auth/status`
-pub async fn status(mut call: HttpCall) -> HandlerResult {
-    prepare_read(&mut call).await?;
-    Ok(respond::json(
-        StatusCode::OK,
-        call.state.revision(),
-        &api::Status { closed: call.state.is_auth_enabled() },
-    ))
-}
-
-/// `PUT /v1/auth/status`
-pub async fn set_status(mut call: HttpCall) -> HandlerResult {
-    let (status, bytes) = call.required_json::<api::Status>(r#"{"closed":true}"#).await?;
-    let caller = call.write_caller(&bytes)?;
+async fn set_status(Write(call, caller, body): Write<OptionalJson<api::Status>>) -> ApiResult<api::Status> {
+    let status = body.required(r#"{"closed":true}"#)?;
     let done = admin::change(&call.state, caller, vec![AuthChange::SetEnabled(status.closed)]).await?;
-    Ok(with_audit_note(respond::write_result(&done, StatusCode::OK, &status), &status))
+    Ok(Reply::written(&done, &status).audit_note(&status))
 }
 
-/// `POST /v1/auth/init`
-pub async fn init(mut call: HttpCall) -> HandlerResult {
-    let secret =
-        given_or_new_secret(Some(call.secret_json::<api::Init>(r#"{"token":"cor_…"}"#).await?.token))?;
-    let (caller, digest) = (caller_without_idempotency(&mut call)?, admin::digest(&secret));
+impl SecretBody for api::Init {
+    const EXAMPLE: &str = r#"{"token":"cor_…"}"#;
+}
+
+async fn init(Write(call, caller, body): Write<api::Init>) -> ApiResult<api::TokenInfo> {
+    let secret = given_or_new_secret(Some(body.token))?;
+    let (caller, digest) = (without_idempotency(caller), admin::digest(&secret));
     let is_repeated =
         admin::find::<AccessToken>(&call.state, admin::ADMIN).is_ok_and(|(it, _)| it.digest == digest);
     if call.state.is_auth_enabled() && !is_repeated {
-        return Err(Problem::new_v2(Code::AlreadyExists, "authentication is already enabled").into());
+        return Err(Problem::from_code(ErrorCode::AlreadyExists, "authentication is already enabled").into());
     }
     let done = admin::change(&call.state, caller, admin::enable_auth_changes(digest)).await?;
     new_token_response(&call, admin::ADMIN, secret, &done)
 }
 
-/// `PUT /v1/auth/roles/{name}`
-pub async fn set_role(mut call: HttpCall) -> HandlerResult {
-    let (name, precondition) = (name(&call)?, precondition(&mut call)?);
-    let (config, bytes) = call.required_json::<api::RoleConfigV2>(ROLE_EXAMPLE).await?;
+async fn set_role(
+    Path(AuthName(name)): Path<AuthName>,
+    Query(precondition): Query<Precondition>,
+    Write(call, caller, body): Write<OptionalJson<api::RoleSpec>>,
+) -> ApiResult<api::RoleInfo> {
+    let config = body.required(ROLE_EXAMPLE)?;
     let parsed =
         |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
     let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
@@ -83,7 +93,6 @@ pub async fn set_role(mut call: HttpCall) -> HandlerResult {
     }
     let limits = RoleLimits { rate, streams, waits, sessions, bytes: most, write_rate: None };
     let role = Role { rules: config.allow.iter().map(parsed).collect::<HandlerResult<_>>()?, limits };
-    let caller = call.write_caller(&bytes)?;
     let edit = |before: Option<(Role, Revision)>| {
         // Clients that do not know the write rate must not remove it when they rewrite the role.
         let stored = check_precondition(before, &name, precondition)?.and_then(|it| it.limits.write_rate);
@@ -93,26 +102,33 @@ pub async fn set_role(mut call: HttpCall) -> HandlerResult {
     written_response::<Role>(&call, &name, &admin::edit(&call.state, caller, &name, edit).await?)
 }
 
-/// `DELETE /v1/auth/roles/{name}`
-pub async fn remove_role(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn remove_role(
+    Path(AuthName(name)): Path<AuthName>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::RoleDeleted> {
     let mut body = api::RoleDeleted::default();
     body.removed_from =
         admin::principals_with_role(&call.state, &name).into_iter().map(|it| it.0.to_string()).collect();
     let done = admin::change(&call.state, caller, vec![AuthChange::Remove(AuthKeyKind::Role, name)]).await?;
     (body.deleted, body.revision) = (1, done.revision.0);
-    Ok(with_audit_note(respond::write_result(&done, StatusCode::OK, &body), &body))
+    Ok(Reply::written(&done, &body).audit_note(&body))
 }
 
-/// `PUT /v1/auth/users/{name}`
-pub async fn set_user(mut call: HttpCall) -> HandlerResult {
-    let (name, precondition) = (name(&call)?, precondition(&mut call)?);
-    let config: api::UserConfig = call.secret_json(r#"{"roles":["readers"],"password":"…"}"#).await?;
+impl SecretBody for api::UserConfig {
+    const EXAMPLE: &str = r#"{"roles":["readers"],"password":"…"}"#;
+
+    fn without_secrets(&self) -> String {
+        let roles = self.roles.as_deref().and_then(|roles| names(roles).ok());
+        format!("{roles:?} {:?}", self.password.as_ref().map(|it| it.0.is_empty()))
+    }
+}
+
+async fn set_user(
+    Path(AuthName(name)): Path<AuthName>,
+    Query(precondition): Query<Precondition>,
+    Write(call, caller, config): Write<api::UserConfig>,
+) -> ApiResult<api::User> {
     let roles = config.roles.as_deref().map(names).transpose()?;
-    let caller = call.write_caller(
-        format!("{roles:?} {:?}", config.password.as_ref().map(|it| it.0.is_empty())).as_bytes(),
-    )?;
     let password = match &config.password {
         Some(password) if !password.0.is_empty() => {
             Some(Some(call.state.password_for(&name, password).await?))
@@ -130,23 +146,30 @@ pub async fn set_user(mut call: HttpCall) -> HandlerResult {
     if let Some(given) = config.password.filter(|it| done.replayed && !it.0.is_empty())
         && !call.state.has_password(&name, &given).await?
     {
-        return Err(Problem::new_v2(
-            Code::IdempotencyKeyReused,
-            "this Idempotency-Key was already used with a different password",
-        )
-        .into());
+        let detail = "this Idempotency-Key was already used with a different password";
+        return Err(Problem::from_code(ErrorCode::IdempotencyKeyReused, detail).into());
     }
     let mut response = written_response::<User>(&call, &name, &done)?;
-    if let (Some(AuditNote(detail, _)), Some(_)) = (response.extensions_mut().get_mut(), password) {
+    if let (Some(AuditNote(detail, _)), Some(_)) = (response.0.extensions_mut().get_mut(), password) {
         detail.push_str(", with a password");
     }
     Ok(response)
 }
 
-/// `PUT /v1/auth/tokens/{name}`
-pub async fn new_token(mut call: HttpCall) -> HandlerResult {
-    let (name, replaces) = (name(&call)?, call.query.flag("replace")?.unwrap_or(false));
-    let config: api::TokenConfig = call.secret_json(r#"{"roles":["readers"],"ttl":"30d"}"#).await?;
+impl SecretBody for api::TokenConfig {
+    const EXAMPLE: &str = r#"{"roles":["readers"],"ttl":"30d"}"#;
+}
+
+params! { struct NewTokenParams {
+    /// Revoke an existing token with this name. Without this parameter, the request fails if one exists.
+    replace: bool,
+}}
+
+async fn new_token(
+    Path(AuthName(name)): Path<AuthName>,
+    Query(params): Query<NewTokenParams>,
+    Write(call, caller, config): Write<api::TokenConfig>,
+) -> ApiResult<api::TokenInfo> {
     if config.user.is_some() != config.roles.is_empty() {
         return Err(bad_body("exactly one of roles and user is required"));
     }
@@ -160,17 +183,16 @@ pub async fn new_token(mut call: HttpCall) -> HandlerResult {
     let change = admin::AuthRecord::change(
         token,
         name.clone(),
-        if replaces { Precondition::None } else { Precondition::Absent },
+        if params.replace { Precondition::None } else { Precondition::Absent },
     )?;
-    let caller = caller_without_idempotency(&mut call)?;
+    let caller = without_idempotency(caller);
     let done = admin::change(&call.state, caller, vec![change]).await?;
     new_token_response(&call, &name, secret, &done)
 }
 
-/// Builds a caller without an idempotency key, because a replayed reply would not match the token that this request
-/// generated.
-fn caller_without_idempotency(call: &mut HttpCall) -> HandlerResult<Caller> {
-    Ok(Caller { idempotency: None, ..call.write_caller(&[])? })
+/// A replayed reply would not match the token that this request generated.
+fn without_idempotency(caller: Caller) -> Caller {
+    Caller { idempotency: None, ..caller }
 }
 
 fn given_or_new_secret(given: Option<Secret>) -> HandlerResult<Secret> {
@@ -200,25 +222,29 @@ fn check_precondition<T: AuthResourceJson>(
             let detail = format!(
                 "precondition failed: the object is at a different revision name={name} current_revision={current}"
             );
-            Err(ApiError::new(Code::RevisionMismatch, detail).with("current_revision", current))
+            Err(ApiError::new(ErrorCode::RevisionMismatch, detail).with("current_revision", current))
         }
         _ => Ok(before.map(|(it, _)| it)),
     }
 }
 
 fn written_response<T: AuthResourceJson>(
-    call: &HttpCall,
+    call: &Context,
     name: &str,
     done: &AppReply<bool>,
-) -> HandlerResult {
+) -> ApiResult<T::Body> {
     let body = resources::read_json::<T>(call, name).map_err(ApiError::with_unknown_effect)?;
-    let status = if done.outcome { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(with_audit_note(respond::write_result(done, status, &body), &body))
+    Ok(Reply::written(done, &body).created_if(done.outcome).audit_note(&body))
 }
 
-fn new_token_response<T>(call: &HttpCall, name: &str, secret: Secret, done: &AppReply<T>) -> HandlerResult {
+fn new_token_response<T>(
+    call: &Context,
+    name: &str,
+    secret: Secret,
+    done: &AppReply<T>,
+) -> ApiResult<api::TokenInfo> {
     let body = resources::read_json::<AccessToken>(call, name).map_err(ApiError::with_unknown_effect)?;
     let mut with_secret = body.clone();
     with_secret.token = Some(secret);
-    Ok(with_audit_note(respond::write_result(done, StatusCode::CREATED, &with_secret), &body))
+    Ok(Reply::written(done, &with_secret).status(StatusCode::CREATED).audit_note(&body))
 }

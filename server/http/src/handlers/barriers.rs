@@ -2,46 +2,109 @@
 
 mod body;
 
-use coracle_api::{self as api, BarrierKind, Span};
-use coracle_app::AppReply;
+use coracle_api::BarrierKind;
+use coracle_api::ErrorCode::{
+    AlreadyExists, BarrierBroken, BarrierNotFound, BarrierWaiting, MemberNotFound, NotHolder, SessionExpired,
+    TooManyWaiters,
+};
 use coracle_app::resources::barrier::{self as app, BARRIERS, BarrierClaim, BarrierLeft, BarrierSnapshot};
 use coracle_recipes::barrier::{Config, Create, Kind, MAX_PARTIES, MAX_TIMEOUT_MS};
-use coracle_store::{Millis, Revision};
-use http::StatusCode;
 
 use crate::handlers::latches;
-use crate::handlers::shared::claims::{self, ClaimParams};
-use crate::handlers::shared::objects::{self, ResourceReader};
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::{self, ClaimOptions, WaitParams};
+
+pub fn group() -> RouteGroup {
+    let description = "Gates that block clients until they are opened, and barriers at which parties wait until all \
+        have arrived or left.";
+    RouteGroup::new("Barriers", description, &[routes]).of_recipe("barriers")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/barriers", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List barriers.")
+            .watches::<api::Barrier>(),
+        Endpoint::delete("/v1/barriers", delete_by_prefix, Object(Verb::Purge))
+            .summary("Delete all barriers whose names start with a prefix.")
+            .audited(Audit::InFile)
+            .operation_id("barriers.delete_many")
+            .example_query("prefix=app/")
+            .needs(FeatureLevel::delete_by_prefix),
+        Endpoint::get("/v1/barriers/{name}", show, Object(Verb::Read))
+            .summary("Get a barrier with its present and missing parties.")
+            .watches::<api::Barrier>()
+            .problems(&[BarrierNotFound]),
+        Endpoint::put("/v1/barriers/{name}", create, Object(Verb::Configure))
+            .summary("Create a barrier, or reconfigure one that has no parties.")
+            .audited(Audit::InFile)
+            .required_body(r#"{"kind":"cyclic","parties":3}"#)
+            .statuses(&[200, 201])
+            .problems(&[AlreadyExists]),
+        Endpoint::delete("/v1/barriers/{name}", delete, Object(Verb::Purge))
+            .summary("Delete a barrier, which breaks it for waiting parties.")
+            .audited(Audit::InFile)
+            .problems(&[BarrierNotFound]),
+        Endpoint::post("/v1/barriers/{name}/enter", enter, Object(Verb::Write))
+            .summary("Enter a barrier and wait until all parties have arrived.")
+            .description(
+                "Without `session`, `ttl` or `hold=true`, `id` is required and the arrival is not attached \
+                 to any session. 202 means that the arrival is kept: repeat the request with its \
+                 `generation`, on any node.",
+            )
+            .acquiring()
+            .example_query("id=a")
+            .responds_with::<api::Entering>(202)
+            .problems(&[
+                BarrierNotFound,
+                BarrierWaiting,
+                BarrierBroken,
+                MemberNotFound,
+                TooManyWaiters,
+                AlreadyExists,
+            ]),
+        Endpoint::post("/v1/barriers/{name}/leave", leave, Object(Verb::Write))
+            .summary("Leave a double barrier and wait until all parties have left.")
+            .description(
+                "A party that is still waiting to enter stops waiting. In a cyclic barrier, that breaks \
+                 the barrier for the other parties.",
+            )
+            .example_query("id=a")
+            .statuses(&[200, 202])
+            .limit_exempt()
+            .problems(&[BarrierNotFound, NotHolder, SessionExpired, AlreadyExists]),
+        Endpoint::post("/v1/barriers/{name}/open", open, Object(Verb::Write))
+            .summary("Open a gate, creating it if necessary.")
+            .problems(&[AlreadyExists]),
+        Endpoint::post("/v1/barriers/{name}/close", close, Object(Verb::Write))
+            .summary("Close a gate, creating it if necessary.")
+            .problems(&[AlreadyExists]),
+        Endpoint::post("/v1/barriers/{name}/await", wait, Object(Verb::Read))
+            .summary("Wait until a gate is open.")
+            .statuses(&[200, 202])
+            .exposing_state()
+            .problems(&[BarrierNotFound, BarrierWaiting, AlreadyExists, TooManyWaiters]),
+    ]
+}
 
 static OBJECTS: ResourceReader<BarrierSnapshot, api::Barrier> =
     ResourceReader { resource: &BARRIERS, to_json: body::barrier, sessions: None };
 
-/// `GET /v1/barriers`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Barrier> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/barriers/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
-
-/// `PUT /v1/barriers/{name}`
-pub async fn create(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (params, bytes) = call.json::<api::NewBarrier>().await?;
-    let members = latches::members(call.part_names(&params.members)?)?;
+async fn create(
+    Path(name): Path<String>,
+    Write(call, caller, Json(params)): Write<Json<api::NewBarrier>>,
+) -> ApiResult<api::Barrier> {
+    let members = latches::members(call.part_names(&name, &params.members))?;
     let (ttl, config) = (latches::ttl(params.ttl)?, config(&params, members.len() as u64)?);
-    let caller = call.write_caller(&bytes)?;
     let create = Create { barrier: name.as_str().into(), config, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let body = done.outcome.barrier.clone().map(|snapshot| body::barrier(&name, snapshot));
-    Ok(respond::write_result(&done, status, &body))
+    Ok(respond::write_result(&done, status, &body).into())
 }
 
 /// Validates a barrier's configuration. Fields that do not apply to its kind are rejected, not ignored.
@@ -82,84 +145,100 @@ fn config(params: &api::NewBarrier, members: u64) -> HandlerResult<Config> {
     Ok(Config { kind, parties, exact, timeout: timeout.map(|timeout| Millis(timeout.as_millis())) })
 }
 
-/// `DELETE /v1/barriers/{name}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete(&call.state, caller, &name).await?))
+async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
-/// `DELETE /v1/barriers?prefix=`
-pub async fn delete_by_prefix(mut call: HttpCall) -> HandlerResult {
-    let prefix = objects::prefix_to_delete(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+async fn delete_by_prefix(
+    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
 }
 
-/// `POST /v1/barriers/{name}/open`
-pub async fn open(call: HttpCall) -> HandlerResult {
-    set_open(call, true).await
+async fn open(Path(name): Path<String>, write: Write) -> ApiResult<api::Gate> {
+    set_open(write, &name, true).await
 }
 
-/// `POST /v1/barriers/{name}/close`
-pub async fn close(call: HttpCall) -> HandlerResult {
-    set_open(call, false).await
+async fn close(Path(name): Path<String>, write: Write) -> ApiResult<api::Gate> {
+    set_open(write, &name, false).await
 }
 
-async fn set_open(mut call: HttpCall, open: bool) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    let done = app::set_open(&call.state, caller, &name, open).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &api::Gate { open, revision: done.revision.0 }))
+async fn set_open(Write(call, caller, ()): Write, name: &str, open: bool) -> ApiResult<api::Gate> {
+    let done = app::set_open(&call.state, caller, name, open).await?;
+    Ok(Reply::written(&done, &api::Gate { open, revision: done.revision.0 }))
 }
 
-/// `POST /v1/barriers/{name}/await`: returns 200 if the gate is open, or was open at any time since the request arrived
-/// (or since `after`). On timeout it returns 409, or 202 with `keep=true`.
-pub async fn wait(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let wait = call.wait()?.unwrap_or_default();
-    let keep = call.query.flag("keep")?.unwrap_or(false);
-    let after = call.query.number("after", 0..=u64::MAX)?.map(Revision);
-    let caller = call.read_caller().await?;
-    let deferred = app::wait(&call.state, &caller, &name, after, wait, keep).await?;
-    Ok(respond::from_deferred(deferred, |(open, revision): (bool, Revision)| {
+params! { struct AwaitParams {
+    wait: Option<Span> = WAIT,
+    keep: bool = claims::KEEP,
+    /// Succeed if the gate was open at any time after this revision.
+    after: Option<Revision>,
+}}
+
+/// Returns 200 if the gate is open, or was open at any time since the request arrived (or since `after`). On timeout it
+/// returns 409, or 202 with `keep=true`.
+async fn wait(
+    Path(name): Path<String>,
+    Query(AwaitParams { wait, keep, after }): Query<AwaitParams>,
+    call: Call,
+) -> ApiResult<api::Gate> {
+    let deferred =
+        app::wait(&call.state, &call.plain_caller(), &name, after, wait.unwrap_or_default(), keep).await?;
+    Ok(Reply::deferred(deferred, |(open, revision): (bool, Revision)| {
         let status = if open { StatusCode::OK } else { StatusCode::ACCEPTED };
-        respond::json(status, revision, &api::Gate { open, revision: revision.0 })
+        Reply::read(revision, &api::Gate { open, revision: revision.0 }).status(status)
     }))
 }
 
-/// `POST /v1/barriers/{name}/enter`: with `session`, `ttl` or `hold=true`, the arrival is attached to a session.
-/// Otherwise it lasts until its generation ends.
-pub async fn enter(mut call: HttpCall) -> HandlerResult {
-    let barrier = call.name(NAME_SEGMENT)?.into();
-    let id = call.party_id()?;
-    let generation = call.query.number("generation", 1..=u64::MAX)?;
-    let lives_with_session = call.query.has(&["session", "ttl", "hold"]);
-    let params = if lives_with_session {
-        ClaimParams::parse(&mut call)?
-    } else {
-        ClaimParams::without_session(&mut call)?
-    };
-    let entering = BarrierClaim::new(barrier, id, params.attach(), params.waits(), generation)?;
-    let bytes = call.read_ignored_body().await?;
-    claims::make_claim(call, params, &bytes, entering).await
+const ID: Param =
+    name().description("The party's ID, which counts once per generation. Defaults to the session ID.");
+const GENERATION: Param =
+    positive().description("When repeating a request, the `generation` from the previous response.");
+
+params! { struct EnterParams {
+    id: Option<String> = ID,
+    wait: Option<Span> = WAIT,
+    keep: bool = claims::KEEP,
+    generation: Option<u64> = GENERATION,
+    lifetime: Lifetime = param().when(|input| input.query.has(&["session", "ttl", "hold"])),
+    claim: ClaimName,
+}}
+
+async fn enter(
+    Path(barrier): Path<Box<str>>,
+    Query(EnterParams { id, wait, keep, generation, lifetime, claim }): Query<EnterParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Entered> {
+    let id = id.map(|id| call.party_id(&barrier, &id)).transpose()?;
+    let new = if call.query.has(&["hold"]) { ClaimOptions::new } else { ClaimOptions::with_optional_session };
+    let options = new(&WaitParams { wait, keep }, lifetime, claim)?;
+    let entering = BarrierClaim::new(barrier, id, options.attach(), options.waits(), generation)?;
+    claims::make_claim(call, caller, options, entering).await
 }
 
-/// `POST /v1/barriers/{name}/leave`: leaves immediately. Returns 200 once all parties have left, and 202 while others
-/// are still inside.
-pub async fn leave(mut call: HttpCall) -> HandlerResult {
-    let barrier = call.name(NAME_SEGMENT)?.into();
-    let id = call.party_id()?;
-    let session = call.optional_session("session")?;
-    let wait = call.wait()?.unwrap_or_default();
-    let generation = call.query.number("generation", 1..=u64::MAX)?;
-    let claim = app::leave_claim(barrier, id, session, generation)?;
-    call.claim_name(true)?;
-    let caller = call.write_caller_no_body().await?;
+params! { struct LeaveParams {
+    id: Option<String> = ID,
+    /// The session with which the party entered.
+    session: Option<SessionId>,
+    wait: Option<Span> = WAIT,
+    generation: Option<u64> = GENERATION,
+    claim: ClaimName,
+}}
+
+/// Leaves immediately. Returns 200 once all parties have left, and 202 while others are still inside.
+async fn leave(
+    Path(barrier): Path<Box<str>>,
+    Query(params): Query<LeaveParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Leaving> {
+    let id = params.id.map(|id| call.party_id(&barrier, &id)).transpose()?;
+    let claim = app::leave_claim(barrier, id, params.session, params.generation)?;
+    let (caller, wait) = (params.claim.add_to(caller), params.wait.unwrap_or_default());
     let deferred = app::leave(&call.state, caller, claim, wait).await?;
-    Ok(respond::from_deferred(deferred, |done: AppReply<BarrierLeft>| {
+    Ok(Reply::deferred(deferred, |done: AppReply<BarrierLeft>| {
         let BarrierLeft { generation, inside, all_left: all_are_out } = done.outcome;
         let status = if all_are_out { StatusCode::OK } else { StatusCode::ACCEPTED };
-        respond::write_result(&done, status, &api::Leaving { generation, inside })
+        Reply::written(&done, &api::Leaving { generation, inside }).status(status)
     }))
 }

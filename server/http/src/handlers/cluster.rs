@@ -1,28 +1,61 @@
 //! Handlers for the cluster's status, settings, state hash and history compaction.
 
-use coracle_api::{self as api, Limit, Role, Span, UNLIMITED};
-use coracle_app::cluster::member;
-use coracle_app::cluster::{self as app, CompactionTarget};
+use coracle_api::{Limit, Role, UNLIMITED};
+use coracle_app::cluster::{self as app, CompactionTarget, member};
 use coracle_raft::node::PartialSettings;
-use coracle_store::{FeatureLevel, Millis, Revision, Settings};
-use http::StatusCode;
+use coracle_store::Settings;
 
-use crate::handlers::auth::with_audit_note;
 use crate::handlers::members;
-use crate::request::call::HttpCall;
-use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
 use crate::response::wire::cluster_id;
 
-/// `GET /v1/cluster`
-pub async fn show(mut call: HttpCall) -> HandlerResult {
+pub fn group() -> RouteGroup {
+    let description = "Cluster status, membership, settings, maintenance and backups.";
+    RouteGroup::new(
+        "Cluster",
+        description,
+        &[
+            routes,
+            super::summary::routes,
+            super::attention::routes,
+            super::members::routes,
+            super::snapshot::routes,
+        ],
+    )
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/cluster", show, Permission::Cluster(Verb::Read))
+            .summary("Get this node's view of the cluster, even without a leader.")
+            .limit_exempt(),
+        Endpoint::post("/v1/settings", configure, Permission::Cluster(Verb::Configure))
+            .summary("Change the cluster's settings.")
+            .description(
+                "Give at least one setting; the others keep their values. If all voters set a value with a \
+                 flag, change the flag instead.",
+            )
+            .audited(Audit::Always)
+            .required_body(r#"{"history_count":50000}"#)
+            .problems(&[ErrorCode::SetByFlags]),
+        Endpoint::post("/v1/maintenance/compact", compact, Permission::Cluster(Verb::Configure))
+            .summary("Compact the history.")
+            .description("Exactly one of `revision` and `keep` is required.")
+            .audited(Audit::Always)
+            .example_query("keep=1000")
+            .problems(&[ErrorCode::Compacted]),
+        Endpoint::get("/v1/maintenance/hash", hash, Permission::Cluster(Verb::Read))
+            .summary("Get the state hash, which is equal on all nodes at the same revision."),
+    ]
+}
+
+async fn show(_: Query<Freshness>, call: Call) -> ApiResult<api::ClusterInfo> {
     // Report this node's local view even without a leader, because that is when operators need it.
-    call.freshness()?;
-    call.query.finish()?;
+
     let status = app::status(&call.state);
     let level = app::level(&call.state);
     let role = member::read(&call.state, status.id).map_or(Role::Unknown, |own| members::role(&own));
-    let mut body = api::ClusterV2::new(role);
+    let mut body = api::ClusterInfo::new(role);
     body.cluster_id = cluster_id(status.cluster);
     body.member_id = status.id.to_string();
     body.name.clone_from(&call.state.config.name);
@@ -40,11 +73,11 @@ pub async fn show(mut call: HttpCall) -> HandlerResult {
     body.state_hash = Some(format!("{:032x}", status.hash));
     body.history = Some(app::history(&call.state));
     body.settings = Some(settings(&status.settings, level));
-    Ok(respond::json(StatusCode::OK, status.revision, &body))
+    Ok(Reply::read(status.revision, &body))
 }
 
-fn settings(settings: &Settings, level: FeatureLevel) -> api::ClusterSettingsV2 {
-    let mut body = api::ClusterSettingsV2::default();
+fn settings(settings: &Settings, level: FeatureLevel) -> api::SettingsInfo {
+    let mut body = api::SettingsInfo::default();
     body.quota_bytes = settings.quota_bytes;
     body.history_age = Span::from_millis_saturating(settings.history_age.0);
     body.history_count = settings.history_count.min(UNLIMITED);
@@ -53,15 +86,14 @@ fn settings(settings: &Settings, level: FeatureLevel) -> api::ClusterSettingsV2 
     body
 }
 
-/// `POST /v1/settings`
-pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let (body, bytes) = call.json::<api::SettingsChangeV2>().await?;
-    if body == api::SettingsChangeV2::default() {
+async fn configure(
+    Write(call, caller, Json(body)): Write<Json<api::SettingsUpdate>>,
+) -> ApiResult<api::SettingsInfo> {
+    if body == api::SettingsUpdate::default() {
         return Err(bad_body(
             "at least one of quota_bytes, history_age, history_count, history_bytes and history_memory_bytes is required",
         ));
     }
-    let caller = call.write_caller(&bytes)?;
     let stored = |limit: u64| Limit::from(limit).unwrap_or(u64::MAX);
     let requested = PartialSettings {
         quota_bytes: body.quota_bytes,
@@ -72,12 +104,10 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
     };
     let done = app::configure(&call.state, caller, requested).await?;
     let settings = settings(&done.outcome, app::level(&call.state));
-    Ok(with_audit_note(respond::write_result(&done, StatusCode::OK, &settings), &body))
+    Ok(Reply::written(&done, &settings).audit_note(&body))
 }
 
-/// `GET /v1/maintenance/hash`: the hash is equal on all nodes at the same revision.
-pub async fn hash(call: HttpCall) -> HandlerResult {
-    call.query.finish()?;
+async fn hash(call: Call) -> ApiResult<api::StateHash> {
     let status = app::status(&call.state);
     let body = api::StateHash {
         revision: status.revision.0,
@@ -85,20 +115,26 @@ pub async fn hash(call: HttpCall) -> HandlerResult {
         member_id: status.id.to_string(),
         diverged: status.diverged,
     };
-    Ok(respond::json(StatusCode::OK, status.revision, &body))
+    Ok(Reply::read(status.revision, &body))
 }
 
-/// `POST /v1/maintenance/compact`: discards history up to `revision=`, or all but the last `keep=` revisions.
-pub async fn compact(mut call: HttpCall) -> HandlerResult {
-    let revision = call.query.number("revision", 0..=u64::MAX)?.map(Revision);
-    let keep = call.query.number("keep", 0..=u64::MAX)?;
-    let caller = call.write_caller_no_body().await?;
-    let forget = match (revision, keep) {
+params! { struct CompactParams {
+    /// Discard the history up to this revision.
+    revision: Option<Revision>,
+    /// Discard all history except this many recent revisions.
+    keep: Option<u64>,
+}}
+
+async fn compact(
+    Query(params): Query<CompactParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::HistoryCompacted> {
+    let forget = match (params.revision, params.keep) {
         (Some(revision), None) => CompactionTarget::UpTo(revision),
         (None, Some(keep)) => CompactionTarget::AllBut(keep),
         _ => return Err(bad_query("revision", "exactly one of revision and keep is required")),
     };
     let done = app::compact(&call.state, caller, forget).await?;
     let body = api::HistoryCompacted { compact_revision: done.outcome.0, revision: done.revision.0 };
-    Ok(respond::json(StatusCode::OK, done.revision, &body))
+    Ok(Reply::read(done.revision, &body))
 }

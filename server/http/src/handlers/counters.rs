@@ -1,89 +1,131 @@
 //! Handlers for `/v1/counters`: add to, set, read and delete counters.
 
-mod body;
-
-use coracle_api as api;
-use coracle_app::resources::counter::{self as app, COUNTERS};
+use bytes::Bytes;
+use coracle_app::resources::counter::{self as app, COUNTERS, CounterUpdate};
 use coracle_recipes::counter::{Add, Counter, MAX, MIN, Set};
-use http::{StatusCode, header};
+use coracle_store::command::Precondition;
 
-use crate::handlers::keys::precondition;
-use crate::handlers::shared::objects::{self, ResourceReader};
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::objects::RawReadParams;
 use crate::request::query;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::respond;
+
+pub fn group() -> RouteGroup {
+    let description = "Atomic counters with optional bounds, also usable for allocating blocks of IDs.";
+    RouteGroup::new("Counters", description, &[routes]).of_recipe("counters")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/counters", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List counters.")
+            .watches::<api::Counter>(),
+        Endpoint::delete("/v1/counters", delete_by_prefix, Object(Verb::Purge))
+            .summary("Delete all counters whose names start with a prefix.")
+            .audited(Audit::InFile)
+            .operation_id("counters.delete_many")
+            .example_query("prefix=app/")
+            .needs(FeatureLevel::delete_by_prefix),
+        Endpoint::get("/v1/counters/{name}", show, Object(Verb::Read))
+            .summary("Read a counter, which is 0 if it was never written.")
+            .watches::<api::Counter>()
+            .responds(200, Content::Text(api::TEXT)),
+        Endpoint::put("/v1/counters/{name}", set, Object(Verb::Write))
+            .summary("Set a counter.")
+            .description("The body is the number, as text.")
+            .example_body("42")
+            .problems(&[ErrorCode::RevisionMismatch]),
+        Endpoint::delete("/v1/counters/{name}", delete, Object(Verb::Purge))
+            .summary("Delete a counter, which resets it to 0.")
+            .audited(Audit::InFile)
+            .problems(&[ErrorCode::RevisionMismatch]),
+        Endpoint::post("/v1/counters/{name}/add", add, Object(Verb::Write))
+            .summary("Add to a counter.")
+            .description(
+                "After `delta=100`, the numbers from `previous + 1` to `value` belong to the caller alone.",
+            )
+            .problems(&[ErrorCode::OutOfRange]),
+    ]
+}
 
 static OBJECTS: ResourceReader<Counter, api::Counter> =
-    ResourceReader { resource: &COUNTERS, to_json: body::counter, sessions: None };
+    ResourceReader { resource: &COUNTERS, to_json, sessions: None };
 
-/// `GET /v1/counters`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
-}
-
-/// `GET /v1/counters/{name}`: a counter that was never written is 0. `format=raw` returns only the number.
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, OBJECTS.watch_scope(Some(name), String::new())?).await;
+async fn show(
+    Path(name): Path<String>,
+    Query(RawReadParams { format, mode }): Query<RawReadParams>,
+    mut call: Call,
+) -> ApiResult<api::Counter> {
+    if let Some(watch) = mode.watch {
+        return OBJECTS.watch(call, watch, Some(name), String::new()).await;
     }
-    let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
-        == Some(ResponseFormat::Raw);
-    if let Some(revision) = call.prepare_read(COUNTERS.selection(&name)?).await? {
-        return Ok(respond::not_modified(revision));
+    if let Some(unchanged) = call.prepare_read(COUNTERS.selection(&name)?, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let (counter, revision) = app::read(&call.state, &name);
-    let mut response = if raw {
-        respond::text(revision, counter.value.to_string())
+    let reply = if format.is_raw() {
+        respond::text(revision, counter.value.to_string()).into()
     } else {
-        respond::json(StatusCode::OK, revision, &body::counter(&name, counter))
+        Reply::read(revision, &to_json(&name, counter))
     };
-    response.headers_mut().insert(header::ETAG, respond::etag(counter.revision));
-    Ok(response)
+    Ok(reply.header(header::ETAG, Some(respond::etag(counter.revision))))
 }
 
-/// `POST /v1/counters/{name}/add`
-pub async fn add(mut call: HttpCall) -> HandlerResult {
-    let counter = call.name(NAME_SEGMENT)?.into();
-    let delta = call.query.integer("delta", MIN..=MAX)?.unwrap_or(1);
-    let min = call.query.integer("min", MIN..=MAX)?;
-    let max = call.query.integer("max", MIN..=MAX)?;
-    let caller = call.write_caller_no_body().await?;
+const AMOUNT: Param = Param::new(Kind::Integer(MIN, MAX));
+
+params! { struct AddParams {
+    /// The amount to add, or to subtract if negative. Defaults to 1.
+    delta: Option<i64> = AMOUNT,
+    /// Reject the request if the counter would fall below this value.
+    min: Option<i64> = AMOUNT.example("-5"),
+    /// Reject the request if the counter would rise above this value.
+    max: Option<i64> = AMOUNT.example("100"),
+}}
+
+async fn add(
+    Path(counter): Path<Box<str>>,
+    Query(params): Query<AddParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Counted> {
+    let (delta, min, max) = (params.delta.unwrap_or(1), params.min, params.max);
     let done = app::add(&call.state, caller, Add { counter, delta, min, max }).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::counted(&done)))
+    Ok(Reply::written(&done, &counted(&done)))
 }
 
-/// `PUT /v1/counters/{name}`: the body is the number.
-pub async fn set(mut call: HttpCall) -> HandlerResult {
-    let counter = call.name(NAME_SEGMENT)?.into();
-    let precondition = precondition(&mut call)?;
-    let bytes = call.read_value().await?;
+async fn set(
+    Path(counter): Path<Box<str>>,
+    Query(precondition): Query<Precondition>,
+    Write(call, caller, bytes): Write<Bytes>,
+) -> ApiResult<api::Counted> {
     let text = coracle_api::text::decode(&bytes).unwrap_or_default();
     let value = query::integer(text.trim().as_bytes()).filter(|value| (MIN..=MAX).contains(value));
     let Some(value) = value else {
         return Err(bad_body(format!("the body must be an integer min={MIN} max={MAX}")));
     };
-    let caller = call.write_caller(&bytes)?;
     let done = app::set(&call.state, caller, Set { counter, value, precondition }).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::counted(&done)))
+    Ok(Reply::written(&done, &counted(&done)))
 }
 
-/// `DELETE /v1/counters/{name}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let precondition = precondition(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn delete(
+    Path(name): Path<String>,
+    Query(precondition): Query<Precondition>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Counted> {
     let done = app::delete(&call.state, caller, &name, precondition).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::counted(&done)))
+    Ok(Reply::written(&done, &counted(&done)))
 }
 
-/// `DELETE /v1/counters?prefix=`
-pub async fn delete_by_prefix(mut call: HttpCall) -> HandlerResult {
-    let prefix = objects::prefix_to_delete(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+async fn delete_by_prefix(
+    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+}
+
+fn to_json(name: &str, counter: Counter) -> api::Counter {
+    api::Counter { name: name.to_owned(), value: counter.value, mod_revision: counter.revision.0 }
+}
+
+fn counted(done: &AppReply<CounterUpdate>) -> api::Counted {
+    let CounterUpdate { value, previous } = done.outcome;
+    api::Counted { value, previous, revision: done.revision.0 }
 }

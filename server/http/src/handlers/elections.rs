@@ -2,111 +2,153 @@
 
 mod body;
 
-use bytes::Bytes;
-use coracle_api as api;
+use coracle_api::ErrorCode::{
+    ElectionVacant, NotElected, NotLeader, SessionExpired, TooManyWaiters, WouldDeadlock,
+};
 use coracle_app::resources::election::{self as app, ELECTIONS};
-use coracle_app::resources::holder::HoldKind;
 use coracle_recipes::election::{Campaign, Candidacy, CandidateRef, ElectionDetails, MAX_VALUE_BYTES};
-use coracle_store::Value;
-use http::StatusCode;
 
-use crate::handlers::shared::claims::{self, ClaimParams, owner, renewed};
-use crate::handlers::shared::objects::ResourceReader;
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_query, too_large};
-use crate::response::{respond, wire};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::{self, ClaimOptions, OWNER, WaitParams, renewed};
+use crate::handlers::shared::objects::RawReadParams;
+use crate::response::wire;
+
+pub fn group() -> RouteGroup {
+    let description = "Leader election: one leader at a time with a published value, a wait queue of candidates, and a \
+        fencing token for each term.";
+    RouteGroup::new("Elections", description, &[routes]).of_recipe("elections")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/elections", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List elections that have a leader.")
+            .with_values()
+            .param_description("attention", "Include only elections that have no leader.")
+            .watches::<api::Election>(),
+        Endpoint::get("/v1/elections/{name}", show, Object(Verb::Read))
+            .summary("Get an election with its leader, the leader's value and the waiting candidates.")
+            .description(
+                "`leader` is null if there is no leader. With `format=raw`, the response is only the \
+                 leader's value.",
+            )
+            .with_values()
+            .watches::<api::Election>()
+            .responds(200, Content::Value)
+            .problems(&[ElectionVacant]),
+        Endpoint::post("/v1/elections/{name}/campaign", campaign, Object(Verb::Write))
+            .summary("Become the leader, or wait as a candidate.")
+            .description(
+                "The body is the value that the candidate publishes once it is the leader. 202 means that \
+                 the session keeps its position in the wait queue.",
+            )
+            .acquiring()
+            .example_query("ttl=1m")
+            .example_body("10.0.0.7:80")
+            .responds_with::<api::Waiting>(202)
+            .problems(&[NotElected, WouldDeadlock, TooManyWaiters]),
+        Endpoint::post("/v1/elections/{name}/proclaim", proclaim, Object(Verb::Write))
+            .summary("Publish a new value as the leader.")
+            .example_body("10.0.0.7:81")
+            .problems(&[NotLeader, SessionExpired]),
+        Endpoint::post("/v1/elections/{name}/resign", resign, Object(Verb::Write))
+            .summary("Step down as the leader, or leave the wait queue.")
+            .limit_exempt()
+            .problems(&[NotLeader, SessionExpired]),
+        Endpoint::post("/v1/elections/{name}/renew", claims::renew, Object(Verb::Write))
+            .summary("Renew the session, if it is the leader.")
+            .limit_exempt()
+            .problems(&[NotLeader, SessionExpired]),
+        Endpoint::post("/v1/elections/{name}/transfer", claims::transfer, Object(Verb::Write))
+            .summary("Transfer leadership to another session.")
+            .problems(&[NotLeader, SessionExpired]),
+    ]
+}
 
 static OBJECTS: ResourceReader<ElectionDetails, api::Election> =
     ResourceReader { resource: &ELECTIONS, to_json: body::election, sessions: Some(body::leader_session) };
 
-/// `GET /v1/elections`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
-}
-
-/// `GET /v1/elections/{name}`: `format=raw` returns only the leader's value.
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    call.guard_spelling("elections", &name);
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, OBJECTS.watch_scope(Some(name), String::new())?).await;
+async fn show(
+    Path(name): Path<String>,
+    Query(RawReadParams { format, mode }): Query<RawReadParams>,
+    mut call: Call,
+) -> ApiResult<api::Election> {
+    call.note_path_alias(&name);
+    if let Some(watch) = mode.watch {
+        return OBJECTS.watch(call, watch, Some(name), String::new()).await;
     }
-    let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
-        == Some(ResponseFormat::Raw);
-    if let Some(revision) = call.prepare_read(ELECTIONS.selection(&name)?).await? {
-        return Ok(respond::not_modified(revision));
+    if let Some(unchanged) = call.prepare_read(ELECTIONS.selection(&name)?, mode.read).await? {
+        return Ok(unchanged.into());
     }
-    if raw {
-        return Ok(body::raw_value(&app::proclaimed_value(&call.state, &name)?));
+    if format.is_raw() {
+        return Ok(body::raw_value(&app::proclaimed_value(&call.state, &name)?).into());
     }
     OBJECTS.object_response(&call, &name, app::not_found).await
 }
 
-/// `POST /v1/elections/{name}/campaign`: the body is the value that the candidate publishes once it is the leader.
-pub async fn campaign(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let priority = call.query.number("priority", 0..=255)?.and_then(|n| u8::try_from(n).ok()).unwrap_or(0);
-    let owner = owner(&mut call)?;
-    let params = ClaimParams::parse(&mut call)?;
-    let bytes = read_leader_value(&mut call).await?;
-    let content_type = crate::request::body::content_type(&call.headers, &bytes)?;
+params! { struct CampaignParams {
+    /// Candidates with a higher priority are elected first.
+    priority: u8 = number(0, 255).or(0),
+    waiting: WaitParams,
+    owner: Box<str> = OWNER,
+    lifetime: Lifetime,
+    claim: ClaimName,
+}}
+
+async fn campaign(
+    Path(name): Path<String>,
+    Query(params): Query<CampaignParams>,
+    Write(call, caller, body): Write<RawValue>,
+) -> ApiResult<api::Elected> {
+    let CampaignParams { priority, owner, .. } = params;
+    let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
+    let RawValue(value, content_type) = leader_value(body)?;
     let claim = app::ElectionClaim(Campaign {
         election: name.into(),
-        candidacy: Candidacy { priority, value: Value::from(&*bytes), content_type },
-        attach: params.attach(),
+        candidacy: Candidacy { priority, value, content_type },
+        attach: options.attach(),
         owner,
-        wait: params.waits(),
+        wait: options.waits(),
     });
-    claims::make_claim(call, params, &bytes, claim).await
+    claims::make_claim(call, caller, options, claim).await
 }
 
-async fn read_leader_value(call: &mut HttpCall) -> HandlerResult<Bytes> {
-    let bytes = call.read_value().await?;
-    if bytes.len() > MAX_VALUE_BYTES {
-        return Err(too_large("election_value_bytes", MAX_VALUE_BYTES as u64, Some(bytes.len() as u64)));
-    }
-    Ok(bytes)
+fn leader_value(body: RawValue) -> HandlerResult<RawValue> {
+    body.at_most("election_value_bytes", MAX_VALUE_BYTES)
 }
 
-fn claim(call: &mut HttpCall) -> HandlerResult<CandidateRef> {
-    let (election, session, token) = claims::parse_claim_ref(call)?;
-    Ok(CandidateRef { election, session, token })
-}
+params! { struct ProclaimParams {
+    session: SessionId = claims::SESSION,
+    /// The fencing token of the leader's term.
+    token: Revision = positive(),
+}}
 
-/// `POST /v1/elections/{name}/proclaim`: replaces the leader's value. The fencing token is required.
-pub async fn proclaim(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    if claim.token.is_none() {
-        return Err(bad_query("token", "required"));
-    }
-    let bytes = read_leader_value(&mut call).await?;
-    let content_type = crate::request::body::content_type(&call.headers, &bytes)?;
-    let caller = call.write_caller(&bytes)?;
-    let value = Value::from(&*bytes);
+async fn proclaim(
+    Path(election): Path<Box<str>>,
+    Query(params): Query<ProclaimParams>,
+    Write(call, caller, body): Write<RawValue>,
+) -> ApiResult<api::Renewed> {
+    let claim = CandidateRef { election, session: params.session, token: Some(params.token) };
+    let RawValue(value, content_type) = leader_value(body)?;
     Ok(renewed(&app::proclaim(&call.state, caller, claim, value, content_type).await?))
 }
 
-/// `POST /v1/elections/{name}/resign`: steps down or leaves the wait queue. `rejoin=true` campaigns again from the
-/// tail.
-pub async fn resign(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let again = call.query.flag("rejoin")?.unwrap_or(false);
-    call.claim_name(!again)?;
-    let caller = call.write_caller_no_body().await?;
-    let done = app::resign(&call.state, caller, claim, again).await?;
+params! { struct ResignParams {
+    session: SessionId = claims::SESSION,
+    token: Option<Revision> = claims::TOKEN,
+    /// Campaign again, behind all other candidates of the same priority.
+    rejoin: bool,
+    claim: ClaimName,
+}}
+
+async fn resign(
+    Path(election): Path<Box<str>>,
+    Query(params): Query<ResignParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Resigned> {
+    let claim = CandidateRef { election, session: params.session, token: params.token };
+    let caller = params.claim.only_if(!params.rejoin)?.add_to(caller);
+    let done = app::resign(&call.state, caller, claim, params.rejoin).await?;
     let leader = done.outcome.as_ref().map(|leader| wire::session(leader.session));
-    Ok(respond::write_result(&done, StatusCode::OK, &api::Resigned { leader, revision: done.revision.0 }))
-}
-
-/// `POST /v1/elections/{name}/renew`: renews the session, if it leads.
-pub async fn renew(call: HttpCall) -> HandlerResult {
-    claims::renew(call, HoldKind::Election).await
-}
-
-/// `POST /v1/elections/{name}/transfer`
-pub async fn transfer(call: HttpCall) -> HandlerResult {
-    claims::transfer(call, HoldKind::Election).await
+    Ok(Reply::written(&done, &api::Resigned { leader, revision: done.revision.0 }))
 }

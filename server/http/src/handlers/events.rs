@@ -5,21 +5,49 @@ pub mod changes;
 pub mod history;
 
 use coracle_app::stream::watch::{ResourceFilter, resource_types};
-use coracle_store::auth::Verb;
 
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::{objects, watch};
 use crate::response::event::{self, EventValues};
-use crate::response::problem::{HandlerResult, bad_query};
 
-/// `GET /v1/events`
-pub async fn stream(mut call: HttpCall) -> HandlerResult {
-    let filter = FilterParams::parse(&mut call)?;
-    let is_keys_only = call.query.flag("keys_only")?.unwrap_or(false);
-    let values = if is_keys_only { EventValues::SizeOnly } else { EventValues::Whole };
-    // The response is always a stream, so `watch` is accepted and ignored.
-    call.query.flag("watch")?;
-    let watch_params = watch::parse(&mut call)?;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/events", stream, Authenticated)
+            .summary("Stream the changes of all resource types.")
+            .description(
+                "The stream has no snapshot. After a `gap`, it continues with the oldest retained change.",
+            )
+            .with_values()
+            .streams::<api::Frame<api::Event>>("")
+            .problems(&[ErrorCode::Compacted]),
+    ]
+}
+
+params! {
+    /// The response is always a stream, so `watch` has no effect.
+    struct EventsParams {
+        filter: FilterParams,
+        /// Report the `size` of each stored value instead of the value.
+        keys_only: bool,
+        freshness: Freshness,
+        _watch: bool = watch::WATCH,
+        watch: watch::WatchParams = param().documents(watch::WATCH_PARAMS.documents),
+    }
+
+    /// The parameters that select objects.
+    struct FilterParams {
+        /// Include only these resource types, separated by commas, such as `locks,queues`.
+        family: Option<String> = Param::new(Kind::ResourceTypes),
+        prefix: Box<str> = objects::PREFIX,
+        /// Include only the object with exactly this name: the key for `kv`, or the ID for `sessions`.
+        name: Option<String> = NOT_EMPTY.example("deploy"),
+    }
+}
+
+async fn stream(Query(params): Query<EventsParams>, mut call: Call) -> HandlerResult {
+    let EventsParams { filter, keys_only, freshness, mut watch, .. } = params;
+    watch.stream.freshness = freshness;
+    let values = if keys_only { EventValues::SizeOnly } else { EventValues::Whole };
     let filter = filter.authorize(&mut call).await?;
     let (selection, auth) = (filter.selection(), call.auth.clone());
     let write_event: watch::EventWriter = Box::new(move |out, event| {
@@ -27,27 +55,21 @@ pub async fn stream(mut call: HttpCall) -> HandlerResult {
             && auth.read_filter().allows_event(event)
             && event::any_event_with(out, event, values)
     });
-    watch::open(call, watch_params, watch::HttpWatchScope::events(selection, write_event)).await
+    watch::open(call, watch, watch::HttpWatchScope::events(selection, write_event)).await
 }
 
-/// The parameters that select objects.
-struct FilterParams {
-    /// Empty for all resource types.
-    families: Vec<&'static str>,
-    prefix: String,
-    name: Option<String>,
-}
+/// A filter that no event could match if it were empty.
+const NOT_EMPTY: Param = text(1, usize::MAX);
 
 impl FilterParams {
-    fn parse(call: &mut HttpCall) -> HandlerResult<Self> {
-        let families = word_list(call, "family", "resource type", &resource_types().collect::<Vec<_>>())?;
-        let prefix = call.query.text("prefix")?.unwrap_or_default();
-        Ok(Self { families, prefix, name: nonempty_text(call, "name")? })
+    /// Returns the selected resource types, or none for all of them.
+    fn families(&self) -> HandlerResult<Vec<&'static str>> {
+        word_list(self.family.as_deref(), "family", "resource type", &resource_types().collect::<Vec<_>>())
     }
 
     /// Returns the filter, unless it asks for particular names that the client may not read.
-    async fn authorize(&self, call: &mut HttpCall) -> HandlerResult<ResourceFilter> {
-        let filter = call.state.resource_filter(&self.families, &self.prefix, self.name.as_deref());
+    async fn authorize(&self, call: &mut Context) -> HandlerResult<ResourceFilter> {
+        let filter = call.state.resource_filter(&self.families()?, &self.prefix, self.name.as_deref());
         if let Some(names) = filter.required_names() {
             call.require(|| Verb::Read.on(names)).await?;
         }
@@ -57,12 +79,12 @@ impl FilterParams {
 
 /// Parses a comma-separated list of `known` words. `what` names one of them in the error.
 fn word_list(
-    call: &mut HttpCall,
+    text: Option<&str>,
     parameter: &'static str,
     what: &str,
     known: &[&'static str],
 ) -> HandlerResult<Vec<&'static str>> {
-    let Some(text) = call.query.text(parameter)? else { return Ok(Vec::new()) };
+    let Some(text) = text else { return Ok(Vec::new()) };
     let find = |word: &str| {
         known.iter().copied().find(|it| *it == word).ok_or_else(|| {
             let word: String = word.chars().take(40).collect();
@@ -70,12 +92,4 @@ fn word_list(
         })
     };
     text.split(',').map(find).collect()
-}
-
-/// Parses a filter that no event could match if it were empty.
-fn nonempty_text(call: &mut HttpCall, parameter: &'static str) -> HandlerResult<Option<String>> {
-    match call.query.text(parameter)? {
-        Some(text) if text.is_empty() => Err(bad_query(parameter, "must not be empty")),
-        text => Ok(text),
-    }
 }

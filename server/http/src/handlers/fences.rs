@@ -1,58 +1,85 @@
 //! Handlers for `/v1/fences`, which check fencing tokens on behalf of an external store that cannot do so itself.
 
-mod body;
-
-use coracle_api::{self as api, CodeV2 as Code};
-use coracle_app::ApiError;
-use coracle_app::resources::fence::{self as app, FENCES};
+use coracle_app::resources::fence::{self as app, FENCES, FenceCheck};
 use coracle_recipes::fence::Fence;
-use coracle_store::Revision;
-use http::StatusCode;
 
-use crate::handlers::shared::objects::{self, ResourceReader};
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+
+pub fn group() -> RouteGroup {
+    let description = "The highest fencing token that an external store has seen, for rejecting writes from previous \
+        holders.";
+    RouteGroup::new("Fences", description, &[routes]).of_recipe("fences")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/fences", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List resources whose tokens have been checked.")
+            .watches::<api::Fence>(),
+        Endpoint::delete("/v1/fences", delete_by_prefix, Object(Verb::Purge))
+            .summary("Delete all fences whose names start with a prefix.")
+            .audited(Audit::InFile)
+            .operation_id("fences.delete_many")
+            .example_query("prefix=app/")
+            .needs(FeatureLevel::delete_by_prefix),
+        Endpoint::get("/v1/fences/{name}", show, Object(Verb::Read))
+            .summary("Get the highest token that a resource has seen, or 0.")
+            .watches::<api::Fence>(),
+        Endpoint::delete("/v1/fences/{name}", delete, Object(Verb::Purge))
+            .summary("Delete the record of a resource's highest token.")
+            .audited(Audit::InFile),
+        Endpoint::post("/v1/fences/{name}/check", check, Object(Verb::Write))
+            .summary("Accept a fencing token unless a higher one has been seen."),
+    ]
+}
 
 static OBJECTS: ResourceReader<Option<Fence>, api::Fence> =
-    ResourceReader { resource: &FENCES, to_json: body::fence, sessions: None };
+    ResourceReader { resource: &FENCES, to_json, sessions: None };
 
 /// The largest accepted token. Tokens are revisions, and one that JSON parsers cannot represent exactly would block the
 /// resource permanently.
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
 
-/// `GET /v1/fences`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
-}
-
-/// `GET /v1/fences/{name}`: also succeeds for a resource that was never checked.
-pub async fn show(call: HttpCall) -> HandlerResult {
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Fence> {
     OBJECTS
-        .get_one(call, |_| ApiError::new(Code::Internal, "reading a fence unexpectedly returned nothing"))
+        .show(name, query, call, |_| {
+            ApiError::new(ErrorCode::Internal, "reading a fence unexpectedly returned nothing")
+        })
         .await
 }
 
-/// `POST /v1/fences/{name}/check`
-pub async fn check(mut call: HttpCall) -> HandlerResult {
-    let resource = call.name(NAME_SEGMENT)?;
-    let token = call.query.number("token", 1..=TOKEN_MAX)?.ok_or_else(|| bad_query("token", "required"))?;
-    let caller = call.write_caller_no_body().await?;
-    let done = app::check(&call.state, caller, &resource, Revision(token)).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::passed(&done)))
+params! { struct CheckParams {
+    /// The fencing token of the client that wants to write.
+    token: Revision = number(1, TOKEN_MAX),
+}}
+
+async fn check(
+    Path(resource): Path<String>,
+    Query(params): Query<CheckParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::FencePassed> {
+    let done = app::check(&call.state, caller, &resource, params.token).await?;
+    Ok(Reply::written(&done, &passed(&done)))
 }
 
-/// `DELETE /v1/fences/{name}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let resource = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete(&call.state, caller, &resource).await?))
+async fn delete(Path(resource): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete(&call.state, caller, &resource).await?))
 }
 
-/// `DELETE /v1/fences?prefix=`
-pub async fn delete_by_prefix(mut call: HttpCall) -> HandlerResult {
-    let prefix = objects::prefix_to_delete(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+async fn delete_by_prefix(
+    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+}
+
+/// A resource that was never checked has token 0 and revision 0.
+fn to_json(name: &str, fence: Option<Fence>) -> api::Fence {
+    let (token, revision) = fence.map_or((0, 0), |fence| (fence.token.0, fence.revision.0));
+    api::Fence { name: name.to_owned(), token, mod_revision: revision }
+}
+
+fn passed(done: &AppReply<FenceCheck>) -> api::FencePassed {
+    let FenceCheck { token, previous } = done.outcome;
+    api::FencePassed { token: token.0, previous: previous.map(|it| it.0), revision: done.revision.0 }
 }

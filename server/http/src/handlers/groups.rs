@@ -2,65 +2,104 @@
 
 mod body;
 
-use coracle_api as api;
 use coracle_app::request::objects::{self, ObjectAtRevision};
 use coracle_app::resources::group::{self as app, GROUPS, GROUPS_WITH_MEMBERS, GroupSnapshot};
 use coracle_app::wait::deferred::Deferred;
 use coracle_recipes::group::{GroupSummary, Join, Leave, MAX_MEMBERS, MAX_SLOTS};
-use coracle_store::{Attach, Revision, Value, limits};
-use http::StatusCode;
+use coracle_store::{Attach, limits};
 
+use crate::handlers::prelude::*;
 use crate::handlers::sessions;
-use crate::handlers::shared::objects::ResourceReader;
 use crate::handlers::shared::{holds, watch};
-use crate::request::body as bodies;
-use crate::request::call::HttpCall;
-use crate::request::lifetime::parse_lifetime;
-use crate::request::names::NAME_SEGMENT;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_query, too_large};
-use crate::response::{respond, values};
+use crate::response::values;
 
-/// Index of the ID segment in `/v1/groups/{name}/members/{id}`.
-const ID_SEGMENT: usize = 4;
+pub fn group() -> RouteGroup {
+    let description = "Group membership, and the division of work among the members.";
+    RouteGroup::new("Groups", description, &[routes]).of_recipe("groups")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/groups", |query, call| LISTED.list(query, call), Object(Verb::Read))
+            .summary("List groups that have members.")
+            .with_values()
+            .watches::<api::Group>(),
+        Endpoint::get("/v1/groups/{name}", show, Object(Verb::Read))
+            .summary("Get a group's members, even if it has none.")
+            .with_values()
+            .watches::<api::Group>(),
+        Endpoint::get("/v1/groups/{name}/members/{id}", member, Object(Verb::Read))
+            .summary("Get a member and its slots.")
+            .with_values()
+            .problems(&[ErrorCode::MemberNotFound]),
+        Endpoint::put("/v1/groups/{name}/members/{id}", join, Object(Verb::Write))
+            .summary("Join a group, or update a member's value.")
+            .description(
+                "The body is the member's value. An existing member does not need `session`, `ttl` or \
+                 `hold=true`.",
+            )
+            .statuses(&[200, 201])
+            .problems(&[ErrorCode::MemberNotFound]),
+        Endpoint::delete("/v1/groups/{name}/members/{id}", leave, Object(Verb::Write))
+            .summary("Leave a group.")
+            .problems(&[ErrorCode::MemberNotFound]),
+    ]
+}
+
+const SLOTS: Param = number(1, MAX_SLOTS)
+    .description("Divide the work into this many slots, and return each member's share.")
+    .example("16");
+
+/// The name of a group, and the ID of a member.
+pub struct MemberPath(pub String, pub String);
+
+impl FromPath for MemberPath {
+    const PARAMS: &[Param] = &[name().named("id").description("The member's ID.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        Ok(Self(call.name(0)?, call.name(1)?))
+    }
+}
 
 static LISTED: ResourceReader<GroupSummary, api::Group> =
     ResourceReader { resource: &GROUPS, to_json: body::listed, sessions: None };
 static WATCHED: ResourceReader<GroupSnapshot, api::Group> =
     ResourceReader { resource: &GROUPS_WITH_MEMBERS, to_json: body::group, sessions: None };
 
-/// `GET /v1/groups`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    LISTED.list(call).await
-}
+params! { struct ShowParams {
+    /// Wait until the group has this many members. Returns 304 on timeout.
+    min: Option<u64> = number(1, MAX_MEMBERS).when(|input| !input.is_watch).requires("wait=0"),
+    slots: Option<u64> = SLOTS,
+    mode: watch::ReadOrAwait,
+}}
 
-/// `GET /v1/groups/{name}`: also succeeds for an empty group. `wait=30s&min=3` waits for three members and returns 304
-/// on timeout. `slots=N` assigns N slots to the members.
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let slots = call.query.number("slots", 1..=MAX_SLOTS)?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
+async fn show(
+    Path(name): Path<String>,
+    Query(ShowParams { min, slots, mode: watch::ReadOrAwait { mode, wait, .. } }): Query<ShowParams>,
+    mut call: Call,
+) -> ApiResult<api::Group> {
+    if let Some(watch) = mode.watch {
         if slots.is_some() {
             let why = "cannot be combined with watch; to follow slot assignments, long-poll with slots=N&after=REVISION&wait=1m";
             return Err(bad_query("slots", why));
         }
-        return watch::open(call, watch_params, WATCHED.watch_scope(Some(name), String::new())?).await;
+        return WATCHED.watch(call, watch, Some(name), String::new()).await;
     }
-    if let Some(min) = call.query.number("min", 1..=MAX_MEMBERS)? {
-        let wait = call.wait()?.unwrap_or_default();
-        call.format(&[("json", ResponseFormat::Json)])?;
-        call.query.finish()?;
+    if let Some(min) = min {
+        let wait = wait.unwrap_or_default();
         let found = app::wait(&call.state, &call.plain_caller(), &name, min, wait, slots).await?;
         return match found {
-            Deferred::Ready(found) => wait_response(name, found).await,
-            Deferred::Pending(found) => Ok(respond::defer(async { wait_response(name, found.await?).await })),
+            Deferred::Ready(found) => wait_response(name, found).await.map(Reply::from),
+            Deferred::Pending(found) => {
+                Ok(respond::defer(async { wait_response(name, found.await?).await }).into())
+            }
         };
     }
-    if let Some(revision) = call.prepare_read(GROUPS.selection(&name)?).await? {
-        return Ok(respond::not_modified(revision));
+    if let Some(unchanged) = call.prepare_read(GROUPS.selection(&name)?, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let group = app::read(&call.state, &name, slots).await?;
-    group_response(name, group).await
+    group_response(name, group).await.map(Reply::from)
 }
 
 async fn wait_response(
@@ -80,56 +119,70 @@ async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) ->
     Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
 }
 
-/// `GET /v1/groups/{name}/members/{id}`
-pub async fn member(mut call: HttpCall) -> HandlerResult {
-    let (name, id) = (call.name(NAME_SEGMENT)?, call.name(ID_SEGMENT)?);
-    let slots = call.query.number("slots", 1..=MAX_SLOTS)?;
-    if let Some(revision) = call.prepare_read(app::member_selection(&name, &id, slots.is_some())).await? {
-        return Ok(respond::not_modified(revision));
+params! { struct MemberParams {
+    slots: Option<u64> = SLOTS,
+    read: ReadOptions,
+}}
+
+async fn member(
+    Path(MemberPath(name, id)): Path<MemberPath>,
+    Query(MemberParams { slots, read }): Query<MemberParams>,
+    mut call: Call,
+) -> ApiResult<api::GroupMember> {
+    if let Some(unchanged) =
+        call.prepare_read(app::member_selection(&name, &id, slots.is_some()), read).await?
+    {
+        return Ok(unchanged.into());
     }
     let (member, revision) = app::member(&call.state, &name, &id, slots).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::member(member)))
+    Ok(Reply::read(revision, &body::member(member)))
 }
 
-/// `PUT /v1/groups/{name}/members/{id}`: joins the group or updates a member. An update needs no session parameter.
-pub async fn join(mut call: HttpCall) -> HandlerResult {
-    let (name, id) = (call.name(NAME_SEGMENT)?, call.name(ID_SEGMENT)?);
-    let progress = call.query.number("progress", 0..=100)?.and_then(|done| u8::try_from(done).ok());
-    let lifetime = parse_lifetime(&mut call)?;
-    let bytes = call.read_value().await?;
-    if bytes.len() > limits::META_BYTES {
-        return Err(too_large("metadata_bytes", limits::META_BYTES as u64, Some(bytes.len() as u64)));
-    }
-    let content_type = bodies::content_type(&call.headers, &bytes)?;
-    let (attach, private, hold) =
-        lifetime.map_or((Attach::Keep, None, None), |e| (e.attach, e.private, e.hold));
-    let claim = call.claim_name(matches!(attach, Attach::Session(_)))?;
-    let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let caller = call.write_caller(&bytes)?;
-    let (group, payload) = (name.into(), Value::from(&*bytes));
+params! { struct JoinParams {
+    /// The member's progress, in percent.
+    progress: Option<u8> = number(0, 100),
+    lifetime: Lifetime,
+    claim: ClaimName,
+}}
+
+async fn join(
+    Path(MemberPath(name, id)): Path<MemberPath>,
+    Query(JoinParams { progress, lifetime, claim }): Query<JoinParams>,
+    Write(call, caller, body): Write<RawValue>,
+) -> ApiResult<api::Joined> {
+    let RawValue(payload, content_type) = body.at_most("metadata_bytes", limits::META_BYTES)?;
+    let attach = if lifetime.is_given() { lifetime.attach } else { Attach::Keep };
+    let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
+    let (group, prepared) = (name.into(), holds::prepare(&call, lifetime.hold)?);
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
     let (done, mut undo_guard) = app::join(&call.state, caller, join).await?;
     let (session, received) = (done.outcome.session, call.received);
     if let Some(prepared) = prepared {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
+            .map(Reply::from)
             .inspect(|_| undo_guard.disarm());
     }
-    let valid_for = call.state.initial_ttl(private, session, received).await;
+    let valid_for = call.state.initial_ttl(lifetime.private, session, received).await;
     undo_guard.disarm();
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::with_claim_name(
-        respond::write_result(&done, status, &body::joined(id, &done, valid_for)),
-        claim,
-    ))
+    Ok(Reply::written(&done, &body::joined(id, &done, valid_for))
+        .created_if(done.outcome.is_new)
+        .header(respond::CLAIM, claim.recorded(&call)))
 }
 
-/// `DELETE /v1/groups/{name}/members/{id}`
-pub async fn leave(mut call: HttpCall) -> HandlerResult {
-    let (group, id) = (call.name(NAME_SEGMENT)?.into(), call.name(ID_SEGMENT)?.into());
-    let session = call.optional_session("session")?;
-    call.claim_name(session.is_some())?;
-    let caller = call.write_caller_no_body().await?;
+params! { struct LeaveParams {
+    /// Leave only if the member is attached to this session.
+    session: Option<SessionId>,
+    claim: ClaimName,
+}}
+
+async fn leave(
+    Path(MemberPath(name, id)): Path<MemberPath>,
+    Query(params): Query<LeaveParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Left> {
+    let (group, id, session) = (name.into(), id.into(), params.session);
+    let caller = params.claim.only_if(session.is_some())?.add_to(caller);
     let done = app::leave(&call.state, caller, Leave { group, id, session }).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::left(&done)))
+    Ok(Reply::written(&done, &body::left(&done)))
 }

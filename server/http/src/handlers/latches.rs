@@ -1,38 +1,68 @@
 //! Handlers for `/v1/latches`: create, count down, await and delete latches.
 
-mod body;
-
-use coracle_api::{self as api, Span};
-use coracle_app::resources::latch::{self as app, LATCHES, LatchSnapshot};
-use coracle_recipes::latch::{CountDown, Create, MAX_COUNT};
+use coracle_api::ErrorCode::{AlreadyExists, LatchClosed, LatchNotFound, MemberNotFound, TooManyWaiters};
+use coracle_app::resources::latch::{self as app, LATCHES, LatchCountedDown, LatchSnapshot};
+use coracle_recipes::latch::{CountDown, Create, Latch, MAX_COUNT};
 use coracle_recipes::{IDLE_TTL_RANGE_MS, MAX_DECLARED_MEMBERS};
-use coracle_store::{Millis, Revision};
-use http::StatusCode;
 
-use crate::handlers::shared::objects::{self, ResourceReader};
-use crate::request::call::{HttpCall, check_names};
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::KEEP;
+use crate::request::names::check_names;
+use crate::response::wire;
+
+pub fn group() -> RouteGroup {
+    let description = "One-time countdowns that release all waiters when they reach zero.";
+    RouteGroup::new("Latches", description, &[routes]).of_recipe("latches")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/latches", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List latches.")
+            .watches::<api::Latch>(),
+        Endpoint::delete("/v1/latches", delete_by_prefix, Object(Verb::Purge))
+            .summary("Delete all latches whose names start with a prefix.")
+            .audited(Audit::InFile)
+            .operation_id("latches.delete_many")
+            .example_query("prefix=app/")
+            .needs(FeatureLevel::delete_by_prefix),
+        Endpoint::get("/v1/latches/{name}", show, Object(Verb::Read))
+            .summary("Get a latch and the members that have not counted down.")
+            .watches::<api::Latch>()
+            .problems(&[LatchNotFound]),
+        Endpoint::put("/v1/latches/{name}", create, Object(Verb::Configure))
+            .summary("Create a latch with a count, or with the members that must count down.")
+            .audited(Audit::InFile)
+            .required_body(r#"{"count":3}"#)
+            .statuses(&[200, 201])
+            .problems(&[AlreadyExists]),
+        Endpoint::delete("/v1/latches/{name}", delete, Object(Verb::Purge))
+            .summary("Delete a latch.")
+            .audited(Audit::InFile)
+            .problems(&[LatchNotFound]),
+        Endpoint::post("/v1/latches/{name}/count_down", count_down, Object(Verb::Write))
+            .summary("Count a latch down by one.")
+            .problems(&[LatchNotFound, MemberNotFound]),
+        Endpoint::post("/v1/latches/{name}/await", wait, Object(Verb::Read))
+            .summary("Wait until a latch is open.")
+            .statuses(&[200, 202])
+            .exposing_state()
+            .problems(&[LatchNotFound, LatchClosed, TooManyWaiters]),
+    ]
+}
 
 static OBJECTS: ResourceReader<LatchSnapshot, api::Latch> =
-    ResourceReader { resource: &LATCHES, to_json: body::latch, sessions: None };
+    ResourceReader { resource: &LATCHES, to_json, sessions: None };
 
-/// `GET /v1/latches`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Latch> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/latches/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
-
-/// `PUT /v1/latches/{name}`
-pub async fn create(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (config, bytes) = call.json::<api::LatchConfig>().await?;
-    let (members, ttl) = (members(call.part_names(&config.members)?)?, ttl(config.ttl)?);
+async fn create(
+    Path(name): Path<String>,
+    Write(call, caller, Json(config)): Write<Json<api::LatchConfig>>,
+) -> ApiResult<api::Latch> {
+    let (members, ttl) = (members(call.part_names(&name, &config.members))?, ttl(config.ttl)?);
     let count = match config.count {
         None if members.is_empty() => return Err(bad_body("count or members is required")),
         None => members.len() as u64,
@@ -45,10 +75,8 @@ pub async fn create(mut call: HttpCall) -> HandlerResult {
         Some(count) => count,
     };
     let create = Create { latch: name.as_str().into(), count, members, ttl };
-    let caller = call.write_caller(&bytes)?;
     let done = app::create(&call.state, caller, create).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::write_result(&done, status, &body::latch(&name, done.outcome.latch.clone())))
+    Ok(Reply::written(&done, &to_json(&name, done.outcome.latch.clone())).created_if(done.outcome.is_new))
 }
 
 /// Validates the declared members of a latch or barrier, and sorts them.
@@ -70,39 +98,57 @@ pub fn ttl(ttl: Option<Span>) -> HandlerResult<Option<Millis>> {
     }
 }
 
-/// `POST /v1/latches/{name}/count_down`
-pub async fn count_down(mut call: HttpCall) -> HandlerResult {
-    let latch = call.name(NAME_SEGMENT)?.into();
-    let id = call.party_id()?.ok_or_else(|| bad_query("id", "required"))?;
-    let caller = call.write_caller_no_body().await?;
+params! { struct CountDownParams {
+    /// Identifies the client that counts down. Each ID counts only once.
+    id: String = name(),
+}}
+
+async fn count_down(
+    Path(latch): Path<Box<str>>,
+    Query(params): Query<CountDownParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::CountedDown> {
+    let id = call.party_id(&latch, &params.id)?;
     let done = app::count_down(&call.state, caller, CountDown { latch, id }).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::counted(&done)))
+    Ok(Reply::written(&done, &counted(&done)))
 }
 
-/// `DELETE /v1/latches/{name}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete(&call.state, caller, &name).await?))
+async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
-/// `DELETE /v1/latches?prefix=`
-pub async fn delete_by_prefix(mut call: HttpCall) -> HandlerResult {
-    let prefix = objects::prefix_to_delete(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+async fn delete_by_prefix(
+    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
 }
 
-/// `POST /v1/latches/{name}/await`: returns 200 once the latch is open. On timeout it returns 409, or 202 with
-/// `keep=true`.
-pub async fn wait(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let wait = call.wait()?.unwrap_or_default();
-    let keep = call.query.flag("keep")?.unwrap_or(false);
-    let caller = call.read_caller().await?;
-    let deferred = app::wait(&call.state, &caller, &name, wait, keep).await?;
-    Ok(respond::from_deferred(deferred, move |(snapshot, revision): (LatchSnapshot, Revision)| {
+params! { struct AwaitParams {
+    wait: Option<Span> = WAIT,
+    keep: bool = KEEP,
+}}
+
+/// Returns 200 once the latch is open. On timeout it returns 409, or 202 with `keep=true`.
+async fn wait(
+    Path(name): Path<String>,
+    Query(params): Query<AwaitParams>,
+    call: Call,
+) -> ApiResult<api::Latch> {
+    let wait = params.wait.unwrap_or_default();
+    let deferred = app::wait(&call.state, &call.plain_caller(), &name, wait, params.keep).await?;
+    Ok(Reply::deferred(deferred, move |(snapshot, revision): (LatchSnapshot, Revision)| {
         let status = if snapshot.latch.left == 0 { StatusCode::OK } else { StatusCode::ACCEPTED };
-        respond::json(status, revision, &body::latch(&name, snapshot))
+        Reply::read(revision, &to_json(&name, snapshot)).status(status)
     }))
+}
+
+fn to_json(name: &str, snapshot: LatchSnapshot) -> api::Latch {
+    let LatchSnapshot { latch: Latch { count, left }, missing, ttl } = snapshot;
+    api::Latch { name: name.to_owned(), count, left, open: left == 0, missing, ttl: ttl.map(wire::span) }
+}
+
+fn counted(done: &AppReply<LatchCountedDown>) -> api::CountedDown {
+    let LatchCountedDown { latch: Latch { count, left }, counted } = done.outcome;
+    api::CountedDown { count, left, counted, revision: done.revision.0 }
 }

@@ -2,73 +2,151 @@
 
 mod body;
 
-use coracle_api::{self as api, Span};
-use coracle_app::resources::holder::HoldKind;
+use coracle_api::ErrorCode::{
+    LockHeld, LockNotFound, NotHolder, SessionExpired, TooManyWaiters, WouldDeadlock,
+};
 use coracle_app::resources::lock::{self as app, LOCKS};
 use coracle_recipes::lock::{
     Acquire, AcquireMany, Config, LockClaimRef, MAX_ENCLOSING_SESSIONS, MAX_HOLD_MS, MAX_LOCK_DELAY_MS,
     MAX_LOCKS_PER_CLAIM, Mode,
 };
-use coracle_store::{Millis, SessionId};
-use http::{HeaderName, StatusCode};
 
-use crate::handlers::shared::claims::{self, ClaimParams, note, owner};
-use crate::handlers::shared::objects::ResourceReader;
-use crate::request::call::HttpCall;
-use crate::request::names::{self, NAME_SEGMENT};
-use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::{self, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams};
+use crate::request::names;
 
-const WITHIN: HeaderName = HeaderName::from_static("coracle-within");
+pub fn group() -> RouteGroup {
+    let description = "Exclusive and shared locks, granted in order of arrival, with fencing tokens.";
+    RouteGroup::new("Locks", description, &[routes]).of_recipe("locks")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/locks", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List locks that are held or waited for.")
+            .param_description("attention", "Include only locks that have waiters or an overdue holder.")
+            .watches::<api::Lock>(),
+        Endpoint::post("/v1/locks", acquire_many, Authenticated)
+            .summary("Acquire several locks atomically.")
+            .description(
+                "The request joins the wait queue of every lock, and is granted when it is at the head of \
+                 all of them.",
+            )
+            .acquiring()
+            .example_query("ttl=1m")
+            .required_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#)
+            .responds_with::<api::Waiting>(202)
+            .problems(&[LockHeld, WouldDeadlock, TooManyWaiters]),
+        Endpoint::get("/v1/locks/{name}", show, Object(Verb::Read))
+            .summary("Get a lock with its holders and wait queue.")
+            .watches::<api::Lock>()
+            .problems(&[LockNotFound]),
+        Endpoint::put("/v1/locks/{name}", configure, Object(Verb::Configure))
+            .summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
+            .audited(Audit::InFile)
+            .example_body(r#"{"lock_delay":"5s","min_hold":"1s","max_hold":"1h"}"#)
+            .statuses(&[200, 201]),
+        Endpoint::delete("/v1/locks/{name}", break_all, Object(Verb::Break))
+            .summary("Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect.")
+            .audited(Audit::InFile)
+            .problems(&[LockNotFound]),
+        Endpoint::post("/v1/locks/{name}/acquire", acquire, Object(Verb::Write))
+            .summary("Acquire a lock, or wait for it.")
+            .description(
+                "202 means that the session keeps its position in the wait queue. Repeat the request on \
+                 any node to continue waiting.",
+            )
+            .acquiring()
+            .example_query("ttl=1m")
+            .responds_with::<api::Waiting>(202)
+            .problems(&[LockHeld, NotHolder, WouldDeadlock, TooManyWaiters]),
+        Endpoint::post("/v1/locks/{name}/release", release, Object(Verb::Write))
+            .summary("Release a lock, or leave its wait queue.")
+            .limit_exempt()
+            .problems(&[NotHolder, SessionExpired]),
+        Endpoint::post("/v1/locks/{name}/renew", claims::renew, Object(Verb::Write))
+            .summary("Renew the session, if it holds the lock.")
+            .limit_exempt()
+            .problems(&[NotHolder, SessionExpired]),
+        Endpoint::post("/v1/locks/{name}/transfer", claims::transfer, Object(Verb::Write))
+            .summary("Transfer a lock to another session.")
+            .problems(&[NotHolder, SessionExpired, WouldDeadlock]),
+    ]
+}
+
+const WITHIN: Param = pattern("^[0-9a-f]{16}(, ?[0-9a-f]{16}){0,31}$")
+    .description(
+        "The sessions of the locks that the caller holds while it waits, so that deadlock detection includes them. \
+         Ignored below feature level 8.",
+    )
+    .header("Coracle-Within", "7587d8aa00000001")
+    .example("7587d8aa00000001");
+
+words!(Mode { "exclusive" => Exclusive, "shared" => Shared });
 
 static OBJECTS: ResourceReader<coracle_recipes::lock::LockDetails, api::Lock> =
     ResourceReader { resource: &LOCKS, to_json: body::lock, sessions: Some(body::holder_sessions) };
 
-/// `GET /v1/locks`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Lock> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/locks/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
+params! { struct AcquireParams {
+    /// `exclusive` allows one holder. `shared` allows several, if all of them use it.
+    mode: Option<Mode>,
+    /// If the same session and owner already hold the lock, increment the hold count. The hold ends after as many
+    /// releases.
+    reentrant: bool,
+    /// Change the mode of the session's hold: to shared immediately, or to exclusive once there is no other holder.
+    convert: bool,
+    waiting: WaitParams,
+    owner: Box<str> = OWNER,
+    note: Box<str> = NOTE,
+    within: Option<Vec<SessionId>> = WITHIN,
+    lifetime: Lifetime,
+    claim: ClaimName,
+}}
 
-/// `POST /v1/locks/{name}/acquire`
-pub async fn acquire(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    call.guard_spelling("locks", &name);
-    let mode = call.query.one_of("mode", &[("exclusive", Mode::Exclusive), ("shared", Mode::Shared)])?;
-    let reentrant = call.query.flag("reentrant")?.unwrap_or(false);
-    let convert = call.query.flag("convert")?.unwrap_or(false);
-    let (owner, note, within) = (owner(&mut call)?, note(&mut call)?, within(&mut call)?);
-    let params = ClaimParams::parse(&mut call)?;
+async fn acquire(
+    Path(name): Path<String>,
+    Query(params): Query<AcquireParams>,
+    Write(call, mut caller, ()): Write,
+) -> ApiResult<api::Acquired> {
+    let AcquireParams { mode, reentrant, convert, owner, note, within, .. } = params;
+    call.guard_spelling(&mut caller, &name)?;
+    params.claim.only_if(!convert && !reentrant)?;
+    let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
     if convert && reentrant {
         return Err(bad_query("convert", "cannot be combined with reentrant"));
     }
-    if convert || reentrant {
-        call.claim_name(false)?;
-    }
-    let bytes = call.read_ignored_body().await?;
     let claim = app::LockClaim(Acquire {
         lock: name.into(),
         mode: mode.unwrap_or(Mode::Exclusive),
-        attach: params.attach(),
+        attach: options.attach(),
         owner,
         meta: note,
-        wait: params.waits(),
+        wait: options.waits(),
         reentrant,
         convert,
         within,
     });
-    claims::make_claim(call, params, &bytes, claim).await
+    claims::make_claim(call, caller, options, claim).await
 }
 
-/// `POST /v1/locks`: acquires several locks atomically, or joins the wait queues of all of them.
-pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
-    let (owner, within) = (owner(&mut call)?, within(&mut call)?);
-    let params = ClaimParams::parse(&mut call)?;
-    let (body, bytes) = call.json::<api::AcquireMany>().await?;
+params! { struct AcquireManyParams {
+    waiting: WaitParams,
+    owner: Box<str> = OWNER,
+    within: Option<Vec<SessionId>> = WITHIN,
+    lifetime: Lifetime,
+    claim: ClaimName,
+}}
+
+async fn acquire_many(
+    Query(params): Query<AcquireManyParams>,
+    Write(call, mut caller, Json(body)): Write<Json<api::AcquireMany>>,
+) -> ApiResult<api::AcquiredMany> {
+    let AcquireManyParams { owner, within, .. } = params;
+    let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
     if body.items.is_empty() || body.items.len() > MAX_LOCKS_PER_CLAIM {
         return Err(bad_body(format!(
             "items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={}",
@@ -80,7 +158,7 @@ pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
     for item in body.items {
         let name = names::object(&call.state, "locks", &item.name)
             .map_err(|detail| bad_body(format!("items.name: {detail}")))?;
-        call.guard_spelling("locks", &name);
+        call.guard_spelling(&mut caller, &name)?;
         call.note_alias(&name, &item.name);
         let mode = match item.mode {
             api::Mode::Exclusive => Mode::Exclusive,
@@ -88,56 +166,58 @@ pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
         };
         locks.push((Box::from(name), mode));
     }
-    let many = AcquireMany { locks, attach: params.attach(), owner, wait: params.waits(), within };
+    let many = AcquireMany { locks, attach: options.attach(), owner, wait: options.waits(), within };
     let claim = app::MultiLockClaim::new(many)?;
-    claims::make_claim(call, params, &bytes, claim).await
+    claims::make_claim(call, caller, options, claim).await
 }
 
-/// Parses the enclosing sessions. They only improve deadlock detection, so an older feature level ignores them.
-fn within(call: &mut HttpCall) -> HandlerResult<Option<Vec<SessionId>>> {
-    let Some(text) = call.query_or_header("within", &WITHIN)? else { return Ok(None) };
-    let sessions: Option<Vec<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
-    let sessions = sessions.filter(|sessions| sessions.len() <= MAX_ENCLOSING_SESSIONS).ok_or_else(|| {
-        bad_query("within", format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas"))
-    })?;
-    Ok(app::detects_nesting(&call.state).then_some(sessions))
+/// The enclosing sessions. They only improve deadlock detection, so an older feature level ignores them.
+impl Field for Vec<SessionId> {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        let Some(text) = String::parse(param, input)? else { return Ok(None) };
+        let sessions: Option<Vec<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
+        let sessions =
+            sessions.filter(|sessions| sessions.len() <= MAX_ENCLOSING_SESSIONS).ok_or_else(|| {
+                bad_query(
+                    "within",
+                    format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas"),
+                )
+            })?;
+        Ok(app::detects_nesting(&input.call.state).then_some(sessions))
+    }
 }
 
-/// `POST /v1/locks/{name}/release`
-pub async fn release(mut call: HttpCall) -> HandlerResult {
-    let (lock, session, token) = claims::parse_claim_ref(&mut call)?;
-    let claim = LockClaimRef { lock, session, token };
-    call.claim_name(true)?;
-    let caller = call.write_caller_no_body().await?;
-    let released = app::release(&call.state, caller, claim).await?;
-    Ok(respond::write_result(&released, StatusCode::OK, &body::released(&released)))
+async fn release(
+    Path(lock): Path<Box<str>>,
+    Query(params): Query<ClaimRef>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Released> {
+    let claim = LockClaimRef { lock, session: params.session, token: params.token };
+    let released = app::release(&call.state, params.claim.add_to(caller), claim).await?;
+    Ok(Reply::written(&released, &body::released(&released)))
 }
 
-/// `POST /v1/locks/{name}/renew`: renews the session, if it holds the lock.
-pub async fn renew(call: HttpCall) -> HandlerResult {
-    claims::renew(call, HoldKind::Lock).await
+params! { struct BreakParams {
+    reason: Box<str> = REASON,
+    /// Fail with `fence_stale` if a holder has a greater fencing token, because it acquired the lock later.
+    max_token: Option<Revision>,
+}}
+
+async fn break_all(
+    Path(name): Path<String>,
+    Query(params): Query<BreakParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Broken> {
+    let broken = app::break_all(&call.state, caller, &name, params.reason, params.max_token).await?;
+    Ok(Reply::written(&broken, &body::broken(&broken)))
 }
 
-/// `POST /v1/locks/{name}/transfer`
-pub async fn transfer(call: HttpCall) -> HandlerResult {
-    claims::transfer(call, HoldKind::Lock).await
-}
-
-/// `DELETE /v1/locks/{name}`: breaks the lock by ending every hold.
-pub async fn break_all(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let reason = claims::reason(&mut call)?;
-    let max_token = call.query.number("max_token", 0..=u64::MAX)?.map(coracle_store::Revision);
-    let caller = call.write_caller_no_body().await?;
-    let broken = app::break_all(&call.state, caller, &name, reason, max_token).await?;
-    Ok(respond::write_result(&broken, StatusCode::OK, &body::broken(&broken)))
-}
-
-/// `PUT /v1/locks/{name}`: sets the lock's configuration. `{}` removes it.
-pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (body, bytes) = call
-        .settings_json::<api::LockConfig>(|view| {
+async fn configure(
+    Path(name): Path<String>,
+    Write(call, caller, body): Write<OptionalJson<api::LockConfig>>,
+) -> ApiResult<api::Lock> {
+    let body = body
+        .settings(&call, |view| {
             coracle_recipes::lock::read(view, &name, 0).is_some_and(|it| it.config.is_some())
         })
         .await?;
@@ -153,9 +233,8 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
         min_hold: time("min_hold", body.min_hold, MAX_HOLD_MS)?,
         max_hold: time("max_hold", body.max_hold, MAX_HOLD_MS)?,
     };
-    let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, config).await?;
     let body = body::configured(&name, &done.outcome);
     let created = done.outcome.is_new && body.config.is_some();
-    Ok(respond::write_result(&done, if created { StatusCode::CREATED } else { StatusCode::OK }, &body))
+    Ok(Reply::written(&done, &body).created_if(created))
 }

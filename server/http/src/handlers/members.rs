@@ -2,45 +2,69 @@
 
 mod body;
 
-use coracle_api as api;
+use coracle_api::ErrorCode::{AlreadyExists, MemberNotFound, NotCaughtUp, WouldLoseQuorum};
 use coracle_app::cluster::{self, member as app};
 use coracle_raft::types::{Member, PublicKey};
-use coracle_store::limits;
-use http::{StatusCode, header};
+use coracle_store::auth::Privilege;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::handlers::auth::with_audit_note;
-use crate::request::call::{HttpCall, check_name};
+use crate::handlers::prelude::*;
 use crate::request::query;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::respond;
 use crate::response::wire::cluster_id;
 
 pub use body::role;
 
-/// Index of the ID segment in `/v1/members/{id}`.
-const ID_SEGMENT: usize = 2;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/members", list, Authenticated)
+            .summary("List members.")
+            // The operator lists the members in order to query each one's dry run.
+            .auth_setup(),
+        Endpoint::post("/v1/members", add, Permission::Privilege(Privilege::Join))
+            .summary("Add a node as a learner.")
+            .audited(Audit::Always)
+            .required_body(r#"{"name":"n4","peer":"127.0.0.1:7081","client_url":"http://127.0.0.1:7080"}"#)
+            .statuses(&[201])
+            .problems(&[AlreadyExists]),
+        Endpoint::get("/v1/members/{id}", show, Authenticated)
+            .summary("Get a member.")
+            .problems(&[MemberNotFound]),
+        Endpoint::delete("/v1/members/{id}", remove, Admin)
+            .summary("Remove a member permanently.")
+            .audited(Audit::Always)
+            .problems(&[MemberNotFound, WouldLoseQuorum]),
+        Endpoint::post("/v1/members/{id}/promote", promote, Admin)
+            .summary("Promote a learner to a voter.")
+            .audited(Audit::Always)
+            .problems(&[MemberNotFound, NotCaughtUp]),
+        Endpoint::post("/v1/members/{id}/transfer", transfer, Admin)
+            .summary("Transfer Raft leadership to a voter.")
+            .audited(Audit::Always)
+            .problems(&[MemberNotFound, NotCaughtUp]),
+    ]
+}
 
-/// `GET /v1/members`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    call.query.finish()?;
+async fn list(call: Call) -> ApiResult<api::Page<api::Member>> {
     let revision = cluster::status(&call.state).revision;
     let items = app::all(&call.state).iter().map(body::member).collect();
-    Ok(respond::json(StatusCode::OK, revision, &api::Page { items, next_cursor: None, revision: revision.0 }))
+    Ok(Reply::read(revision, &api::Page { items, next_cursor: None, revision: revision.0 }))
 }
 
-fn id(call: &HttpCall) -> HandlerResult<u64> {
-    let name = call.name(ID_SEGMENT)?;
-    Ok(query::number(name.as_bytes(), &(1..=u64::MAX)).ok_or_else(|| app::not_found(&name))?)
+pub struct MemberId(u64);
+
+impl FromPath for MemberId {
+    const PARAMS: &[Param] = &[pattern("^[0-9]{1,20}$").named("id").description("The member's ID.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let name = call.name(0)?;
+        Ok(Self(query::number(name.as_bytes(), &(1..=u64::MAX)).ok_or_else(|| app::not_found(&name))?))
+    }
 }
 
-/// `GET /v1/members/{id}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    call.query.finish()?;
+async fn show(Path(MemberId(id)): Path<MemberId>, call: Call) -> ApiResult<api::Member> {
     let member = app::read(&call.state, id)?;
-    Ok(respond::json(StatusCode::OK, cluster::status(&call.state).revision, &body::member(&member)))
+    Ok(Reply::read(cluster::status(&call.state).revision, &body::member(&member)))
 }
 
 /// The node to add. Give its peer address as `peer` (`HOST:PORT`) or as `peer_url`, with or without a scheme.
@@ -63,11 +87,8 @@ pub struct Add {
     key: Option<String>,
 }
 
-/// `POST /v1/members`: adds a learner.
-pub async fn add(mut call: HttpCall) -> HandlerResult {
-    let (body, bytes) = call.json::<Add>().await?;
+async fn add(Write(call, caller, Json(body)): Write<Json<Add>>) -> ApiResult<api::MemberAdded> {
     let member = member(body)?;
-    let caller = call.write_caller(&bytes)?;
     let added = app::admit(&call.state, caller, member, call.client.local_ip).await?;
     let id = added.outcome;
     let answer = api::MemberAdded {
@@ -75,11 +96,10 @@ pub async fn add(mut call: HttpCall) -> HandlerResult {
         cluster_id: cluster_id(cluster::status(&call.state).cluster),
         members: app::all(&call.state).iter().map(body::member).collect(),
     };
-    let mut response = respond::write_result(&added, StatusCode::CREATED, &answer);
-    if let Ok(location) = format!("/v1/members/{id}").try_into() {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    Ok(with_audit_note(response, &answer.members.iter().find(|it| it.id == answer.id)))
+    let reply = Reply::written(&added, &answer)
+        .status(StatusCode::CREATED)
+        .header(header::LOCATION, Some(format!("/v1/members/{id}")));
+    Ok(reply.audit_note(&answer.members.iter().find(|it| it.id == answer.id)))
 }
 
 fn member(body: Add) -> HandlerResult<Member> {
@@ -116,28 +136,25 @@ fn key(text: &str) -> HandlerResult<PublicKey> {
     Ok(key.into())
 }
 
-/// `POST /v1/members/{id}/promote`
-pub async fn promote(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn promote(
+    Path(MemberId(id)): Path<MemberId>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Member> {
     let done = app::promote(&call.state, caller, id).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::member(&done.outcome)))
+    Ok(Reply::written(&done, &body::member(&done.outcome)))
 }
 
-/// `POST /v1/members/{id}/transfer`: makes this member the leader.
-pub async fn transfer(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn transfer(
+    Path(MemberId(id)): Path<MemberId>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Member> {
     let done = app::transfer(&call.state, caller, id).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::member(&done.outcome)))
+    Ok(Reply::written(&done, &body::member(&done.outcome)))
 }
 
-/// `DELETE /v1/members/{id}`
-pub async fn remove(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn remove(Path(MemberId(id)): Path<MemberId>, Write(call, caller, ()): Write) -> ApiResult<Removed> {
     let done = app::remove(&call.state, caller, id).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &Removed { removed: id.to_string() }))
+    Ok(Reply::written(&done, &Removed { removed: id.to_string() }))
 }
 
 /// The result of removing a member.

@@ -3,27 +3,54 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use coracle_api::{self as api, Span};
-use coracle_app::auth::ReadFilter;
-use coracle_app::auth::exposure;
-use coracle_app::cluster::health::HealthChecks;
-use coracle_app::cluster::{self, health};
+use axum::body::Body;
+use coracle_app::auth::{ReadFilter, exposure};
+use coracle_app::cluster::health::{self, HealthChecks};
+use coracle_app::cluster::{self};
 use coracle_app::resources::session::TTL_DEFAULT;
 use coracle_raft::node::NodeStatus;
 use coracle_recipes::{queue, topic};
-use coracle_store::limits;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::message::{Body, Response};
 use crate::metrics::to_prometheus_text;
 use crate::request::body::JSON_BYTES;
-use crate::request::call::{HttpCall, WAIT_MAX};
-use crate::request::query::Query;
-use crate::response::problem::HandlerResult;
-use crate::response::respond;
+use crate::request::extract::AnyParams;
+use crate::request::query::RawQuery;
+use crate::request::read::WAIT_MAX;
 use crate::state::HttpState;
+
+pub fn group() -> RouteGroup {
+    let description = "Health checks, limits, metrics and documentation.";
+    RouteGroup::new(
+        "Operations",
+        description,
+        &[routes, super::docs::routes, super::docs::home::routes, super::docs::console::routes],
+    )
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/limits", limits, Authenticated).summary("Get the limits that apply to clients."),
+        Endpoint::get("/version", version, Public).summary("Get the server and API versions.").limit_exempt(),
+        Endpoint::get("/livez", livez, Public)
+            .summary("Check whether the process is alive.")
+            .responds(200, Content::Text(api::TEXT))
+            .responds(503, Content::Text(api::TEXT))
+            .limit_exempt(),
+        Endpoint::get("/readyz", readyz, Public)
+            .summary("Check whether the node is ready to serve requests.")
+            .responds(200, Content::Text(api::TEXT))
+            .responds(503, Content::Text(api::TEXT))
+            .limit_exempt(),
+        Endpoint::get("/metrics", metrics, Permission::Metrics)
+            .summary("Get metrics in the Prometheus format.")
+            .responds(200, Content::Text(OPENMETRICS))
+            .limit_exempt(),
+    ]
+}
 
 /// Timeout of the linearizable read that checks readiness.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,13 +62,11 @@ pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; char
 /// The content type of `/metrics` for clients that prefer the older text format.
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// `GET /v1/limits`
-pub async fn limits(call: HttpCall) -> HandlerResult {
-    call.query.finish()?;
+async fn limits(call: Call) -> ApiResult<api::ServerLimits> {
     let config = &call.state.config;
     let NodeStatus { settings, revision, .. } = cluster::status(&call.state);
     let quota = settings.quota_bytes;
-    let mut body = api::LimitsV2::default();
+    let mut body = api::ServerLimits::default();
     body.key_bytes_max = limits::KEY_BYTES as u64;
     body.value_bytes_max = config.max_value.0;
     body.metadata_bytes_max = limits::META_BYTES as u64;
@@ -98,75 +123,93 @@ pub async fn limits(call: HttpCall) -> HandlerResult {
     body.transaction_response_bytes_max = Some(limits::TRANSACTION_RESPONSE_BYTES as u64);
     body.transaction_scan_keys_max = Some(limits::TRANSACTION_SCAN_KEYS as u64);
     body.page_bytes_max = Some(crate::handlers::shared::list::PAGE_BYTES as u64);
-    Ok(respond::json(StatusCode::OK, revision, &body))
+    Ok(Reply::read(revision, &body))
 }
 
-/// `GET /version`
-pub async fn version(call: HttpCall) -> HandlerResult {
+async fn version(_: Query<AnyParams>, call: Call) -> ApiResult<api::Version> {
     // The query is ignored, because etcd v2 clients send their usual parameters.
     let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
     let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
-    Ok(respond::json(StatusCode::OK, cluster::status(&call.state).revision, &body))
+    Ok(Reply::read(cluster::status(&call.state).revision, &body))
 }
 
-/// `GET /livez`: succeeds if the process responds and the node has not stopped.
-pub async fn livez(mut call: HttpCall) -> HandlerResult {
-    alive(&call.state, &mut call.query)
+params! { struct CheckParams {
+    /// Return one line for each check.
+    verbose: bool,
+    /// Comma-separated names of checks to ignore.
+    exclude: Option<Excluded> = param().example("read"),
+}}
+
+/// The names of checks, separated by commas. etcd's clients repeat the parameter instead.
+pub struct Excluded(String);
+
+impl Field for Excluded {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        Ok(Some(Self(input.query.texts(param.name)?.join(","))))
+    }
 }
 
-pub fn alive(state: &HttpState, query: &mut Query) -> HandlerResult {
-    report(query, health::liveness(state), &[])
+/// Succeeds if the process responds and the node has not stopped.
+async fn livez(Query(params): Query<CheckParams>, call: Call) -> HandlerResult {
+    Ok(params.report(health::liveness(&call.state), &[]))
 }
 
 /// A node stays ready with a full quota: deletes must reach it. `coracle cluster health` looks for the first two words.
 const QUOTA_FULL: &str =
     "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
 
-/// `GET /readyz`: succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
-pub async fn readyz(mut call: HttpCall) -> HandlerResult {
-    ready(&call.state, &mut call.query, call.deadline).await
+/// Succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
+async fn readyz(Query(params): Query<CheckParams>, call: Call) -> HandlerResult {
+    ready(&call.state, &params, call.deadline).await
 }
 
-pub async fn ready(state: &HttpState, query: &mut Query, deadline: Instant) -> HandlerResult {
+pub async fn ready(state: &HttpState, params: &CheckParams, deadline: Instant) -> HandlerResult {
     let timeout = state.config.timing().scale(READY_TIMEOUT);
     let checks = health::readiness(state, deadline.min(Instant::now() + timeout)).await;
     let exposed_ports = exposure::ports(state).into_iter().filter(|port| port.is_exposed);
     let quota = health::is_quota_full(state).then(|| QUOTA_FULL.to_owned());
     let warnings: Vec<_> =
         exposed_ports.map(|port| format!("{} open: {port}", port.name)).chain(quota).collect();
-    report(query, checks, &warnings)
+    Ok(params.report(checks, &warnings))
 }
 
-/// Renders one line per check, `[+]name ok` or `[-]name failed: why`. Returns 503 if a check fails that is not
-/// excluded. Warnings start with `[!]` and do not affect the status.
-pub fn report(query: &mut Query, checks: HealthChecks, warnings: &[String]) -> HandlerResult {
-    let verbose = query.flag("verbose")?.unwrap_or(false);
-    let excluded = query.texts("exclude")?.join(",");
-    query.finish()?;
-    let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
-    let (mut text, mut failed) = (String::new(), false);
-    for (name, problem) in checks {
-        match problem {
-            _ if excluded.contains(&name) => {
-                let _ = writeln!(text, "[+]{name} excluded: ok");
-            }
-            None => {
-                let _ = writeln!(text, "[+]{name} ok");
-            }
-            Some(why) => {
-                failed = true;
-                let _ = writeln!(text, "[-]{name} failed: {why}");
+impl CheckParams {
+    /// Parses a request to the probe port, which has no router because it opens before the node has started.
+    pub fn of_probe(mut query: RawQuery) -> HandlerResult<Self> {
+        let verbose = query.flag("verbose")?.unwrap_or(false);
+        let exclude = Some(Excluded(query.texts("exclude")?.join(",")));
+        query.finish().map(|()| Self { verbose, exclude })
+    }
+
+    /// Renders one line per check, `[+]name ok` or `[-]name failed: why`. Returns 503 if a check fails that is not
+    /// excluded. Warnings start with `[!]` and do not affect the status.
+    pub fn report(&self, checks: HealthChecks, warnings: &[String]) -> Response {
+        let (verbose, excluded) = (self.verbose, self.exclude.as_ref().map_or("", |it| &it.0));
+        let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
+        let (mut text, mut failed) = (String::new(), false);
+        for (name, problem) in checks {
+            match problem {
+                _ if excluded.contains(&name) => {
+                    let _ = writeln!(text, "[+]{name} excluded: ok");
+                }
+                None => {
+                    let _ = writeln!(text, "[+]{name} ok");
+                }
+                Some(why) => {
+                    failed = true;
+                    let _ = writeln!(text, "[-]{name} failed: {why}");
+                }
             }
         }
+        for warning in warnings.iter().filter(|_| verbose) {
+            let _ = writeln!(text, "[!]{warning}");
+        }
+        let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+        if !failed && !verbose {
+            "ok\n".clone_into(&mut text);
+        }
+        plain(status, TEXT, text)
     }
-    for warning in warnings.iter().filter(|_| verbose) {
-        let _ = writeln!(text, "[!]{warning}");
-    }
-    let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
-    if !failed && !verbose {
-        "ok\n".clone_into(&mut text);
-    }
-    Ok(plain(status, TEXT, text))
 }
 
 pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Response {
@@ -176,15 +219,14 @@ pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Re
     response
 }
 
-/// `GET /metrics`
-pub async fn metrics(call: HttpCall) -> HandlerResult {
+async fn metrics(_: Query<AnyParams>, headers: HeaderMap, call: Call) -> HandlerResult {
     // The query is ignored, as by etcd: scrape configurations add parameters of their own.
     let read_filter = if call.auth.is_anonymous() {
         ReadFilter::for_anonymous(&call.state)
     } else {
         call.auth.read_filter()
     };
-    metrics_response(&call.state, &call.headers, &read_filter).await
+    metrics_response(&call.state, &headers, &read_filter).await
 }
 
 pub async fn metrics_response(

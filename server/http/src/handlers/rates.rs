@@ -1,57 +1,80 @@
 //! Handlers for `/v1/rates`: take tokens, and read and reset buckets.
 
-use coracle_api::{self as api, Span};
-use coracle_app::AppReply;
+use coracle_api::ErrorCode::{NotImplemented, RateNotFound, TooManyWaiters};
 use coracle_app::auth::UsageKind;
 use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::resources::rate::{self as app, RATES, RateSnapshot};
 use coracle_recipes::rate::{MAX_PERIOD, MAX_TOKENS, Rate, Take, Taken};
-use coracle_store::Millis;
-use http::StatusCode;
 
-use crate::handlers::shared::objects::ResourceReader;
-use crate::message::Response;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+
+pub fn group() -> RouteGroup {
+    let description = "Rate limits that all clients share: one token bucket per name.";
+    RouteGroup::new("Rates", description, &[routes]).of_recipe("rates")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/rates", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List the rate limits that are in use.")
+            .watches::<api::RateLimit>(),
+        Endpoint::get("/v1/rates/{name}", show, Object(Verb::Read))
+            .summary("Get a rate limit without taking a token.")
+            .watches::<api::RateLimit>()
+            .problems(&[RateNotFound]),
+        Endpoint::delete("/v1/rates/{name}", reset, Object(Verb::Purge))
+            .summary("Refill a rate limit's bucket.")
+            .audited(Audit::InFile)
+            .needs(FeatureLevel::rate_limits)
+            .problems(&[NotImplemented]),
+        Endpoint::post("/v1/rates/{name}/take", take, Object(Verb::Write))
+            .summary("Take tokens, or wait for them.")
+            .description(
+                "The status is 200 whether or not the take is `allowed`. With `wait`, callers are served \
+                 in order of arrival, and one whose tokens would not arrive within that time is denied at \
+                 once.",
+            )
+            .needs(FeatureLevel::rate_limits)
+            .problems(&[TooManyWaiters, NotImplemented]),
+    ]
+}
 
 static OBJECTS: ResourceReader<RateSnapshot, api::RateLimit> =
     ResourceReader { resource: &RATES, to_json: rate_limit, sessions: None };
 
-/// `GET /v1/rates`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::RateLimit> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/rates/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
+params! { struct TakeParams {
+    /// How fast the bucket refills, as tokens per period.
+    rate: Option<String> = pattern("^[^/]+/[^/]+$").example("100/1m").required(),
+    /// The number of tokens in a full bucket. Defaults to the count of `rate`.
+    burst: Option<u64> = number(1, MAX_TOKENS),
+    /// The number of tokens to take, at most `burst`. Defaults to 1.
+    tokens: u64 = number(1, MAX_TOKENS).or(1),
+    wait: Option<Millis> = WAIT,
+}}
 
-/// `POST /v1/rates/{name}/take`: returns 200 whether or not the take is allowed.
-pub async fn take(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?.into();
-    let burst = call.query.number("burst", 1..=MAX_TOKENS)?;
-    let tokens = call.query.number("tokens", 1..=MAX_TOKENS)?.unwrap_or(1);
-    let wait = Millis(call.wait()?.unwrap_or_default().as_millis());
-    let rate = call.query.text("rate")?.ok_or_else(|| bad_query("rate", "required, such as rate=100/1m"))?;
+async fn take(
+    Path(name): Path<Box<str>>,
+    Query(TakeParams { rate, burst, tokens, wait }): Query<TakeParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::RateTaken> {
+    let wait = wait.unwrap_or_default();
+    let rate = rate.ok_or_else(|| bad_query("rate", "required, such as rate=100/1m"))?;
     let rate = rate.parse::<api::Rate>().map_err(|error| error.to_string());
     let rate = rate.and_then(|rate| stored_rate(rate, burst)).map_err(|detail| bad_query("rate", detail))?;
-    let caller = call.write_caller_no_body().await?;
     if wait.0 > 0 {
         // Check the limit first, because the tokens would stay reserved if this failed after the take.
         call.auth.count_usage(&call.state, UsageKind::Wait)?;
     }
     let deferred = app::take(&call.state, caller, Take { name, rate, tokens, wait }).await?;
-    Ok(respond::from_deferred(deferred, |done| taken(&done)))
+    Ok(Reply::deferred(deferred, |done| taken(&done)))
 }
 
-/// `DELETE /v1/rates/{name}`
-pub async fn reset(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::reset(&call.state, caller, &name).await?))
+async fn reset(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::reset(&call.state, caller, &name).await?))
 }
 
 /// Checks the bounds of a rate. The burst defaults to its count.
@@ -70,12 +93,12 @@ pub fn wire_rate(rate: Rate) -> api::Rate {
     api::Rate::new(rate.count, Span::from_millis_saturating(rate.period.0))
 }
 
-fn taken(done: &AppReply<Taken>) -> Response {
+fn taken(done: &AppReply<Taken>) -> Reply<api::RateTaken> {
     let Taken { allowed, remaining, delay, .. } = done.outcome;
     let mut body = api::RateTaken::default();
     (body.allowed, body.remaining, body.revision) = (allowed, remaining, done.revision.0);
     body.retry_after = if allowed { Span::ZERO } else { Span::from_millis_saturating(delay.0) };
-    respond::write_result(done, StatusCode::OK, &body)
+    Reply::written(done, &body)
 }
 
 fn rate_limit(name: &str, RateSnapshot { rate, bucket, now }: RateSnapshot) -> api::RateLimit {

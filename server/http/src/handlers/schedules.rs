@@ -3,78 +3,124 @@
 mod body;
 mod config;
 
-use coracle_api as api;
+use coracle_api::ErrorCode::{
+    NotImplemented, QueueFull, QueueKindMismatch, RevisionMismatch, ScheduleNotFound, TopicFull,
+};
 use coracle_app::resources::schedule::{self as app, SCHEDULES};
 use coracle_recipes::schedule::Schedule;
-use http::StatusCode;
 
-use crate::handlers::shared::objects::{self, ResourceReader};
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::HandlerResult;
-use crate::response::respond;
+use crate::handlers::prelude::*;
+
+pub fn group() -> RouteGroup {
+    let description = "Send a message to a queue or a topic at set times, once per cluster.";
+    RouteGroup::new("Schedules", description, &[routes]).of_recipe("schedules")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/schedules", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List schedules.")
+            .with_values()
+            .param_description(
+                "attention",
+                "Include only schedules that cannot fire, whose latest run failed or was missed, or that \
+                 have skipped three times in a row.",
+            )
+            .watches::<api::Schedule>(),
+        Endpoint::delete("/v1/schedules", delete_by_prefix, Object(Verb::Purge))
+            .summary("Delete all schedules whose names start with a prefix.")
+            .audited(Audit::InFile)
+            .operation_id("schedules.delete_many")
+            .example_query("prefix=app/")
+            .needs(FeatureLevel::schedules)
+            .problems(&[NotImplemented]),
+        Endpoint::get("/v1/schedules/{name}", show, Object(Verb::Read))
+            .summary("Get a schedule with its next times and recent runs.")
+            .with_values()
+            .watches::<api::Schedule>()
+            .problems(&[ScheduleNotFound]),
+        Endpoint::put("/v1/schedules/{name}", put, Object(Verb::Configure))
+            .summary("Create or replace a schedule.")
+            .description(
+                "Repeating the request changes nothing, so every instance of an application can send it at \
+                 startup. It also needs `write` on the target.",
+            )
+            .audited(Audit::InFile)
+            .with_values()
+            .required_body(r#"{"cron":"12 3 * * *","zone":"Europe/Berlin","queue":"reports"}"#)
+            .statuses(&[200, 201])
+            .needs(FeatureLevel::schedules)
+            .problems(&[QueueKindMismatch, ScheduleNotFound, NotImplemented]),
+        Endpoint::delete("/v1/schedules/{name}", delete, Object(Verb::Purge))
+            .summary("Delete a schedule, but not the messages that it has sent.")
+            .audited(Audit::InFile)
+            .needs(FeatureLevel::schedules)
+            .problems(&[ScheduleNotFound, NotImplemented]),
+        Endpoint::post("/v1/schedules/{name}/pause", pause, Object(Verb::Configure))
+            .summary("Pause a schedule.")
+            .audited(Audit::InFile)
+            .with_values()
+            .needs(FeatureLevel::schedules)
+            .problems(&[ScheduleNotFound, NotImplemented]),
+        Endpoint::post("/v1/schedules/{name}/resume", resume, Object(Verb::Configure))
+            .summary("Resume a schedule, without firing the times of the pause.")
+            .audited(Audit::InFile)
+            .with_values()
+            .needs(FeatureLevel::schedules)
+            .problems(&[ScheduleNotFound, RevisionMismatch, NotImplemented]),
+        Endpoint::post("/v1/schedules/{name}/trigger", trigger, Object(Verb::Write))
+            .summary("Run a schedule now, in addition to its due times.")
+            .audited(Audit::InFile)
+            .needs(FeatureLevel::schedules)
+            .problems(&[ScheduleNotFound, QueueFull, QueueKindMismatch, TopicFull, NotImplemented]),
+    ]
+}
 
 static OBJECTS: ResourceReader<Schedule, api::Schedule> =
     ResourceReader { resource: &SCHEDULES, to_json: body::schedule, sessions: None };
 
-/// `GET /v1/schedules`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Schedule> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/schedules/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
-
-/// `PUT /v1/schedules/{name}`
-pub async fn put(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (wanted, bytes) = call.json::<api::ScheduleConfig>().await?;
+async fn put(
+    Path(name): Path<String>,
+    Write(call, caller, Json(wanted)): Write<Json<api::ScheduleConfig>>,
+) -> ApiResult<api::Schedule> {
     let definition = config::from_json(&call.state, &name, wanted)?;
-    let caller = call.write_caller(&bytes)?;
     let done = app::put(&call.state, caller, &name, definition).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|saved| body::schedule(&name, saved.schedule));
-    Ok(respond::write_result(&done, status, &done.outcome))
+    Ok(Reply::written(&done, &done.outcome).status(status))
 }
 
-/// `POST /v1/schedules/{name}/pause`
-pub async fn pause(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
+async fn pause(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Schedule> {
     let done = app::pause(&call.state, caller, &name).await?.map(|it| body::schedule(&name, it));
-    Ok(respond::write_result(&done, StatusCode::OK, &done.outcome))
+    Ok(Reply::written(&done, &done.outcome))
 }
 
-/// `POST /v1/schedules/{name}/resume`
-pub async fn resume(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
+async fn resume(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Schedule> {
     let done = app::resume(&call.state, caller, &name).await?.map(|it| body::schedule(&name, it));
-    Ok(respond::write_result(&done, StatusCode::OK, &done.outcome))
+    Ok(Reply::written(&done, &done.outcome))
 }
 
-/// `POST /v1/schedules/{name}/trigger`
-pub async fn trigger(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
+async fn trigger(
+    Path(name): Path<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::ScheduleTriggered> {
     let done = app::trigger(&call.state, caller, &name).await?;
     let mut triggered = api::ScheduleTriggered::default();
     (triggered.run, triggered.revision) = (body::run(&name, &done.outcome), done.revision.0);
-    Ok(respond::write_result(&done, StatusCode::OK, &triggered))
+    Ok(Reply::written(&done, &triggered))
 }
 
-/// `DELETE /v1/schedules/{name}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete(&call.state, caller, &name).await?))
+async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
-/// `DELETE /v1/schedules?prefix=`
-pub async fn delete_by_prefix(mut call: HttpCall) -> HandlerResult {
-    let prefix = objects::prefix_to_delete(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
+async fn delete_by_prefix(
+    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
 }

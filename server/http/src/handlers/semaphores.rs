@@ -3,94 +3,142 @@
 
 mod body;
 
-use coracle_api as api;
-use coracle_app::resources::holder::HoldKind;
+use coracle_api::ErrorCode::{
+    LimitMismatch, NotHolder, PermitsExhausted, SemaphoreNotFound, SessionExpired, TooManyWaiters,
+    WouldDeadlock,
+};
 use coracle_app::resources::semaphore::{self as app, SEMAPHORES};
 use coracle_recipes::semaphore::{Acquire, MAX_PERMITS, PermitClaimRef, SemaphoreDetails};
-use http::StatusCode;
 
-use crate::handlers::shared::claims::{self, ClaimParams, note, owner};
-use crate::handlers::shared::objects::ResourceReader;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::{respond, wire};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::{self, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams};
+use crate::response::wire;
+
+pub fn group() -> RouteGroup {
+    let description = "A limited number of permits, granted in order of arrival. A client can acquire several at once, \
+        and each holder gets a fencing token.";
+    RouteGroup::new("Semaphores", description, &[routes]).of_recipe("semaphores")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/semaphores", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List semaphores.")
+            .param_description("attention", "Include only semaphores that have waiters.")
+            .watches::<api::Semaphore>(),
+        Endpoint::get("/v1/semaphores/{name}", show, Object(Verb::Read))
+            .summary("Get a semaphore with its limit, holders and wait queue.")
+            .watches::<api::Semaphore>()
+            .problems(&[SemaphoreNotFound]),
+        Endpoint::put("/v1/semaphores/{name}", configure, Object(Verb::Configure))
+            .summary("Set a semaphore's limit permanently.")
+            .description(
+                "Lowering the limit revokes no permits. No more are granted until the current holders fit \
+                 within the new limit.",
+            )
+            .audited(Audit::InFile)
+            .required_body(r#"{"limit":5}"#)
+            .statuses(&[200, 201]),
+        Endpoint::delete("/v1/semaphores/{name}", break_all, Object(Verb::Break))
+            .summary("End every hold of a semaphore, and remove its limit once it has no waiters.")
+            .audited(Audit::InFile)
+            .problems(&[SemaphoreNotFound]),
+        Endpoint::post("/v1/semaphores/{name}/acquire", acquire, Object(Verb::Write))
+            .summary("Acquire permits, or wait for them.")
+            .description(
+                "202 means that the session keeps its position in the wait queue. Repeat the request on \
+                 any node to continue waiting.",
+            )
+            .acquiring()
+            .example_query("ttl=1m")
+            .responds_with::<api::Waiting>(202)
+            .problems(&[PermitsExhausted, LimitMismatch, SemaphoreNotFound, WouldDeadlock, TooManyWaiters]),
+        Endpoint::post("/v1/semaphores/{name}/release", release, Object(Verb::Write))
+            .summary("Release the permits, or leave the wait queue.")
+            .limit_exempt()
+            .problems(&[NotHolder, SessionExpired]),
+        Endpoint::post("/v1/semaphores/{name}/renew", claims::renew, Object(Verb::Write))
+            .summary("Renew the session, if it holds permits.")
+            .limit_exempt()
+            .problems(&[NotHolder, SessionExpired]),
+        Endpoint::post("/v1/semaphores/{name}/transfer", claims::transfer, Object(Verb::Write))
+            .summary("Transfer the permits to another session.")
+            .problems(&[NotHolder, SessionExpired, WouldDeadlock]),
+    ]
+}
 
 static OBJECTS: ResourceReader<SemaphoreDetails, api::Semaphore> =
     ResourceReader { resource: &SEMAPHORES, to_json: body::semaphore, sessions: Some(body::holder_sessions) };
 
-/// `GET /v1/semaphores`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Semaphore> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/semaphores/{name}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
+params! { struct AcquireParams {
+    /// Number of permits to acquire, all or none. Defaults to 1.
+    permits: u64 = number(1, MAX_PERMITS).or(1),
+    /// Creates the semaphore with this many permits. If it already exists, this must equal its limit.
+    limit: Option<u64> = number(1, MAX_PERMITS).example("5"),
+    waiting: WaitParams,
+    owner: Box<str> = OWNER,
+    note: Box<str> = NOTE,
+    lifetime: Lifetime,
+    claim: ClaimName,
+}}
 
-/// `POST /v1/semaphores/{name}/acquire`
-pub async fn acquire(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    call.guard_spelling("semaphores", &name);
-    let permits = call.query.number("permits", 1..=MAX_PERMITS)?.unwrap_or(1);
-    let limit = call.query.number("limit", 1..=MAX_PERMITS)?;
-    let (owner, note) = (owner(&mut call)?, note(&mut call)?);
-    let params = ClaimParams::parse(&mut call)?;
-    let bytes = call.read_ignored_body().await?;
+async fn acquire(
+    Path(name): Path<String>,
+    Query(params): Query<AcquireParams>,
+    Write(call, mut caller, ()): Write,
+) -> ApiResult<api::PermitsAcquired> {
+    let AcquireParams { permits, limit, owner, note, .. } = params;
+    call.guard_spelling(&mut caller, &name)?;
+    let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
     let claim = app::SemaphoreClaim(Acquire {
         semaphore: name.into(),
         permits,
         limit,
-        attach: params.attach(),
+        attach: options.attach(),
         owner,
         meta: note,
-        wait: params.waits(),
+        wait: options.waits(),
     });
-    claims::make_claim(call, params, &bytes, claim).await
+    claims::make_claim(call, caller, options, claim).await
 }
 
-/// `POST /v1/semaphores/{name}/release`
-pub async fn release(mut call: HttpCall) -> HandlerResult {
-    let (semaphore, session, token) = claims::parse_claim_ref(&mut call)?;
-    let claim = PermitClaimRef { semaphore, session, token };
-    call.claim_name(true)?;
-    let caller = call.write_caller_no_body().await?;
-    let done = app::release(&call.state, caller, claim).await?;
+async fn release(
+    Path(semaphore): Path<Box<str>>,
+    Query(params): Query<ClaimRef>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Released> {
+    let claim = PermitClaimRef { semaphore, session: params.session, token: params.token };
+    let done = app::release(&call.state, params.claim.add_to(caller), claim).await?;
     let released_to = done.outcome.iter().map(|hold| wire::session(hold.session)).collect();
     let body = api::Released { released_to, revision: done.revision.0, count: None };
-    Ok(respond::write_result(&done, StatusCode::OK, &body))
+    Ok(Reply::written(&done, &body))
 }
 
-/// `POST /v1/semaphores/{name}/renew`: renews the session, if it holds permits.
-pub async fn renew(call: HttpCall) -> HandlerResult {
-    claims::renew(call, HoldKind::Semaphore).await
+params! { struct BreakParams {
+    reason: Box<str> = REASON,
+}}
+
+async fn break_all(
+    Path(name): Path<String>,
+    Query(params): Query<BreakParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::PermitsBroken> {
+    let broken = app::break_all(&call.state, caller, &name, params.reason).await?;
+    Ok(Reply::written(&broken, &body::broken(&broken)))
 }
 
-/// `POST /v1/semaphores/{name}/transfer`
-pub async fn transfer(call: HttpCall) -> HandlerResult {
-    claims::transfer(call, HoldKind::Semaphore).await
-}
-
-/// `DELETE /v1/semaphores/{name}`: ends every hold. The limit is removed when the last waiter is gone.
-pub async fn break_all(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let reason = claims::reason(&mut call)?;
-    let caller = call.write_caller_no_body().await?;
-    let broken = app::break_all(&call.state, caller, &name, reason).await?;
-    Ok(respond::write_result(&broken, StatusCode::OK, &body::broken(&broken)))
-}
-
-/// `PUT /v1/semaphores/{name}`
-pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (config, bytes) = call.json::<api::SemaphoreConfig>().await?;
+async fn configure(
+    Path(name): Path<String>,
+    Write(call, caller, Json(config)): Write<Json<api::SemaphoreConfig>>,
+) -> ApiResult<api::Semaphore> {
     if !(1..=MAX_PERMITS).contains(&config.limit) {
         return Err(bad_body(format!("limit: must be 1 to {MAX_PERMITS} actual={}", config.limit)));
     }
-    let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, config.limit).await?;
     let (snapshot, is_new) = &done.outcome;
-    let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::write_result(&done, status, &body::semaphore(&name, snapshot.clone())))
+    Ok(Reply::written(&done, &body::semaphore(&name, snapshot.clone())).created_if(*is_new))
 }

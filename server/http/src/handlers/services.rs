@@ -7,169 +7,260 @@ pub mod pick;
 mod prometheus;
 pub mod read;
 
-use coracle_api::{self as api, Span};
+use coracle_api::ErrorCode::{InstanceNotFound, InstanceReplaced, ServiceNotFound, SessionExpired};
 use coracle_app::resources::service as app;
 use coracle_recipes::service::{
-    InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Settings, settings,
+    InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Settings, Status, settings,
 };
-use coracle_store::{Attach, ClaimId, Millis, Revision};
-use http::{StatusCode, header};
+use coracle_store::{Attach, ClaimId};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use crate::handlers::prelude::*;
 use crate::handlers::sessions;
 use crate::handlers::shared::holds;
-use crate::request::call::HttpCall;
-use crate::request::lifetime::parse_lifetime;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::respond;
+use crate::handlers::shared::objects::MergeParams;
 
-/// Index of the ID segment in `/v1/services/{name}/instances/{id}`.
-const ID_SEGMENT: usize = 4;
-
-/// Parses the instance in the path, and the optional `generation` that it must have.
-fn parse_instance_ref(call: &mut HttpCall) -> HandlerResult<InstanceRef> {
-    let (service, id) = (call.name(NAME_SEGMENT)?.into(), call.name(ID_SEGMENT)?.into());
-    let generation = call.query.number("generation", 1..=u64::MAX)?.map(Revision);
-    Ok(InstanceRef { service, id, generation })
+pub fn group() -> RouteGroup {
+    let description =
+        "Service discovery: register instances with their addresses and health, and pick one to call.";
+    RouteGroup::new("Services", description, &[read::routes, routes, pick::routes]).of_recipe("services")
 }
 
-/// `PUT /v1/services/{name}/instances/{id}`
-pub async fn register(mut call: HttpCall) -> HandlerResult {
-    let named = parse_instance_ref(&mut call)?;
-    put(call, Some(named)).await
+fn routes() -> Routes {
+    vec![
+        Endpoint::put("/v1/services/{name}", configure, Object(Verb::Configure))
+            .summary("Configure a service.")
+            .audited(Audit::InFile)
+            .statuses(&[200, 201]),
+        Endpoint::delete("/v1/services/{name}", reset, Object(Verb::Configure))
+            .summary("Reset a service's settings, keeping its instances.")
+            .audited(Audit::InFile)
+            .problems(&[ServiceNotFound]),
+        Endpoint::post("/v1/services/{name}/instances", create, Object(Verb::Write))
+            .summary("Register an instance with a server-generated ID.")
+            .required_body(EXAMPLE)
+            .statuses(&[201]),
+        Endpoint::put("/v1/services/{name}/instances/{id}", register, Object(Verb::Write))
+            .summary("Register an instance, or replace its registration.")
+            .description(
+                "An existing instance keeps its lifetime unless `session`, `ttl`, `hold=true` or \
+                 `permanent` is given. Without any of them, a new instance is permanent.",
+            )
+            .required_body(EXAMPLE)
+            .statuses(&[200, 201])
+            .problems(&[InstanceNotFound, InstanceReplaced]),
+        Endpoint::delete("/v1/services/{name}/instances/{id}", deregister, Object(Verb::Write))
+            .summary("Deregister an instance.")
+            .problems(&[InstanceNotFound, InstanceReplaced]),
+        Endpoint::post("/v1/services/{name}/instances/{id}/renew", renew, Object(Verb::Write))
+            .summary("Renew an instance, and optionally update its status, weight or load.")
+            .description("Only values that have changed are written to the log.")
+            .limit_exempt()
+            .problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
+        Endpoint::post("/v1/services/{name}/instances/{id}/drain", drain, Object(Verb::Write))
+            .summary("Stop picking an instance, and remove it after a deadline.")
+            .problems(&[InstanceNotFound, InstanceReplaced]),
+        Endpoint::post("/v1/services/{name}/instances/{id}/report", report, Object(Verb::Write))
+            .summary("Report the outcome of a call to an instance.")
+            .description("Consecutive errors temporarily eject an instance for all clients.")
+            .problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
+    ]
 }
 
-/// `POST /v1/services/{name}/instances`: the server generates the instance's ID.
-pub async fn create(call: HttpCall) -> HandlerResult {
-    put(call, None).await
+const GENERATION: Param = positive()
+    .description("Proceed only if the registration has this generation. Returns 409 if it was replaced.");
+const EXAMPLE: &str = r#"{"address":"10.0.0.7","port":8080}"#;
+
+/// The name of a service, and the ID of an instance.
+pub struct InstancePath(pub String, pub String);
+
+impl FromPath for InstancePath {
+    const PARAMS: &[Param] = &[name().named("id").description("The instance's ID.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        Ok(Self(call.name(0)?, call.name(1)?))
+    }
 }
 
-async fn put(mut call: HttpCall, named: Option<InstanceRef>) -> HandlerResult {
-    let service = call.name(NAME_SEGMENT)?.into();
-    let lifetime = parse_lifetime(&mut call)?;
-    let permanent = call.query.flag("permanent")?.unwrap_or(false);
-    if permanent && lifetime.is_some() {
+impl InstancePath {
+    fn at(self, generation: Option<Revision>) -> InstanceRef {
+        InstanceRef { service: self.0.into(), id: self.1.into(), generation }
+    }
+}
+
+params! {
+    struct RegisterParams {
+        generation: Option<Revision> = GENERATION,
+        options: CreateParams,
+    }
+
+    struct CreateParams {
+        /// Keep the instance until it is deregistered.
+        permanent: bool,
+        lifetime: Lifetime,
+        claim: ClaimName,
+    }
+}
+
+async fn register(
+    Path(instance): Path<InstancePath>,
+    Query(params): Query<RegisterParams>,
+    write: Write<Json<api::InstanceSpec>>,
+) -> ApiResult<api::InstanceInfo> {
+    put(instance.at(params.generation), params.options, write).await
+}
+
+async fn create(
+    Path(service): Path<Box<str>>,
+    Query(params): Query<CreateParams>,
+    write: Write<Json<api::InstanceSpec>>,
+) -> ApiResult<api::InstanceInfo> {
+    put(InstanceRef { service, id: app::generate_instance_id(&write.1), generation: None }, params, write)
+        .await
+}
+
+async fn put(
+    named: InstanceRef,
+    CreateParams { permanent, lifetime, claim }: CreateParams,
+    Write(call, caller, Json(registration)): Write<Json<api::InstanceSpec>>,
+) -> ApiResult<api::InstanceInfo> {
+    if permanent && lifetime.is_given() {
         return Err(bad_query("permanent", "cannot be combined with session, ttl or hold"));
     }
-    let (registration, bytes) = call.json::<api::RegistrationV2>().await?;
     let unverified = registration.unverified.filter(|unverified| *unverified);
     let status = parse::initial_status(&registration)?;
     let note = parse::note(registration.note.as_deref(), |detail| bad_body(format!("note: {detail}")))?;
     let description = parse::description(registration)?;
-    let (attach, hold) = match lifetime {
-        Some(lifetime) => (lifetime.attach, lifetime.hold),
-        None if permanent => (Attach::None, None),
-        None => (Attach::Keep, None),
-    };
-    let claim = call.claim_name(matches!(attach, Attach::Session(_)))?;
-    let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let caller = call.write_caller(&bytes)?;
-    let named = named.unwrap_or_else(|| InstanceRef {
-        service,
-        id: app::generate_instance_id(&caller),
-        generation: None,
-    });
+    let attach = if lifetime.is_given() || permanent { lifetime.attach } else { Attach::Keep };
+    let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
+    let prepared = holds::prepare(&call, lifetime.hold)?;
     let register = Register { named: named.clone(), description, status, attach, note, unverified };
     let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
     let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
     if let (Some(prepared), Some(session)) = (prepared, current_state.instance.session()) {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
+            .map(Reply::from)
             .inspect(|_| undo_guard.disarm());
     }
     undo_guard.disarm();
-    let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let mut response =
-        respond::write_result(&done, status, &body::registered(&named.id, current_state, permanent));
-    if *is_new && call.method == http::Method::POST {
-        let path = [&*named.service, &*named.id].map(|part| {
-            percent_encoding::utf8_percent_encode(part, percent_encoding::NON_ALPHANUMERIC).to_string()
-        });
-        if let Ok(location) = format!("/v1/services/{}/instances/{}", path[0], path[1]).try_into() {
-            response.headers_mut().insert(header::LOCATION, location);
-        }
-    }
-    Ok(respond::with_claim_name(response, claim))
+    let location = (*is_new && call.endpoint.method == http::Method::POST).then(|| {
+        let [service, id] =
+            [&*named.service, &*named.id].map(|part| utf8_percent_encode(part, NON_ALPHANUMERIC));
+        format!("/v1/services/{service}/instances/{id}")
+    });
+    let reply =
+        Reply::written(&done, &body::registered(&named.id, current_state, permanent)).created_if(*is_new);
+    Ok(reply.header(header::LOCATION, location).header(respond::CLAIM, claim.recorded(&call)))
 }
 
-/// `POST /v1/services/{name}/instances/{id}/renew`: only values that have changed are written to the log.
-pub async fn renew(mut call: HttpCall) -> HandlerResult {
-    let named = parse_instance_ref(&mut call)?;
+params! { struct RenewParams {
+    generation: Option<Revision> = GENERATION,
+    /// The instance's health status.
+    status: Option<Status>,
+    /// The reason for `status`: at most 256 bytes, without control characters. It is stored only if the status
+    /// changes. A change of status without a note removes the stored one.
+    note: Option<String> = param().requires("status=critical"),
+    /// The instance's relative share of the traffic.
+    weight: Option<u16> = number(0, SCALE as u64),
+    /// The instance's load, from 0 to 1 with at most three decimals. `strategy=least` uses it.
+    load: Option<api::Ratio> = pattern(r"^([01]\.?|0?\.[0-9]{1,3}|1\.0{1,3})$").example("0.25"),
+}}
+
+async fn renew(
+    Path(instance): Path<InstancePath>,
+    Query(params): Query<RenewParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::InstanceRenewed> {
+    let named = instance.at(params.generation);
+    let note = parse::note(params.note.as_deref(), |detail| bad_query("note", detail))?;
     let news = InstanceUpdate {
-        status: call
-            .query
-            .one_of("status", &api::Status::WORDS.map(|(word, it)| (word, parse::status(it))))?,
-        weight: call.query.number("weight", 0..=SCALE.into())?.and_then(|weight| weight.try_into().ok()),
-        load: parse::ratio(&mut call, "load")?,
-        note: parse::note(call.query.text("note")?.as_deref(), |detail| bad_query("note", detail))?,
+        status: params.status,
+        weight: params.weight,
+        load: params.load.map(api::Ratio::thousandths),
+        note,
     };
     if news.note.is_some() && news.status.is_none() {
         return Err(bad_query("note", "requires status"));
     }
-    let caller = call.write_caller_no_body().await?;
     let done = app::renew(&call.state, caller, &named, news).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::renewed(&done.outcome)))
+    Ok(Reply::written(&done, &body::renewed(&done.outcome)))
 }
 
-/// `DELETE /v1/services/{name}/instances/{id}`
-pub async fn deregister(mut call: HttpCall) -> HandlerResult {
-    let named = parse_instance_ref(&mut call)?;
-    let session = call.optional_session("session")?;
-    call.claim_name(session.is_some())?;
-    let caller = call.write_caller_no_body().await?;
+params! { struct DeregisterParams {
+    generation: Option<Revision> = GENERATION,
+    /// The session whose `claim` is ended.
+    session: Option<SessionId> = param().requires("claim=7c1e"),
+    claim: ClaimName,
+}}
+
+async fn deregister(
+    Path(instance): Path<InstancePath>,
+    Query(params): Query<DeregisterParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    let (named, session) = (instance.at(params.generation), params.session);
+    let caller = params.claim.only_if(session.is_some())?.add_to(caller);
     if session.is_some() && caller.claim == ClaimId::UNNAMED {
         return Err(bad_query("session", "requires claim"));
     }
-    Ok(respond::deleted(&app::deregister(&call.state, caller, named, session).await?))
+    Ok(Reply::deleted(&app::deregister(&call.state, caller, named, session).await?))
 }
 
-/// `POST /v1/services/{name}/instances/{id}/drain`
-pub async fn drain(mut call: HttpCall) -> HandlerResult {
-    let named = parse_instance_ref(&mut call)?;
-    let most = Span::from_millis_saturating(MAX_DURATION_MS);
-    let deadline = call.query.span("deadline", Span::ZERO..=most)?.map(|it| Millis(it.as_millis()));
-    let caller = call.write_caller_no_body().await?;
+params! { struct DrainParams {
+    generation: Option<Revision> = GENERATION,
+    /// Time until the instance is removed. Defaults to 30 s, and 0 removes it immediately.
+    deadline: Option<Millis> = duration(Span::ZERO, Span::from_millis_saturating(MAX_DURATION_MS)),
+}}
+
+async fn drain(
+    Path(instance): Path<InstancePath>,
+    Query(params): Query<DrainParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::InstanceInfo> {
+    let named = instance.at(params.generation);
     let id = named.id.clone();
-    let done = app::drain(&call.state, caller, named, deadline).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::instance(&id, &done.outcome)))
+    let done = app::drain(&call.state, caller, named, params.deadline).await?;
+    Ok(Reply::written(&done, &body::instance(&id, &done.outcome)))
 }
 
-/// `POST /v1/services/{name}/instances/{id}/report`
-pub async fn report(mut call: HttpCall) -> HandlerResult {
-    let named = parse_instance_ref(&mut call)?;
-    let Some(well) = call.query.one_of("result", &[("ok", true), ("error", false)])? else {
-        return Err(bad_query("result", "required; must be ok or error"));
-    };
-    let caller = call.write_caller_no_body().await?;
+params! { struct ReportParams {
+    generation: Option<Revision> = GENERATION,
+    /// The outcome of the call to the instance.
+    result: Option<&'static str> = one_of(&["ok", "error"]).required(),
+}}
+
+async fn report(
+    Path(instance): Path<InstancePath>,
+    Query(params): Query<ReportParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::InstanceInfo> {
+    let named = instance.at(params.generation);
+    let result = params.result.ok_or_else(|| bad_query("result", "required; must be ok or error"))?;
     let id = named.id.clone();
-    let done = app::report(&call.state, caller, named, well).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::instance(&id, &done.outcome)))
+    let done = app::report(&call.state, caller, named, result == "ok").await?;
+    Ok(Reply::written(&done, &body::instance(&id, &done.outcome)))
 }
 
-/// `PUT /v1/services/{name}`
-pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (config, bytes) = call
-        .settings_json::<api::ServiceConfigV2>(|view| {
-            settings(view, &name).is_some_and(|it| it != Settings::default())
-        })
+async fn configure(
+    Path(name): Path<String>,
+    Query(merge): Query<MergeParams>,
+    Write(call, caller, body): Write<OptionalJson<api::ServiceSpec>>,
+) -> ApiResult<api::ServiceInfo> {
+    let config = body
+        .settings(&call, |view| settings(view, &name).is_some_and(|it| it != Settings::default()))
         .await?;
-    let before = if call.prepare_merge(&app::SERVICES.selection(&name)?).await? {
+    let before = if merge.prepare(&call, &app::SERVICES.selection(&name)?).await? {
         call.state.read_object(&app::SERVICES, &name).await?.value.and_then(|service| service.settings)
     } else {
         None
     };
     let settings = parse::settings(&config, &before.unwrap_or_default())?;
-    let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, settings).await?;
     let app::ServiceConfigured { service, is_new } = &done.outcome;
-    let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::write_result(&done, status, &body::service(&name, service.clone())))
+    Ok(Reply::written(&done, &body::service(&name, service.clone())).created_if(*is_new))
 }
 
-/// `DELETE /v1/services/{name}`: resets the settings to their defaults. The instances stay.
-pub async fn reset(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::reset(&call.state, caller, &name).await?))
+async fn reset(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::reset(&call.state, caller, &name).await?))
 }

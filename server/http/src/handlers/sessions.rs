@@ -1,49 +1,94 @@
-//! Handlers for `/v1/sessions`: open, renew, hold, close and inspect sessions.
+//! Handlers for `/v1/sessions`: open, renew, hold and close sessions.
 
 mod body;
+pub mod read;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use coracle_api::{self as api, Span};
+use coracle_api::ErrorCode::{SessionExpired, SessionNotFound};
 use coracle_app::auth::AuthRequirement;
-use coracle_app::auth::audit::Audit;
 use coracle_app::error::rejection::session_not_found;
-use coracle_app::request::objects::{self, ObjectLister};
-use coracle_app::request::scan::SESSIONS;
-use coracle_app::resources::session::{self as app, HeldSession, SessionSnapshot, TTL_DEFAULT};
+use coracle_app::generate_session_id;
+use coracle_app::resources::session::{self as app, HeldSession, TTL_DEFAULT};
 use coracle_app::stream::hold::{HoldOptions, HoldSession, HoldStream};
-use coracle_app::{AppReply, generate_session_id};
-use coracle_store::auth::{NameSet, SessionAccess, Verb};
+use coracle_store::auth::SessionAccess;
 use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
-use coracle_store::{Millis, ResourceType, Revision, Selection, SessionId, View, limits, session};
-use http::{StatusCode, header};
 
-use crate::handlers::shared::filter::{self, FILTER_PARAMS, ListFilter};
+use crate::handlers::prelude::*;
 use crate::handlers::shared::holds::{self, PreparedHold};
-use crate::handlers::shared::watch;
-use crate::request::call::{HttpCall, check_name};
-use crate::request::lifetime::ttl_range;
-use crate::response::problem::{HandlerResult, bad_body, bad_query, too_large};
-use crate::response::{frame, legacy, respond, wire};
+use crate::request::lifetime::{Hold, HoldParams, ON_DISCONNECT, TTL_MAX, TTL_MIN};
+use crate::request::read::STREAM_FORMAT;
+use crate::response::problem::too_large;
+use crate::response::wire;
 
-/// Index of the ID segment in `/v1/sessions/{id}`.
-const ID_SEGMENT: usize = 2;
+pub fn group() -> RouteGroup {
+    let description = "Lifetimes for keys and claims. If a session is not renewed, everything attached to it ends at \
+        once.";
+    RouteGroup::new("Sessions", description, &[read::routes, routes])
+}
 
-/// `POST /v1/sessions`
-pub async fn open(mut call: HttpCall) -> HandlerResult {
-    let (body, bytes) = call.json::<api::SessionCreate>().await?;
-    let ttl = match (call.query.span("ttl", ttl_range())?, body.ttl) {
+fn routes() -> Routes {
+    vec![
+        Endpoint::post("/v1/sessions", open, Authenticated)
+            .summary("Open a session.")
+            .description(
+                "With `hold=true`, the response is a stream that keeps the session alive while the \
+                 connection is open.",
+            )
+            .streams::<api::HoldFrame>("hold=true")
+            .statuses(&[201])
+            .problems(&[SessionExpired]),
+        Endpoint::delete("/v1/sessions/{id}", close, Authenticated)
+            .summary("End a session and everything attached to it.")
+            .problems(&[SessionNotFound]),
+        Endpoint::post("/v1/sessions/{id}/renew", renew, Permission::Session(SessionAccess::Renew))
+            .summary("Renew a session.")
+            .description(
+                "The response also lists what the session has lost. Pass its `revision` as `after` in the \
+                 next renewal.",
+            )
+            .limit_exempt()
+            .exposing_state()
+            .problems(&[SessionNotFound, SessionExpired]),
+        Endpoint::post("/v1/sessions/{id}/hold", hold, Permission::Session(SessionAccess::Renew))
+            .summary("Keep a session alive while this connection is open.")
+            .streams::<api::HoldFrame>("")
+            .limit_exempt()
+            .exposing_state()
+            .problems(&[SessionNotFound, SessionExpired]),
+    ]
+}
+
+const AFTER: Param =
+    param().description("The last revision seen. Only what the session lost after it is reported.");
+
+params! {
+    /// The name is validated together with the body's.
+    struct OpenParams {
+        /// How long the session lives without a renewal. Defaults to 15 s. Can be sent in the body instead.
+        ttl: Option<Span> = duration(TTL_MIN, TTL_MAX),
+        /// Human-readable name of the client. Can be sent in the body instead.
+        name: Option<String> = text(0, limits::NAME_BYTES).check(|_| Ok(())),
+        hold: HoldParams,
+    }
+}
+
+async fn open(
+    Query(params): Query<OpenParams>,
+    Write(call, caller, Json(body)): Write<Json<api::SessionCreate>>,
+) -> ApiResult<api::SessionCreated> {
+    let ttl = match (params.ttl, body.ttl) {
         (Some(_), Some(_)) => {
             return Err(bad_query("ttl", "is also given in the body; send only one of them"));
         }
         (Some(ttl), None) => ttl,
         (None, ttl) => {
-            check_range("ttl", ttl, ttl_range())?;
+            check_range("ttl", ttl, TTL_MIN..=TTL_MAX)?;
             ttl.unwrap_or(TTL_DEFAULT)
         }
     };
-    let name = match (call.query.text("name")?, body.name) {
+    let name = match (params.name, body.name) {
         (Some(_), Some(_)) => {
             return Err(bad_query("name", "is also given in the body; send only one of them"));
         }
@@ -52,19 +97,13 @@ pub async fn open(mut call: HttpCall) -> HandlerResult {
     if !name.is_empty() {
         check_name(&name).map_err(|detail| bad_body(format!("name: {detail}")))?;
     }
-    check_range("stall_after", body.stall_after, ttl_range())?;
+    check_range("stall_after", body.stall_after, TTL_MIN..=TTL_MAX)?;
     check_range(
         "lock_delay",
         body.lock_delay,
         Span::ZERO..=Span::from_millis_saturating(limits::LOCK_DELAY_MS),
     )?;
-    let is_held = call.query.flag("hold")?.unwrap_or(false);
-    let on_disconnect = call.query.one_of("on_disconnect", &[("grace", false), ("expire", true)])?;
-    if on_disconnect.is_some() && !is_held {
-        return Err(bad_query("on_disconnect", "requires hold=true"));
-    }
-    let hold = is_held.then_some(HoldOptions { ttl, expire_at_once: on_disconnect == Some(true) });
-    let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
+    let prepared = holds::prepare(&call, params.hold.with_ttl(ttl)?)?;
     let open = OpenSession {
         id: generate_session_id(call.state.epoch()),
         ttl: Millis(ttl.as_millis()),
@@ -77,29 +116,21 @@ pub async fn open(mut call: HttpCall) -> HandlerResult {
         lock_delay: body.lock_delay.filter(|delay| !delay.is_zero()).map(|delay| Millis(delay.as_millis())),
         stall_after: body.stall_after.map(|after| Millis(after.as_millis())),
     };
-    let caller = call.write_caller(&bytes)?;
     let opened = app::open(&call.state, caller, open).await?;
     let ((id, valid_for), revision) = (opened.outcome, opened.revision);
     if let Some(prepared) = prepared {
-        return open_hold_stream(
-            &call,
-            prepared,
-            opened.map(|_| id),
-            HeldSession::session(&call.state, id, revision),
-        )
-        .await;
+        let held = HeldSession::session(&call.state, id, revision);
+        return open_hold_stream(&call, prepared, opened.map(|_| id), held).await.map(Reply::from);
     }
     let body = api::SessionCreated { id: wire::session(id), ttl, valid_for, revision: revision.0 };
-    let mut response = respond::write_result(&opened, StatusCode::CREATED, &body);
-    if let Ok(location) = format!("/v1/sessions/{id}").try_into() {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    Ok(response)
+    Ok(Reply::written(&opened, &body)
+        .status(StatusCode::CREATED)
+        .header(header::LOCATION, Some(format!("/v1/sessions/{id}"))))
 }
 
 /// Opens the hold stream for a key, instance or group member that was just written and attached to a session.
 pub async fn hold_written(
-    call: &HttpCall,
+    call: &Context,
     prepared: PreparedHold,
     done: AppReply<SessionId>,
 ) -> HandlerResult {
@@ -109,7 +140,7 @@ pub async fn hold_written(
 }
 
 async fn open_hold_stream(
-    call: &HttpCall,
+    call: &Context,
     prepared: PreparedHold,
     done: AppReply<SessionId>,
     kept: HeldSession,
@@ -142,21 +173,28 @@ fn meta_text(meta: &BTreeMap<String, String>) -> HandlerResult<Box<str>> {
     Ok(text.into())
 }
 
-/// Parses the session ID in the path. A malformed ID is reported as a session that does not exist.
-fn id(call: &HttpCall) -> HandlerResult<SessionId> {
-    let name = call.name(ID_SEGMENT)?;
-    Ok(name.parse().map_err(|()| session_not_found(&name))?)
+/// A malformed ID is reported as a session that does not exist.
+impl FromPath for SessionId {
+    const PARAMS: &[Param] = &[Param::new(Kind::Session).named("id").description("The session's ID.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let name = call.name(0)?;
+        Ok(name.parse().map_err(|()| session_not_found(&name))?)
+    }
 }
 
-/// `POST /v1/sessions/{id}/renew`
-pub async fn renew(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let (body, bytes) = call.json::<api::SessionRenew>().await?;
-    let after = call.query.number("after", 0..=u64::MAX)?.map(Revision);
+params! { struct RenewParams {
+    after: Revision = AFTER.or(0),
+}}
+
+async fn renew(
+    Path(id): Path<SessionId>,
+    Query(params): Query<RenewParams>,
+    Write(call, caller, Json(body)): Write<Json<api::SessionRenew>>,
+) -> ApiResult<api::SessionRenewed> {
     let update = update(id, &body)?;
-    let caller = call.write_caller(&bytes)?;
-    let renewed = app::renew(&call.state, caller, update, after.unwrap_or_default()).await?;
-    Ok(body::renewed(renewed, legacy::is_legacy_client(&call.headers).then_some(&call.state.aliases)))
+    let renewed = app::renew(&call.state, caller, update, params.after).await?;
+    Ok(body::renewed(renewed, call.is_legacy_client.then_some(&call.state.aliases)).into())
 }
 
 /// Validates the progress and metadata that a renewal can carry.
@@ -173,26 +211,29 @@ fn update(id: SessionId, body: &api::SessionRenew) -> HandlerResult<UpdateSessio
     Ok(UpdateSession { id, progress, note, meta })
 }
 
-/// `POST /v1/sessions/{id}/hold`
-pub async fn hold(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let on_disconnect = call.query.one_of("on_disconnect", &[("grace", false), ("expire", true)])?;
-    let expire_at_once = on_disconnect == Some(true);
+params! { struct HoldSessionParams {
+    after: Option<Revision> = AFTER,
+    on_disconnect: Option<&'static str> = ON_DISCONNECT,
+    format: Format = STREAM_FORMAT,
+}}
+
+async fn hold(
+    Path(id): Path<SessionId>,
+    Query(params): Query<HoldSessionParams>,
+    call: Call,
+) -> HandlerResult {
+    let expire_at_once = params.on_disconnect == Some("expire");
     if expire_at_once {
         call.auth.authorize(&call.state, AuthRequirement::Session(id, SessionAccess::Close)).await?;
     }
-    let after = call.query.number("after", 0..=u64::MAX)?.map(Revision);
-    let hold = HoldOptions { ttl: TTL_DEFAULT, expire_at_once };
-    let PreparedHold { client: reader, slot: place, .. } = holds::prepare(&mut call, hold)?;
-    let caller = call.read_caller().await?;
-    let stream = app::hold(&call.state, caller, id, after, expire_at_once, place).await?;
+    let hold =
+        Hold { options: HoldOptions { ttl: TTL_DEFAULT, expire_at_once }, sse: params.format.is_sse() };
+    let PreparedHold { client: reader, slot: place, .. } = holds::reserve(&call, hold)?;
+    let stream = app::hold(&call.state, call.plain_caller(), id, params.after, expire_at_once, place).await?;
     Ok(holds::response(reader, stream.revision, stream.outcome, body::taken))
 }
 
-/// `DELETE /v1/sessions/{id}`
-pub async fn close(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn close(Path(id): Path<SessionId>, Write(call, caller, ()): Write) -> ApiResult<api::SessionClosed> {
     call.auth.count_session_close(&call.state, id).await?;
     let is_foreign = call.state.is_owned_by_other(&call.auth.principal, id);
     let audit = if is_foreign { Audit::Always } else { Audit::Never };
@@ -201,98 +242,11 @@ pub async fn close(mut call: HttpCall) -> HandlerResult {
     if let Some(audit) = audit {
         audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
-    let AppReply { revision, replayed, outcome } = done?;
+    let mut done = done?;
+    let (revision, outcome) = (done.revision, std::mem::take(&mut done.outcome));
     let read_filter = call.auth.read_filter();
     let released =
         outcome.into_iter().filter(|it| read_filter.allows_object(it)).map(body::released).collect();
     let body = api::SessionClosed { released, revision: revision.0 };
-    Ok(respond::replayed(respond::json(StatusCode::OK, revision, &body), replayed))
-}
-
-/// `GET /v1/sessions/{id}`
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let id = id(&call)?;
-    // A change of what is attached to the session also counts as a change of the session.
-    let selection = Selection::Session(id);
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        let names = objects::only(id.to_string());
-        let (family, auth) =
-            (ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None }, call.auth.clone());
-        // A client that may read the session may read its events, even if the session had no owner.
-        let event: watch::EventWriter = Box::new(move |out, event| {
-            (event.key.resource_type() == ResourceType::SESSION || auth.read_filter().allows_event(event))
-                && frame::any_event(out, event)
-        });
-        let scope = watch::HttpWatchScope::objects(selection, family, event);
-        return watch::open(call, watch_params, scope).await;
-    }
-    if let Some(revision) = call.prepare_read(selection).await? {
-        return Ok(respond::not_modified(revision));
-    }
-    let (snapshot, revision) = app::read(&call.state, id).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::session(snapshot)))
-}
-
-/// `GET /v1/sessions`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let prefix = call.query.text("prefix")?.unwrap_or_default().to_ascii_lowercase();
-    let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);
-    let read_filter = call.auth.read_filter();
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        filter::reject_with_watch(&call, &[FILTER_PARAMS, &["brief"]].concat())?;
-        let (start, auth) = (prefix.clone(), call.auth.clone());
-        let names = move |view: View<'_>, after: Option<&str>, limit| {
-            app::ids(view, &read_filter, &start, after, limit)
-        };
-        let event: watch::EventWriter = Box::new(move |out, event| {
-            let id = session::id_of(&event.key);
-            id.is_some_and(|id| id.to_string().starts_with(&prefix))
-                && auth.read_filter().allows_event(event)
-                && frame::any_event(out, event)
-        });
-        let scope = watch::HttpWatchScope::objects(
-            selection,
-            ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None },
-            event,
-        );
-        return watch::open(call, watch_params, scope).await;
-    }
-    // Being woken by a long poll would reveal activity in other principals' sessions.
-    if call.query.has(&["wait"]) || call.preferred_wait().is_some() {
-        call.require(|| Verb::Read.on(NameSet::all(ResourceType::SESSION))).await?;
-    }
-    let is_brief = call.query.flag("brief")?.unwrap_or(false);
-    let (filter, pagination) = ListFilter::parse(&mut call, SESSIONS, &prefix)?;
-    if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
-        return Ok(unchanged);
-    }
-    if let Some(count) = filter.count(&call, &pagination).await? {
-        return Ok(count);
-    }
-    let names =
-        |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &prefix, after, limit);
-    if is_brief {
-        let all = ObjectLister { names, read: SessionSnapshot::brief_by_id, scanned_recipe: None };
-        let mut page = filter.page(&call, pagination, all, |(snapshot, _)| body::size(snapshot)).await?;
-        let (mut snapshots, counts): (Vec<_>, Vec<_>) = std::mem::take(&mut page.items).into_iter().unzip();
-        app::fill_in(&call.state, &mut snapshots, page.revision).await?;
-        let brief = |(snapshot, counts)| api::SessionBrief::new(body::session(snapshot), counts);
-        return Ok(page.with_items(snapshots.into_iter().zip(counts).map(brief).collect()).into_response());
-    }
-    let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
-    let mut page = filter.page(&call, pagination, all, body::size).await?;
-    app::fill_in(&call.state, &mut page.items, page.revision).await?;
-    let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
-    Ok(page.with_items::<api::Session>(sessions).into_response())
-}
-
-/// Returns the function that renders a session in a watch snapshot, which is sent a few sessions at a time.
-fn snapshot_renderer(call: &HttpCall) -> impl objects::ReadObject<api::Session> + use<> {
-    let auth = call.auth.clone();
-    move |view: View<'_>, id: &str| {
-        let mut snapshot = SessionSnapshot::by_id(view, id)
-            .filter(|it| auth.read_filter().allows_session(view, &it.session))?;
-        snapshot.attached.count_positions(view);
-        Some(body::session(snapshot))
-    }
+    Ok(Reply::written(&done, &body))
 }

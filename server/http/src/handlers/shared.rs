@@ -4,5 +4,6 @@ pub mod claims;
 pub mod filter;
 pub mod holds;
 pub mod list;
+pub mod messages;
 pub mod objects;
 pub mod watch;

@@ -1,24 +1,36 @@
 //! Handler for downloading a backup of the whole state.
 
+use axum::body::Body;
 use coracle_api::OCTET_STREAM;
 use coracle_app::cluster::backup;
-use http::{HeaderName, HeaderValue, header};
+use coracle_store::auth::Privilege;
+use http::{HeaderName, HeaderValue};
 
-use crate::message::{Body, Response};
-use crate::request::call::HttpCall;
-use crate::response::problem::HandlerResult;
-use crate::response::respond;
+use crate::handlers::prelude::*;
+
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/snapshot", save, Permission::Privilege(Privilege::Backup))
+            .summary("Download a backup of the whole state at one revision.")
+            .description(
+                "The backup is created while it is sent. `Coracle-Revision` is its revision, and \
+                 `Coracle-Raw-Bytes` is its approximate uncompressed size. An interrupted download is not a \
+                 valid backup; check the file with `coracle snapshot verify`.",
+            )
+            .audited(Audit::Always)
+            .responds(200, Content::File)
+            .problems(&[ErrorCode::TooManyStreams, ErrorCode::DiskFull]),
+    ]
+}
 
 const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 
-/// `GET /v1/snapshot`: if an error occurs after the headers are sent, the response is aborted without its final chunk.
-pub async fn save(mut call: HttpCall) -> HandlerResult {
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+/// If an error occurs after the headers are sent, the response is aborted without its final chunk.
+async fn save(Query(freshness): Query<Freshness>, call: Call) -> HandlerResult {
     let backup = backup::open(&call.state, &call.plain_caller(), freshness).await?;
     let (revision, raw_bytes) = (backup.revision, backup.raw_bytes);
     let pieces = futures::stream::unfold(backup, |mut backup| async { Some((backup.next().await?, backup)) });
-    let mut response = Response::new(Body::Streamed(axum::body::Body::from_stream(pieces)));
+    let mut response = Response::new(Body::from_stream(pieces));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));
     if let Ok(name) = HeaderValue::try_from(format!("attachment; filename=\"coracle-r{revision}.snap\"")) {

@@ -4,32 +4,50 @@ use bytes::Bytes;
 use coracle_api::SummaryFrame;
 use coracle_app::cluster::summary::{self, SummaryStream};
 use coracle_app::wait::wakeup::EvictionReason;
-use coracle_store::Revision;
-use http::StatusCode;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::watch::{self, StreamParams};
-use crate::request::call::HttpCall;
-use crate::request::read::ResponseFormat;
 use crate::response::frame::{self, FrameBuffer};
-use crate::response::problem::{HandlerResult, HttpError};
-use crate::response::{respond, wire};
+use crate::response::wire;
 
-/// `GET /v1/summary`
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    if watch::is_requested(&mut call)? {
-        return stream(call);
-    }
-    // As in `/v1/cluster`, the consistency parameters have no effect, because the summary must work without a leader.
-    call.freshness()?;
-    call.format(&[("json", ResponseFormat::Json)])?;
-    call.query.finish()?;
-    let summary = summary::read(&call.state, &call.auth).await?;
-    Ok(respond::json(StatusCode::OK, Revision(summary.revision), &summary))
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/summary", show, Permission::Cluster(Verb::Read))
+            .summary("Get how many voters may fail and what needs attention, even without a leader.")
+            .description(
+                "The node queries all members for each request. The consistency parameters have no effect. \
+                 With `watch=true`, it sends a summary at once and then about every 2 seconds.",
+            )
+            .operation_id("summary")
+            .streams::<api::SummaryFrame>("watch=true")
+            .limit_exempt()
+            .param_description(
+                "heartbeat",
+                "The longest pause between two summaries. The pause is never longer than 2 seconds.",
+            ),
+    ]
 }
 
-fn stream(mut call: HttpCall) -> HandlerResult {
-    let StreamParams { heartbeat, limit: left, sse, .. } = StreamParams::parse(&mut call)?;
-    call.query.finish()?;
+params! {
+    /// The consistency parameters have no effect, because the summary must work without a leader.
+    struct SummaryParams {
+        _freshness: Freshness,
+        _format: Format = JSON.when(|input| !input.is_watch),
+        _watch: bool = watch::WATCH,
+        stream: Option<StreamParams> = watch::IF_WATCH,
+    }
+}
+
+async fn show(Query(params): Query<SummaryParams>, call: Call) -> ApiResult<api::Summary> {
+    if let Some(params) = params.stream {
+        return stream(&call, &params).map(Reply::from);
+    }
+    let summary = summary::read(&call.state, &call.auth).await?;
+    Ok(Reply::read(Revision(summary.revision), &summary))
+}
+
+fn stream(call: &Context, params: &StreamParams) -> HandlerResult {
+    let (heartbeat, left, sse) = (params.heartbeat(), params.limit, params.format.is_sse());
     let summaries = SummaryStream::open(&call.state, call.auth.clone(), heartbeat)?;
     let feed = SummaryFeed { summaries, frames: FrameBuffer::new(sse), left };
     let frames = futures::stream::unfold(Some(feed), async |feed| Some(feed?.next().await));

@@ -6,55 +6,94 @@ pub mod messages;
 pub mod publish;
 mod receipts;
 pub mod receive;
+pub mod settle;
 mod stream;
 pub mod subscriptions;
 
-use coracle_api as api;
 use coracle_app::resources::topic::{self as app, TOPICS};
 use coracle_recipes::topic::{MAX_PER_KEY, Overflow, Retention, TopicDetails, bounds};
-use coracle_store::Millis;
-use http::StatusCode;
 
-use crate::handlers::shared::objects::ResourceReader;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::objects::MergeParams;
 
 pub use receipts::parse_receipt;
+
+pub fn group() -> RouteGroup {
+    let description = "Publish and subscribe: message logs with dot-separated names, patterns, retention and durable \
+        subscriptions.";
+    RouteGroup::new(
+        "Topics",
+        description,
+        &[routes, publish::routes, messages::routes, subscriptions::routes, receive::routes, settle::routes],
+    )
+    .of_recipe("topics")
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/topics", |query, call| OBJECTS.list(query, call), Object(Verb::Read))
+            .summary("List topics, and patterns that have subscriptions.")
+            .param_description(
+                "attention",
+                "Include only topics that are full, or have a subscription that lags or whose dead letters \
+                 are still retained.",
+            )
+            .watches::<api::Topic>(),
+        Endpoint::get("/v1/topics/{topic}", show, Object(Verb::Read))
+            .summary("Get a topic's message counts and retention limits.")
+            .path_param(&SUBJECT)
+            .watches::<api::Topic>()
+            .problems(&[ErrorCode::TopicNotFound]),
+        Endpoint::put("/v1/topics/{topic}", configure, Object(Verb::Configure))
+            .summary("Set a topic's retention limits.")
+            .description(
+                "`max_per_key: 1` turns the topic into a table of current values, without an age limit.",
+            )
+            .audited(Audit::InFile)
+            .path_param(&TOPIC)
+            .example_body(r#"{"max_age":"1h"}"#)
+            .statuses(&[200, 201]),
+        Endpoint::delete("/v1/topics/{topic}", delete, Object(Verb::Purge))
+            .summary("Delete a topic with its messages, limits and subscriptions.")
+            .audited(Audit::InFile)
+            .path_param(&TOPIC)
+            .problems(&[ErrorCode::TopicNotFound]),
+    ]
+}
+
+const TOPIC: Param = name()
+    .named("topic")
+    .description("The topic's name, made of dot-separated parts.")
+    .example("orders.paid");
+const SUBJECT: Param = TOPIC
+    .description("A topic name, or a pattern in which `*` matches one part and `>` matches the rest.")
+    .example("orders.*");
+const POSITION: Param = pattern("^(new|first|last|[0-9]+|[0-9]{4}-.+)$").example("first");
 
 static OBJECTS: ResourceReader<TopicDetails, api::Topic> =
     ResourceReader { resource: &TOPICS, to_json: body::topic, sessions: None };
 
-/// `GET /v1/topics`
-pub async fn list(call: HttpCall) -> HandlerResult {
-    OBJECTS.list(call).await
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Topic> {
+    OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// `GET /v1/topics/{t}`
-pub async fn show(call: HttpCall) -> HandlerResult {
-    OBJECTS.get_one(call, app::not_found).await
-}
-
-/// `PUT /v1/topics/{t}`
-pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let (config, bytes) = call
-        .settings_json::<api::TopicConfig>(|view| {
-            bounds(view, &name).is_some_and(|it| it != Retention::default())
-        })
-        .await?;
-    let before = if call.prepare_merge(&TOPICS.selection(&name)?).await? {
+async fn configure(
+    Path(name): Path<String>,
+    Query(merge): Query<MergeParams>,
+    Write(call, caller, body): Write<OptionalJson<api::TopicConfig>>,
+) -> ApiResult<api::Topic> {
+    let config =
+        body.settings(&call, |view| bounds(view, &name).is_some_and(|it| it != Retention::default())).await?;
+    let before = if merge.prepare(&call, &TOPICS.selection(&name)?).await? {
         call.state.read_object(&TOPICS, &name).await?.value.and_then(|topic| topic.retention)
     } else {
         None
     };
     let retention = retention(&config, &before.unwrap_or_default())?;
-    let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, retention).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|configured| body::topic(&name, configured.topic));
-    Ok(respond::write_result(&done, status, &done.outcome))
+    Ok(Reply::written(&done, &done.outcome).status(status))
 }
 
 /// Builds the retention limits from `config`, taking omitted ones from `base`.
@@ -81,12 +120,9 @@ fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<Reten
     })
 }
 
-/// `DELETE /v1/topics/{t}`
-pub async fn delete(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let caller = call.write_caller_no_body().await?;
+async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::TopicDeleted> {
     let done = app::delete(&call.state, &caller, &name).await?;
     let app::TopicDeletion { messages, subscriptions } = done.outcome;
     let body = api::TopicDeleted { messages, subscriptions, revision: done.revision.0 };
-    Ok(respond::write_result(&done, StatusCode::OK, &body))
+    Ok(Reply::written(&done, &body))
 }

@@ -5,43 +5,85 @@ mod parts;
 
 use std::collections::HashSet;
 
-use coracle_api::{self as api, CodeV2 as Code, Problem};
-use coracle_app::auth::audit::{Audit, deleted_ranges};
+use bytes::Bytes;
+use coracle_api::ErrorCode::{
+    DuplicateKey, NotHolder, NotLeader, OutOfRange, QueueFull, QueueKindMismatch, ReceiptStale,
+    SessionExpired, SubscriptionNotFound, TopicFull,
+};
+use coracle_app::auth::audit::deleted_ranges;
 use coracle_app::error::rejection;
 use coracle_app::request::objects::aside;
 use coracle_app::resources::txn as app;
-use coracle_store::auth::{NameSet, Verb};
+use coracle_store::auth::NameSet;
 use coracle_store::command::Transaction;
-use coracle_store::{FeatureLevel, Operation, limits};
-use http::HeaderValue;
+use coracle_store::{Operation, limits};
+use http::HeaderMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::request::call::HttpCall;
-use crate::request::json;
-use crate::response::problem::{HandlerResult, HttpError};
+use crate::endpoint::operation::SchemaOf;
+use crate::handlers::prelude::*;
+use crate::request::body::{BodyKind, Payload};
 use crate::response::respond::WARNING;
 use crate::response::values;
 
-/// `POST /v1/txn`
-pub async fn run(mut call: HttpCall) -> HandlerResult {
-    let bytes = call.json_bytes().await?;
-    let txn: api::Txn = match json::parse_required(&bytes, r#"{"then":[{"op":"get","key":"a"}]}"#) {
-        Err(error) if error.0.code_v2() == Code::TooLarge => {
-            let lists: Lists = serde_json::from_slice(&bytes).unwrap_or_default();
-            check_lengths(lists.compares.len(), lists.then.len() + lists.otherwise.len())?;
-            return Err(error);
-        }
-        txn => txn?,
-    };
-    check_lengths(txn.compares.len(), txn.then.len() + txn.otherwise.len())?;
-    let warning = api::Txn::warning(&bytes).and_then(|text| HeaderValue::try_from(text).ok());
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::post("/v1/txn", run, Authenticated)
+            .summary("Change several keys atomically if all comparisons succeed.")
+            .description(
+                "A failed comparison is not an error: `succeeded` is false, and the `else` operations are \
+                 applied.",
+            )
+            .with_values()
+            .required_body(r#"{"then":[{"op":"get","key":"a"}]}"#)
+            .warning()
+            .problems(&[
+                QueueKindMismatch,
+                SubscriptionNotFound,
+                DuplicateKey,
+                SessionExpired,
+                NotHolder,
+                NotLeader,
+                OutOfRange,
+                QueueFull,
+                ReceiptStale,
+                TopicFull,
+            ]),
+    ]
+}
+
+/// A transaction within the limits, and a warning about how it is written.
+pub struct TxnBody(api::Txn, Option<String>);
+
+impl Payload for TxnBody {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = OptionalJson::<api::Txn>::SCHEMA;
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
+        let txn: api::Txn = match OptionalJson::parse(bytes, headers, call) {
+            Err(error) if error.0.error_code() == ErrorCode::TooLarge => {
+                let lists: Lists = serde_json::from_slice(bytes).unwrap_or_default();
+                check_lengths(lists.compares.len(), lists.then.len() + lists.otherwise.len())?;
+                return Err(error);
+            }
+            txn => txn?.required(call.endpoint.operation.example_body)?,
+        };
+        check_lengths(txn.compares.len(), txn.then.len() + txn.otherwise.len())?;
+        Ok(Self(txn, api::Txn::warning(bytes)))
+    }
+}
+
+async fn run(
+    Query(comment): Query<Comment>,
+    Write(mut call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
+) -> ApiResult<api::TxnResult> {
     let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();
     let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
     check_unique_keys(&txn.then)?;
     check_unique_keys(&txn.otherwise)?;
     if txn.then.iter().chain(&txn.otherwise).any(|it| matches!(it, api::Operation::AckSubscription { .. })) {
-        call.state.require_level(FeatureLevel::EPOCHS, call.deadline).await?;
+        call.state.require_rule(FeatureLevel::acks_subscriptions_in_transactions, call.deadline).await?;
     }
     let transaction = Transaction {
         conditions: txn
@@ -52,7 +94,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         then: parts::operations(&call.state, txn.then)?,
         otherwise: parts::operations(&call.state, txn.otherwise)?,
     };
-    let caller = call.commented_caller(&bytes).await?;
+    comment.add_to(&mut caller, &call).await?;
     if app::is_oversized(&call.state, &caller, &transaction).await? {
         // The error reveals something about the size of the values.
         for key in app::gets(&transaction) {
@@ -73,11 +115,8 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
     let done = done?;
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
-    let mut response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
-    if let Some(warning) = warning {
-        response.headers_mut().insert(WARNING, warning);
-    }
-    Ok(response)
+    let response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
+    Ok(Reply::from(response).header(WARNING, warning))
 }
 
 /// Describes the range deletes for the audit log. All other operations of a transaction are ordinary writes.
@@ -111,7 +150,10 @@ fn check_lengths(compares: usize, operations: usize) -> HandlerResult<()> {
 
 fn too_many(what: &str, actual: usize) -> HttpError {
     let detail = format!("too many {what} max={} actual={actual}", limits::OPERATIONS);
-    Problem::new_v2(Code::TooManyOps, detail).with("max", limits::OPERATIONS).with("actual", actual).into()
+    Problem::from_code(ErrorCode::TooManyOps, detail)
+        .with("max", limits::OPERATIONS)
+        .with("actual", actual)
+        .into()
 }
 
 /// Rejects a branch that changes a key twice, because it would be unclear which change wins.
@@ -133,8 +175,10 @@ fn check_unique_keys(operations: &[api::Operation]) -> HandlerResult<()> {
         };
         if !seen.insert(key.as_bytes()) {
             let key_text = rejection::name_text(key.as_bytes());
-            let problem =
-                Problem::new_v2(Code::DuplicateKey, format!("a branch changes a key twice key={key_text:?}"));
+            let problem = Problem::from_code(
+                ErrorCode::DuplicateKey,
+                format!("a branch changes a key twice key={key_text:?}"),
+            );
             return Err(problem.with("key", key_text).into());
         }
     }

@@ -4,40 +4,128 @@ mod body;
 
 use std::cmp::Reverse;
 
-use coracle_api::{self as api, CodeV2 as Code, Problem, Span};
+use coracle_api::ErrorCode::{AlreadyExists, Compacted, CursorExpired, RevisionMismatch};
 use coracle_app::resources::kv::cursor_name;
 use coracle_app::resources::versions as app;
-use coracle_store::auth::Verb;
 use coracle_store::versions::Scope;
-use coracle_store::{Key, Millis, ResourceType, Revision, Selection, limits};
-use http::StatusCode;
+use coracle_store::{Key, ResourceType, Selection, limits};
 
 use crate::handlers::keys::check_key;
-use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::request::call::HttpCall;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{CURSOR, LIMIT};
 use crate::response::cursor::{ListCursor, list_hash};
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+
+pub fn group() -> RouteGroup {
+    let description =
+        "The last versions of the keys under a versioned prefix: list and compare them, and roll back.";
+    RouteGroup::new("Versions", description, &[routes])
+}
+
+fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/versions", list, Authenticated)
+            .summary("List the versions of a key or a prefix, newest first.")
+            .with_values()
+            .operation_id("versions.list")
+            .example_query("prefix=config/")
+            .problems(&[CursorExpired]),
+        Endpoint::delete("/v1/versions", purge, Authenticated)
+            .summary("Remove all versions of a key or a prefix except the current ones.")
+            .description(
+                "Requires `purge` on the keys. The history keeps the old values until it is compacted.",
+            )
+            .audited(Audit::InFile)
+            .operation_id("versions.purge")
+            .example_query("prefix=config/")
+            .needs(FeatureLevel::keeps_versions),
+        Endpoint::get("/v1/versions/diff", diff, Authenticated)
+            .summary("List the keys that differ between two revisions.")
+            .with_values()
+            .operation_id("versions.diff")
+            .example_query("prefix=config/")
+            .problems(&[Compacted, CursorExpired]),
+        Endpoint::post("/v1/versions/rollback", rollback, Authenticated)
+            .summary("Restore a key or a prefix to its state at a revision, atomically.")
+            .description(
+                "The rollback is a new write. It deletes the keys that were created since, and leaves keys \
+                 with a session alone.",
+            )
+            .audited(Audit::InFile)
+            .operation_id("versions.rollback")
+            .example_query("prefix=config/")
+            .needs(FeatureLevel::keeps_versions)
+            .problems(&[Compacted, RevisionMismatch]),
+        Endpoint::get("/v1/versions/policies", policies, Authenticated)
+            .summary("List the versioned prefixes.")
+            .operation_id("versions.policies"),
+        Endpoint::put("/v1/versions/policies", set_policy, Authenticated)
+            .summary("Keep the last versions of each key under a prefix.")
+            .description("Requires `configure` on the prefix. Versioned prefixes must not overlap.")
+            .audited(Audit::InFile)
+            .operation_id("versions.set_policy")
+            .needs(FeatureLevel::keeps_versions)
+            .problems(&[AlreadyExists]),
+        Endpoint::delete("/v1/versions/policies", delete_policy, Authenticated)
+            .summary("Stop keeping versions under a prefix, and remove them.")
+            .description("Requires `configure` on the prefix. The keys themselves stay.")
+            .audited(Audit::InFile)
+            .operation_id("versions.delete_policy")
+            .needs(FeatureLevel::keeps_versions),
+    ]
+}
 
 const KEEP_DEFAULT: u64 = 20;
 const KEEP_DELETED_DEFAULT: Millis = Millis(30 * 86_400_000);
 pub const KEEP_DELETED_MIN: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.start());
 pub const KEEP_DELETED_MAX: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.end());
 
-fn parse_prefix(call: &mut HttpCall) -> HandlerResult<Option<Key>> {
-    match call.query.bytes("prefix") {
-        Some(prefix) if prefix.len() > limits::KEY_BYTES => {
-            Err(bad_query("prefix", "is longer than the maximum key length"))
-        }
-        prefix => Ok(prefix.map(|prefix| Key::new(ResourceType::KV, &prefix))),
+const PREFIX: Param = text(0, limits::KEY_BYTES).example("config/");
+
+params! {
+    struct ScopeParams {
+        /// Select one key. Exactly one of `key` and `prefix` is required.
+        key: Option<Vec<u8>> = text(1, usize::MAX).example("config/a"),
+        /// Select the keys that start with this prefix, which must lie within one versioned prefix.
+        prefix: Option<Prefix> = PREFIX,
+    }
+
+    struct PolicyParams {
+        /// The versioned prefix. An empty one covers all keys.
+        prefix: Prefix = PREFIX,
+    }
+
+    struct PageParams {
+        limit: usize = LIMIT,
+        cursor: Option<String> = CURSOR,
+        freshness: Freshness,
     }
 }
 
-/// Parses `key` or `prefix`, and requires `verb` and `read` on those keys.
-async fn parse_scope(call: &mut HttpCall, verb: Verb) -> HandlerResult<Scope> {
-    let scope = match (call.query.bytes("key"), parse_prefix(call)?) {
+pub struct Prefix(Key);
+
+impl Field for Prefix {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        match input.query.bytes(param.name) {
+            Some(prefix) if prefix.len() > limits::KEY_BYTES => {
+                Err(bad_query(param.name, "is longer than the maximum key length"))
+            }
+            prefix => Ok(prefix.map(|prefix| Self(Key::new(ResourceType::KV, &prefix)))),
+        }
+    }
+}
+
+/// Returns the prefix of a policy, if the caller may configure it.
+async fn authorized_prefix(call: &mut Context, params: PolicyParams) -> HandlerResult<Key> {
+    let Prefix(prefix) = params.prefix;
+    call.require(|| Verb::Configure.on(Scope::Prefix(prefix.clone()).names())).await?;
+    Ok(prefix)
+}
+
+/// Returns the selected keys, if the caller has `verb` and `read` on them.
+async fn authorized_scope(call: &mut Context, params: ScopeParams, verb: Verb) -> HandlerResult<Scope> {
+    let scope = match (params.key, params.prefix) {
         (Some(key), None) => check_key(&key, false).map(|()| Scope::Key(Key::new(ResourceType::KV, &key)))?,
-        (None, Some(prefix)) => Scope::Prefix(prefix),
+        (None, Some(Prefix(prefix))) => Scope::Prefix(prefix),
         (None, None) => return Err(bad_query("key", "required unless prefix is given")),
         (Some(_), Some(_)) => return Err(bad_query("prefix", "cannot be combined with key")),
     };
@@ -45,17 +133,6 @@ async fn parse_scope(call: &mut HttpCall, verb: Verb) -> HandlerResult<Scope> {
         call.require(|| verb.on(scope.names())).await?;
     }
     Ok(scope)
-}
-
-/// Parses the prefix of a policy, and requires permission to configure it.
-async fn parse_policy_prefix(call: &mut HttpCall) -> HandlerResult<Key> {
-    let prefix = parse_prefix(call)?.ok_or_else(|| bad_query("prefix", "required"))?;
-    call.require(|| Verb::Configure.on(Scope::Prefix(prefix.clone()).names())).await?;
-    Ok(prefix)
-}
-
-fn parse_revision(call: &mut HttpCall, name: &'static str) -> HandlerResult<Option<Revision>> {
-    Ok(call.query.number(name, 0..=u64::MAX)?.map(Revision))
 }
 
 /// The page of a list or diff that a request selects.
@@ -67,22 +144,24 @@ struct Page {
 }
 
 impl Page {
-    /// Parses the remaining parameters, and waits until this node can read the page. `what` identifies the list.
-    async fn prepare(call: &mut HttpCall, scope: &Scope, what: &[u8]) -> HandlerResult<Self> {
-        let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
+    /// Waits until this node can read the page. `what` identifies the list.
+    async fn prepare(call: &Context, params: PageParams, scope: &Scope, what: &[u8]) -> HandlerResult<Self> {
+        let PageParams { limit, cursor, mut freshness } = params;
         let list = list_hash(&[what, &[u8::from(matches!(scope, Scope::Key(_)))], scope.first().name()]);
-        let cursor = call.query.text("cursor")?.map(|text| ListCursor::decode(&text, list)).transpose()?;
-        let mut freshness = call.freshness()?;
+        let cursor = cursor.map(|text| ListCursor::decode(&text, list)).transpose()?;
+
         freshness.min_revision = freshness.min_revision.max(cursor.as_ref().map(|cursor| cursor.revision));
-        call.query.finish()?;
         call.await_freshness(&Selection::Prefix(scope.first().as_bytes().to_vec()), freshness).await?;
         let mut start = None;
         if let Some(cursor) = cursor {
             let detail = "the cursor's key no longer has versions; restart the list without a cursor";
             let key = app::resolve_cursor_name(&call.state, &cursor.last).await;
-            start = Some((cursor.revision, key.ok_or_else(|| Problem::new_v2(Code::CursorExpired, detail))?));
+            start = Some((
+                cursor.revision,
+                key.ok_or_else(|| Problem::from_code(ErrorCode::CursorExpired, detail))?,
+            ));
         }
-        Ok(Self { limit: usize::try_from(limit).unwrap_or(usize::MAX), start, list })
+        Ok(Self { limit, start, list })
     }
 
     fn cursor(&self, revision: Revision, key: &Key) -> String {
@@ -90,73 +169,101 @@ impl Page {
     }
 }
 
-/// `GET /v1/versions`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let scope = parse_scope(&mut call, Verb::Read).await?;
-    let newest = parse_revision(&mut call, "revision")?.unwrap_or(Revision(u64::MAX));
-    let with_values = !call.query.flag("keys_only")?.unwrap_or(false);
-    let page = Page::prepare(&mut call, &scope, b"versions").await?;
+params! { struct VersionsParams {
+    scope: ScopeParams,
+    /// Start with the versions at or before this revision.
+    revision: Revision = param().or(u64::MAX),
+    /// Omit the values.
+    keys_only: bool,
+    page: PageParams,
+}}
+
+async fn list(Query(params): Query<VersionsParams>, mut call: Call) -> ApiResult<api::KeyVersions> {
+    let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
+    let (newest, with_values) = (params.revision, !params.keys_only);
+    let page = Page::prepare(&call, params.page, &scope, b"versions").await?;
     let (newest, key) = page.start.clone().unwrap_or_else(|| (newest, scope.first().clone()));
     let found = app::list(&call.state, &scope, (Reverse(newest), key), page.limit).await?;
-    Ok(body::versions(&found, with_values, |revision, key| page.cursor(revision, key)))
+    Ok(body::versions(&found, with_values, |revision, key| page.cursor(revision, key)).into())
 }
 
-/// `GET /v1/versions/diff`
-pub async fn diff(mut call: HttpCall) -> HandlerResult {
-    let scope = parse_scope(&mut call, Verb::Read).await?;
-    let from = parse_revision(&mut call, "from")?.ok_or_else(|| bad_query("from", "required"))?;
-    let to = parse_revision(&mut call, "to")?;
-    let page = Page::prepare(&mut call, &scope, format!("diff {from} {to:?}").as_bytes()).await?;
+params! { struct DiffParams {
+    scope: ScopeParams,
+    /// The revision to compare.
+    from: Revision,
+    /// The revision to compare it with. The default is the current one.
+    to: Option<Revision>,
+    page: PageParams,
+}}
+
+async fn diff(Query(params): Query<DiffParams>, mut call: Call) -> ApiResult<api::KeyDiff> {
+    let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
+    let (from, to) = (params.from, params.to);
+    let page = Page::prepare(&call, params.page, &scope, format!("diff {from} {to:?}").as_bytes()).await?;
     let revision = call.state.revision();
     let (to, start) = page.start.clone().unwrap_or_else(|| (to.unwrap_or(revision), scope.first().clone()));
     let found = app::diff(&call.state, &scope, [from, to], start, page.limit).await?;
-    Ok(body::diff(&found, [from, to], revision, |key| page.cursor(to, key)))
+    Ok(body::diff(&found, [from, to], revision, |key| page.cursor(to, key)).into())
 }
 
-/// `POST /v1/versions/rollback`
-pub async fn rollback(mut call: HttpCall) -> HandlerResult {
-    let scope = parse_scope(&mut call, Verb::Write).await?;
-    let revision = parse_revision(&mut call, "revision")?.ok_or_else(|| bad_query("revision", "required"))?;
-    let if_unchanged_since = parse_revision(&mut call, "if_unchanged_since")?;
-    let bytes = call.read_ignored_body().await?;
-    let caller = call.commented_caller(&bytes).await?;
-    let done = app::rollback(&call.state, caller, scope, revision, if_unchanged_since).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::rolled_back(&done)))
+params! { struct RollbackParams {
+    scope: ScopeParams,
+    /// The revision whose state is restored.
+    revision: Revision,
+    /// Fail if a selected key has changed after this revision, such as the `to` of a diff.
+    if_unchanged_since: Option<Revision>,
+    comment: Comment,
+}}
+
+async fn rollback(
+    Query(params): Query<RollbackParams>,
+    Write(mut call, mut caller, ()): Write,
+) -> ApiResult<api::RolledBack> {
+    let scope = authorized_scope(&mut call, params.scope, Verb::Write).await?;
+    params.comment.add_to(&mut caller, &call).await?;
+    let done = app::rollback(&call.state, caller, scope, params.revision, params.if_unchanged_since).await?;
+    Ok(Reply::written(&done, &body::rolled_back(&done)))
 }
 
-/// `DELETE /v1/versions`
-pub async fn purge(mut call: HttpCall) -> HandlerResult {
-    let scope = parse_scope(&mut call, Verb::Purge).await?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::purge(&call.state, caller, scope).await?))
+async fn purge(
+    Query(params): Query<ScopeParams>,
+    Write(mut call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    let scope = authorized_scope(&mut call, params, Verb::Purge).await?;
+    Ok(Reply::deleted(&app::purge(&call.state, caller, scope).await?))
 }
 
-/// `GET /v1/versions/policies`
-pub async fn policies(mut call: HttpCall) -> HandlerResult {
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+async fn policies(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::VersionPolicies> {
     call.await_freshness(&Selection::All, freshness).await?;
     let (policies, revision) = app::policies(&call.state, &call.auth.read_filter());
     let mut body = api::VersionPolicies::default();
     body.items = policies.iter().map(|(prefix, policy)| body::policy(prefix, policy)).collect();
     body.revision = revision.0;
-    Ok(respond::json(StatusCode::OK, revision, &body))
+    Ok(Reply::read(revision, &body))
 }
 
-/// `PUT /v1/versions/policies`
-pub async fn set_policy(mut call: HttpCall) -> HandlerResult {
-    let prefix = parse_policy_prefix(&mut call).await?;
-    let keep = call.query.number("keep", 1..=limits::KEY_VERSIONS)?.unwrap_or(KEEP_DEFAULT);
-    let keep_deleted = call.query.span("keep_deleted", KEEP_DELETED_MIN..=KEEP_DELETED_MAX)?;
-    let keep_deleted = keep_deleted.map_or(KEEP_DELETED_DEFAULT, |span| Millis(span.as_millis()));
-    let caller = call.write_caller_no_body().await?;
+params! { struct SetPolicyParams {
+    policy: PolicyParams,
+    /// The number of versions per key, including the current one. The default is 20.
+    keep: u64 = number(1, limits::KEY_VERSIONS).or(KEEP_DEFAULT),
+    /// How long a deleted key keeps its versions. The default is 30 days.
+    keep_deleted: Option<Millis> = duration(KEEP_DELETED_MIN, KEEP_DELETED_MAX),
+}}
+
+async fn set_policy(
+    Query(params): Query<SetPolicyParams>,
+    Write(mut call, caller, ()): Write,
+) -> ApiResult<api::VersionPolicy> {
+    let prefix = authorized_prefix(&mut call, params.policy).await?;
+    let (keep, keep_deleted) = (params.keep, params.keep_deleted.unwrap_or(KEEP_DELETED_DEFAULT));
     let done = app::set_policy(&call.state, caller, prefix.clone(), keep, keep_deleted).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::policy(&prefix, &done.outcome)))
+    Ok(Reply::written(&done, &body::policy(&prefix, &done.outcome)))
 }
 
-/// `DELETE /v1/versions/policies`
-pub async fn delete_policy(mut call: HttpCall) -> HandlerResult {
-    let prefix = parse_policy_prefix(&mut call).await?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(respond::deleted(&app::delete_policy(&call.state, caller, prefix).await?))
+async fn delete_policy(
+    Query(params): Query<PolicyParams>,
+    Write(mut call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    let prefix = authorized_prefix(&mut call, params).await?;
+    Ok(Reply::deleted(&app::delete_policy(&call.state, caller, prefix).await?))
 }

@@ -85,7 +85,7 @@ async fn accept(
     stop: CancellationToken,
     connections: TaskTracker,
 ) {
-    let service = HttpService::new(state.clone());
+    let service = HttpService { state: state.clone(), router: crate::router::router() };
     loop {
         // Rotate the polling order, so that a busy port does not starve the others.
         listeners.rotate_left(1);

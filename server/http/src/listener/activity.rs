@@ -315,9 +315,7 @@ impl InFlightRequest {
                 Body::Streamed(axum::body::Body::from_stream(TrackedBody { frames, rest, state, open: None }))
             }
             Body::Packed(json) => {
-                response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.length));
-                let (frames, rest) =
-                    (futures::stream::empty(), Some(state.body_budget.keep_packed(json.bytes, 0)));
+                let (frames, rest) = (futures::stream::empty(), Some(state.body_budget.keep_packed(json, 0)));
                 Body::Streamed(axum::body::Body::from_stream(TrackedBody { frames, rest, state, open: None }))
             }
             small => small,

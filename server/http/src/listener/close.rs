@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Problem};
+use coracle_api::{ErrorCode, PROBLEM_JSON, Problem};
 use http::StatusCode;
 use socket2::SockRef;
 use tokio::net::TcpStream;
@@ -27,7 +27,8 @@ const REQUEST_GRACE: Duration = Duration::from_millis(100);
 pub fn raw_response(problem: &Problem) -> String {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::BAD_REQUEST);
     let body = serde_json::to_string(problem).unwrap_or_default();
-    let retry = retry_after(problem.code_v2()).map(|after| format!("retry-after: {}\r\n", after.as_secs()));
+    let retry =
+        retry_after(problem.error_code()).map(|after| format!("retry-after: {}\r\n", after.as_secs()));
     format!(
         "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncache-control: no-store\r\nconnection: close\r\n\
          {}content-length: {}\r\n\r\n{body}",
@@ -72,7 +73,8 @@ fn write_overloaded(tcp: &TcpStream) {
     if !head.starts_with(b"GET ") || !String::from_utf8_lossy(&head[..count]).contains(EVENT_STREAM) {
         // The send buffer of a new connection has room for the whole response.
         let _ = tcp.try_write(
-            raw_response(&Problem::new_v2(Code::Overloaded, "too many connections are open")).as_bytes(),
+            raw_response(&Problem::from_code(ErrorCode::Overloaded, "too many connections are open"))
+                .as_bytes(),
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Explains why a request head could not be parsed. hyper rejects such a request with only a status code.
 
-use coracle_api::{CodeV2 as Code, Problem};
+use coracle_api::{ErrorCode, Problem};
 use http::uri::PathAndQuery;
 
 use crate::listener::accept::HEAD_BYTES;
@@ -15,14 +15,14 @@ pub fn problem(status: u16, head: &[u8]) -> Problem {
     let headers = lines.take_while(|line| !line.is_empty()).count();
     let over = |limit: &str, max: usize| {
         let detail = format!("the request head exceeds a limit limit={limit} max={max}");
-        Problem::new_v2(Code::TooLarge, detail).with("limit", limit).with("max", max)
+        Problem::from_code(ErrorCode::TooLarge, detail).with("limit", limit).with("max", max)
     };
     let mut problem = match status {
         431 if headers > MAX_HEADERS => over("headers", MAX_HEADERS),
         414 | 431 => over("head_bytes", HEAD_BYTES),
         _ => {
             let general = || "malformed HTTP request line or headers".to_owned();
-            Problem::new_v2(Code::InvalidArgument, unescaped_url_error(first).unwrap_or_else(general))
+            Problem::from_code(ErrorCode::InvalidArgument, unescaped_url_error(first).unwrap_or_else(general))
         }
     };
     problem.status = status;

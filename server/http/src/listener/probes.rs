@@ -8,7 +8,10 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::body::Body;
+use axum::response::Response;
 use coracle_app::auth::{ClientIdentity, ReadFilter};
+use coracle_app::cluster::health;
 use coracle_host::file_limit::MAX_METRICS_CONNECTIONS;
 use coracle_raft::transport::tls::Acceptor;
 use http::{HeaderValue, Method, StatusCode, header};
@@ -18,10 +21,11 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::handlers::operations::{self, TEXT, plain};
+use crate::handlers::operations::{self, CheckParams, TEXT, plain};
 use crate::listener::accept::HEAD_BYTES;
-use crate::message::{Body, Incoming, Request, Response};
-use crate::request::query::Query;
+use crate::message::{Incoming, Request};
+use crate::request::query::RawQuery;
+
 use crate::response::problem::HandlerResult;
 use crate::state::HttpState;
 
@@ -101,7 +105,8 @@ async fn serve(tcp: TcpStream, acceptor: Acceptor, node: Arc<OnceLock<HttpState>
 
 async fn handle(request: Request, state: Option<HttpState>) -> HandlerResult {
     let (uri, reads) = (request.uri().clone(), matches!(*request.method(), Method::GET | Method::HEAD));
-    let (path, query) = (uri.path(), || Query::parse(&uri));
+    let (path, query) = (uri.path(), || RawQuery::parse(&uri));
+    let params = || CheckParams::of_probe(query()?);
     let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
     if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {
         let text =
@@ -110,16 +115,14 @@ async fn handle(request: Request, state: Option<HttpState>) -> HandlerResult {
     }
     match (path, state) {
         _ if !reads => Ok(method_not_allowed()),
-        ("/livez", Some(state)) => operations::alive(&state, &mut query()?),
-        ("/readyz", Some(state)) => operations::ready(&state, &mut query()?, state.deadline()).await,
+        ("/livez", Some(state)) => Ok(params()?.report(health::liveness(&state), &[])),
+        ("/readyz", Some(state)) => operations::ready(&state, &params()?, state.deadline()).await,
         ("/metrics", Some(state)) => {
             operations::metrics_response(&state, request.headers(), &ReadFilter::for_anonymous(&state)).await
         }
         (_, Some(state)) => Ok(etcd_check(&state, request).await),
-        ("/livez", None) => operations::report(&mut query()?, vec![("stopped", None)], &[]),
-        ("/readyz", None) => {
-            operations::report(&mut query()?, vec![("started", Some(STARTING.to_owned()))], &[])
-        }
+        ("/livez", None) => Ok(params()?.report(vec![("stopped", None)], &[])),
+        ("/readyz", None) => Ok(params()?.report(vec![("started", Some(STARTING.to_owned()))], &[])),
         ("/health", None) => {
             // With this parameter it is a liveness probe, which must not restart a node that is loading its data.
             let is_healthy = query()?.peek("serializable").is_some_and(|value| value == "true");
@@ -140,7 +143,7 @@ async fn etcd_check(state: &HttpState, request: Request) -> Response {
     };
     let identity = Arc::new(ClientIdentity::new(None, &[], None, false));
     let (head, body) = (delegation.handle)(state.app.clone(), identity, request).await.into_parts();
-    Response::from_parts(head, body.collect().await.map_or(Body::Empty, |body| body.to_bytes().into()))
+    Response::from_parts(head, body.collect().await.map_or(Body::empty(), |body| body.to_bytes().into()))
 }
 
 fn method_not_allowed() -> Response {

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
-use coracle_api::CodeV2 as Code;
+use coracle_api::ErrorCode;
 use coracle_app::App;
 use coracle_app::cluster::{self, health};
 use coracle_app::etcd::calls::MethodCounts;
@@ -59,7 +59,7 @@ fn server(page: &mut Samples<'_>, app: &App, status: &NodeStatus, figures: &Node
     page.counter("etcd_server_proposals_applied", "Index of the last applied entry", status.applied)?;
     page.gauge("etcd_server_proposals_pending", "Proposals waiting for a result", figures.pending)?;
     let timed_out =
-        app.rejected().find(|(code, _)| *code == Code::CommitTimeout).map_or(0, |(_, count)| count);
+        app.rejected().find(|(code, _)| *code == ErrorCode::CommitTimeout).map_or(0, |(_, count)| count);
     page.counter(
         "etcd_server_proposals_failed",
         "Proposals that failed or timed out",

@@ -8,11 +8,16 @@
 //! from a browser counts as a possible load, unless it has a `Coracle-*` header, which only a script can add.
 //! `Authorization` proves nothing, because browsers and proxies add it on their own.
 
+use std::convert::Infallible;
+
+use axum::extract::Request;
+use axum::response::Response;
 use coracle_api::TEXT;
+use futures::TryFutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
-use crate::docs::console::ConsoleFile;
-use crate::message::{Request, Response};
+use crate::handlers::docs::console::ConsoleFile;
+use crate::middleware::Next;
 
 const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
@@ -41,6 +46,19 @@ const ACTIVE_TYPES: [&str; 11] = [
     "signed-exchange",
 ];
 
+pub fn protect(
+    request: Request,
+    mut next: impl Next<Infallible>,
+) -> impl Future<Output = Result<Response, Infallible>> {
+    let client = BrowserRequest::of(&request);
+    next.call(request).map_ok(move |mut response| {
+        if let Some(client) = client {
+            client.protect(&mut response);
+        }
+        response
+    })
+}
+
 /// What a browser may do with a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
@@ -61,7 +79,7 @@ pub struct BrowserRequest {
 }
 
 impl BrowserRequest {
-    pub fn of(request: &Request) -> Option<Self> {
+    pub fn of(request: &http::Request<impl Sized>) -> Option<Self> {
         let headers = request.headers();
         // Every browser names Gecko, if only as "like Gecko". PowerShell also starts with `Mozilla/`, but does not.
         let agent = headers.get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
@@ -77,7 +95,7 @@ impl BrowserRequest {
     }
 
     /// Adjusts the headers of the final response.
-    pub fn protect(self, response: &mut Response) {
+    pub fn protect(self, response: &mut Response<impl Sized>) {
         let is_console = response.extensions().get::<ConsoleFile>().is_some();
         let is_unauthenticated = response.status() == StatusCode::UNAUTHORIZED;
         let headers = response.headers_mut();

@@ -6,8 +6,8 @@ use coracle_app::auth::pipeline::{Authentication, GuardedEndpoint};
 use http::uri::PathAndQuery;
 use percent_encoding::percent_decode_str;
 
-use crate::routes::permissions::RoutePermission;
-use crate::routes::router::MethodRoute;
+use crate::endpoint::Endpoint;
+use crate::endpoint::permission::Permission;
 
 /// The query parameters that identify a request's subject and are written to the audit log.
 const AUDITED_PARAMS: &[&str] = &[
@@ -31,7 +31,7 @@ const AUDITED_PARAMS: &[&str] = &[
 /// The route of a request and, for the audit log, its target.
 #[derive(Clone)]
 pub struct HttpEndpoint {
-    pub route: &'static MethodRoute,
+    pub route: &'static Endpoint,
     pub target: Option<PathAndQuery>,
 }
 
@@ -44,12 +44,12 @@ impl HttpEndpoint {
 
 impl GuardedEndpoint for HttpEndpoint {
     fn name(&self) -> &'static str {
-        self.route.path
+        self.route.label
     }
 
     fn action(&self) -> Cow<'static, str> {
         // Log only known parameters, because a client may have put a secret in the query by mistake.
-        let path = self.target.as_ref().map_or(self.route.path, PathAndQuery::path);
+        let path = self.target.as_ref().map_or(self.route.label, PathAndQuery::path);
         let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
         let is_shown = |pair: &&str| {
             let name = percent_decode_str(pair.split('=').next().unwrap_or_default()).decode_utf8_lossy();
@@ -61,19 +61,17 @@ impl GuardedEndpoint for HttpEndpoint {
 
     fn authentication(&self) -> Authentication {
         match self.route.permission {
-            RoutePermission::Public => Authentication::Ignored,
-            RoutePermission::Password => Authentication::PasswordInBody,
+            Permission::Public => Authentication::Ignored,
+            Permission::Password => Authentication::PasswordInBody,
             _ => Authentication::Required,
         }
     }
 
     fn is_setup(&self) -> bool {
-        // The operator lists the members in order to query each one's dry run.
-        let route = self.route;
-        route.path.starts_with("/v1/auth/") || (route.path == "/v1/members" && route.method.is_safe())
+        self.route.is_auth_setup
     }
 
     fn exposes_state(&self) -> bool {
-        self.route.exposes_state()
+        self.route.exposes_state
     }
 }

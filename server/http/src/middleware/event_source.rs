@@ -3,22 +3,41 @@
 //! An `EventSource` gives up permanently on any status other than 200, but reconnects when a stream ends (HTML Standard
 //! 9.2.3).
 
+use std::convert::Infallible;
+
+use axum::extract::Request;
+use axum::response::Response;
 use coracle_api::escape_line_separators;
+use futures::TryFutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 
-use crate::message::{Body, Request, Response};
-use crate::request::call::LAST_EVENT_ID;
+use crate::message::take_whole;
+use crate::middleware::Next;
+use crate::request::headers::LAST_EVENT_ID;
 
 pub const EVENT_STREAM: &str = "text/event-stream";
 
+pub fn make_retryable(
+    request: Request,
+    mut next: impl Next<Infallible>,
+) -> impl Future<Output = Result<Response, Infallible>> {
+    let client = EventSource::of(&request);
+    next.call(request).map_ok(move |mut response| {
+        if let Some(client) = client {
+            client.make_retryable(&mut response);
+        }
+        response
+    })
+}
+
 /// A client that requested server-sent events with the `Accept` header.
 #[derive(Clone, Copy)]
-pub struct EventSource {
+struct EventSource {
     last_id: Option<u64>,
 }
 
 impl EventSource {
-    pub fn of(request: &Request) -> Option<Self> {
+    fn of(request: &Request) -> Option<Self> {
         let headers = request.headers();
         let is_one = request.method() == Method::GET
             && headers.get(header::ACCEPT)?.as_bytes().starts_with(EVENT_STREAM.as_bytes())
@@ -29,11 +48,12 @@ impl EventSource {
     }
 
     /// Turns a 429, 503 or 504 response into a 200 stream with one `error` frame. Leaves other responses unchanged.
-    pub fn make_retryable(self, response: &mut Response) {
-        let (429 | 503 | 504, Body::Whole(problem)) = (response.status().as_u16(), response.body()) else {
+    fn make_retryable(self, response: &mut Response) {
+        if !matches!(response.status().as_u16(), 429 | 503 | 504) {
             return;
-        };
-        *response.body_mut() = self.frame(&String::from_utf8_lossy(&escape_line_separators(problem))).into();
+        }
+        let Some(problem) = take_whole(response.body_mut()) else { return };
+        *response.body_mut() = self.frame(&String::from_utf8_lossy(&escape_line_separators(&problem))).into();
         *response.status_mut() = StatusCode::OK;
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     }

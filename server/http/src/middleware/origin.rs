@@ -1,18 +1,36 @@
 //! Checks where a request is addressed and which page sent it, against DNS rebinding and cross-site request forgery.
 
-use coracle_api::{CodeV2 as Code, Problem};
+use axum::extract::Request;
+use coracle_api::{ErrorCode, Problem};
+use coracle_store::auth::Privilege;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header};
 
-use crate::message::{AmbiguousFraming, Request, is_overwritten};
+use crate::endpoint::permission::Permission;
+use crate::message::{AmbiguousFraming, is_overwritten};
 use crate::middleware::forwarded::ForwardedHost;
-use crate::request::call::ClientInfo;
+use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::request::call::{ClientInfo, Context};
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::state::{HttpState, hosts};
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+/// Rejects a request that is meant for another host or cluster, or that another site has made a browser send.
+pub fn check_destination(request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+    let Context { state, client, endpoint, .. } = Context::of_request(&request);
+    let is_backup = endpoint.permission == Permission::Privilege(Privilege::Backup);
+    let checked = check(state, &request, client, is_backup)
+        .and_then(|()| state.identity.check(state, request.headers()));
+    pass_if(checked.map_err(Refusal::Misdirected), request, next)
+}
+
 /// Rejects requests for unknown hosts, cross-origin writes and backups, and requests with ambiguous framing.
-pub fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> HandlerResult<()> {
+pub fn check(
+    state: &HttpState,
+    request: &http::Request<impl Sized>,
+    client: &ClientInfo,
+    is_backup: bool,
+) -> HandlerResult<()> {
     let headers = request.headers();
     let host = authority(request.uri(), headers)?;
     if host.is_none() && (request.version() == Version::HTTP_11 || (state.hosts.is_exact && !client.secure)) {
@@ -49,7 +67,7 @@ pub fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> Handl
     }
     // Another site cannot read a backup, but could make the node produce one with the browser's client certificate.
     let action = match *request.method() {
-        Method::GET | Method::HEAD if request.uri().path() == "/v1/snapshot" => "backups",
+        Method::GET | Method::HEAD if is_backup => "backups",
         Method::GET | Method::HEAD | Method::OPTIONS => return Ok(()),
         _ => "writes",
     };
@@ -81,8 +99,8 @@ fn same_origin(
 ) -> HandlerResult<()> {
     let denied = |name: &str, value: &HeaderValue| {
         let header_text = String::from_utf8_lossy(value.as_bytes());
-        let problem = Problem::new_v2(
-            Code::CrossOriginDenied,
+        let problem = Problem::from_code(
+            ErrorCode::CrossOriginDenied,
             format!("cross-origin {action} are not allowed {name}={header_text:?}"),
         );
         HttpError::from(problem.with(name, header_text))

@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use coracle_api::{CodeV2 as Code, TraceParent};
+use coracle_api::{ErrorCode, TraceParent};
 use coracle_raft::telemetry::request_trace::{self, TracedRequest};
 use coracle_store::Trace;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use tokio::time::Instant;
 use tracing::field::{DisplayValue, display};
 
-use crate::message::Request;
 use crate::message::request_id::RequestId;
 use crate::middleware::span::SpanRecorder;
-use crate::request::call::{ClientInfo, HandlerFuture};
+use crate::request::call::ClientInfo;
 use crate::state::HttpState;
 
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -31,7 +31,7 @@ pub struct RequestRecord {
     pub is_grpc: bool,
     /// The status of a gRPC call that failed before its first message.
     pub grpc_status: Option<u64>,
-    pub problem: Option<Code>,
+    pub problem: Option<ErrorCode>,
     /// Set only if the request is logged.
     path: Option<Box<str>>,
     /// The trace context reported in the response, the log and events. It is the client's, with this node's span as the
@@ -43,7 +43,7 @@ pub struct RequestRecord {
 impl RequestRecord {
     pub fn open(
         state: &HttpState,
-        request: &Request,
+        request: &http::Request<impl Sized>,
         client: &ClientInfo,
         id: RequestId,
     ) -> Option<Box<Self>> {
@@ -81,7 +81,10 @@ pub fn trace_field(record: Option<&RequestRecord>) -> Option<DisplayValue<TraceP
 }
 
 /// Runs `work` in the request's trace context, if it has one.
-pub fn in_trace(record: Option<&RequestRecord>, work: HandlerFuture) -> HandlerFuture {
+pub fn in_trace<T: 'static>(
+    record: Option<&RequestRecord>,
+    work: BoxFuture<'static, T>,
+) -> BoxFuture<'static, T> {
     match record.and_then(|record| record.trace.as_ref()) {
         Some((_, call)) => Box::pin(request_trace::scope(Some(call.clone()), work)),
         None => work,
@@ -101,7 +104,7 @@ impl Drop for RequestRecord {
                 method = %self.method,
                 path = %coracle_host::audit::mask_tokens(path),
                 status = self.status.map(|status| status.as_u16()),
-                code = self.problem.map(Code::as_str),
+                code = self.problem.map(ErrorCode::as_str),
                 took = ?self.started.elapsed(),
                 request = %self.id,
                 traceparent = trace_field(Some(self)),

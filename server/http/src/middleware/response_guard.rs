@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use axum::body::Body;
+use axum::response::IntoResponse;
+use axum::response::Response;
 use coracle_app::ApiError;
 use coracle_app::auth::pipeline::{AuditDetail, GuardedRequest, ResponseGuard};
 use coracle_app::auth::{AuthContext, UsageKind};
@@ -11,7 +14,8 @@ use coracle_store::Revision;
 use futures::StreamExt;
 use http::{HeaderValue, header};
 
-use crate::message::{Body, Response};
+use crate::endpoint::Endpoint;
+use crate::message::is_stream;
 use crate::middleware::endpoint::HttpEndpoint;
 use crate::middleware::event_source::EVENT_STREAM;
 use crate::request::call::ClientInfo;
@@ -19,7 +23,6 @@ use crate::response::AuditNote;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HttpError, PendingProblem};
 use crate::response::respond::{self, REVISION};
-use crate::routes::router::MethodRoute;
 use crate::state::HttpState;
 
 /// What is kept of a request that was authorized from cached state, in order to check its response.
@@ -32,10 +35,10 @@ impl AuthorizedRequest {
     /// Checks the response. Most responses need no [`ResponseGuard`] and are returned unchanged.
     pub fn finish(self, state: &HttpState, client: &Arc<ClientInfo>, response: Response) -> Response {
         let Self { endpoint, auth } = self;
-        let is_plain = !matches!(response.body(), Body::Streamed(_))
+        let is_plain = !is_stream(response.body())
             && response.extensions().is_empty()
             && auth.expires_soon().is_none()
-            && (!endpoint.route.exposes_state() || auth.recheck(state).is_ok());
+            && (!endpoint.route.exposes_state || auth.recheck(state).is_ok());
         if is_plain {
             return response;
         }
@@ -56,25 +59,27 @@ pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) ->
             Ok(finish(guard, result.unwrap_or_else(HttpError::into_response)))
         });
     }
-    let is_stream = matches!(response.body(), Body::Streamed(_));
+    let is_stream = is_stream(response.body());
     let GuardedRequest { app, auth, .. } = &guard.request;
-    let checked = guard.recheck(response.extensions().get().map(|PendingProblem(problem)| problem.code_v2()));
+    let checked =
+        guard.recheck(response.extensions().get().map(|PendingProblem(problem)| problem.error_code()));
     let counted = || if is_stream { auth.count_usage(app, UsageKind::Stream) } else { Ok(()) };
     if let Err(error) = checked.and_then(|()| counted()) {
         return audited(&mut guard, interrupted(route, error).into_response());
     }
     let mut response = audited(&mut guard, response);
-    if is_stream && let Body::Streamed(body) = std::mem::take(response.body_mut()) {
+    if is_stream {
+        let body = std::mem::take(response.body_mut());
         guard.request.endpoint.detach_target();
         let body = guarded_body(guard.request.clone(), body, response.headers().get(header::CONTENT_TYPE));
-        *response.body_mut() = Body::Streamed(body);
+        *response.body_mut() = body;
     }
     response
 }
 
 /// Converts an error that interrupted the request. A write may already have been applied, so its effect is unknown.
-fn interrupted(route: &MethodRoute, error: ApiError) -> HttpError {
-    if route.exposes_state() { error } else { error.with_unknown_effect() }.into()
+fn interrupted(route: &Endpoint, error: ApiError) -> HttpError {
+    if route.exposes_state { error } else { error.with_unknown_effect() }.into()
 }
 
 /// Adds the token expiry header, and writes an audit log entry if the response calls for one.
@@ -90,7 +95,7 @@ pub fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) 
         }
     }
     let error =
-        response.extensions().get().map(|PendingProblem(problem)| (problem.code_v2(), &*problem.detail));
+        response.extensions().get().map(|PendingProblem(problem)| (problem.error_code(), &*problem.detail));
     guard.audit(error, || response.headers().get(REVISION)?.to_str().ok()?.parse().ok().map(Revision));
     response
 }
@@ -98,13 +103,13 @@ pub fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) 
 /// Ends `body` when the client loses its permissions: with an error frame if one fits there, otherwise by aborting.
 fn guarded_body(
     request: GuardedRequest<HttpEndpoint>,
-    body: axum::body::Body,
+    body: Body,
     content_type: Option<&HeaderValue>,
-) -> axum::body::Body {
+) -> Body {
     // Whether the frames are server-sent events. `None` for a file download, which has no frames.
     let sse = content_type.filter(|it| *it != coracle_api::OCTET_STREAM).map(|it| it == EVENT_STREAM);
     let (route, mut is_mid_frame) = (request.endpoint.route, false);
-    axum::body::Body::from_stream(request.stream(body.into_data_stream()).map(move |item| match item {
+    Body::from_stream(request.stream(body.into_data_stream()).map(move |item| match item {
         Ok(piece) => piece.inspect(|piece| is_mid_frame = !piece.ends_with(b"\n")),
         Err(error) => {
             let HttpError(problem) = interrupted(route, error);

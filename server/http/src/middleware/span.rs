@@ -13,7 +13,6 @@ use coracle_raft::telemetry::request_trace::{StageTimes, TraceStage};
 use http::Version;
 use tokio::time::Instant;
 
-use crate::message::Request;
 use crate::middleware::request_log::RequestRecord;
 use crate::request::call::ClientInfo;
 use crate::state::HttpState;
@@ -38,7 +37,7 @@ impl SpanRecorder {
     /// at random.
     pub fn begin(
         state: &HttpState,
-        request: &Request,
+        request: &http::Request<impl Sized>,
         client: &ClientInfo,
         client_trace: Option<TraceParent>,
     ) -> Option<Self> {
@@ -153,7 +152,7 @@ impl SpanRecorder {
     }
 }
 
-fn is_randomly_sampled(state: &HttpState, request: &Request) -> bool {
+fn is_randomly_sampled(state: &HttpState, request: &http::Request<impl Sized>) -> bool {
     !request.uri().path().split('/').nth(1).is_some_and(|first| PROBES.contains(&first))
         && rand::random_range(0..1000) < state.config.otlp_sample.thousandths()
 }

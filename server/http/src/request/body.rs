@@ -1,76 +1,148 @@
 //! Reads request bodies, with or without a `Content-Length`, within their size limit and the body timeout.
 
+use std::borrow::Cow;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
+use axum::body::Body;
+use axum::extract::Request;
 use bytes::{Bytes, BytesMut};
-use coracle_api::{CodeV2 as Code, OCTET_STREAM, Problem, TEXT};
+use coracle_api::{ErrorCode, OCTET_STREAM, Problem, TEXT};
 use coracle_app::App;
 use coracle_app::request::body_budget::{BudgetReservation, SMALL};
-use coracle_store::ContentType;
+use coracle_store::{ContentType, Value};
+use http::request::Parts;
 use http::{HeaderMap, header};
 use http_body::Body as _;
 use tokio::time::Instant;
 
-use crate::message::Incoming;
-use crate::request::call::HttpCall;
-use crate::request::misplaced;
+use crate::endpoint::operation::SchemaOf;
+use crate::request::call::{Call, Context};
+use crate::request::query::RawQuery;
+use crate::request::{json, misplaced};
 use crate::response::problem::{HandlerResult, HttpError, bad_body, too_large};
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
 
-impl HttpCall {
-    /// Reads the whole body. If it exceeds `max` bytes, fails with `too_large` and reports `limit` as the limit's name.
-    pub async fn read_body(&mut self, limit: &'static str, max: usize) -> HandlerResult<Bytes> {
-        let announced =
-            self.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else {
-            return Ok(Bytes::new());
-        };
-        if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
-            return Err(too_large(limit, max as u64, Some(actual)));
-        }
-        let timeout = crate::request::call::body_timeout(&self.state);
-        // Most bodies have already arrived, so poll once before paying for a timer.
-        let mut collecting = pin!(collect(body, limit, max, &self.state, &mut self.body_reservation));
-        match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
-            Poll::Ready(done) => done,
-            Poll::Pending => match tokio::time::timeout(timeout, collecting).await {
-                Ok(done) => done,
-                Err(_) => Err(bad_body("timed out waiting for the request body")),
-            },
-        }
-    }
+/// How a body is read.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum BodyKind {
+    /// The endpoint expects none. Webhooks send a body to every endpoint, so up to 64 KiB are ignored.
+    #[default]
+    Ignored,
+    /// A raw value of at most the configured `max_value` bytes.
+    Value,
+    Json,
+    /// JSON with `batch=true`, and otherwise a value.
+    ValueOrBatch,
+}
 
-    /// Reads the body of a request to an endpoint that expects none.
-    ///
-    /// Webhooks send a body to every endpoint, so up to 64 KiB are ignored. A body that contains one of the endpoint's
-    /// query parameters is rejected.
-    pub async fn read_ignored_body(&mut self) -> HandlerResult<Bytes> {
-        let body = self.read_body("body_bytes", 64 * 1024).await?;
-        if !body.is_empty() {
-            let mut missing = self.parameters.to_vec();
-            missing.retain(|name| !self.query.has(&[name]));
-            misplaced::check(&body, &missing)?;
-        }
-        Ok(body)
-    }
+/// The type of a request's body.
+pub trait Payload: Sized + Send {
+    const KIND: BodyKind;
+    const SCHEMA: Option<SchemaOf> = None;
 
-    /// Reads a raw value of at most the configured `max_value` bytes.
-    pub async fn read_value(&mut self) -> HandlerResult<Bytes> {
-        let max = usize::try_from(self.state.config.max_value.0).unwrap_or(usize::MAX);
-        let value = self.read_body("value_bytes", max).await?;
-        check_unencoded(&self.headers)?;
-        // A session opened with this value counts its TTL from the end of the upload, not from its first byte.
-        self.received = Instant::now();
-        Ok(value)
+    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self>;
+
+    /// Returns what a retry with the same idempotency key must repeat.
+    fn fingerprinted<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        bytes.into()
     }
 }
 
+/// No body. One that contains a query parameter of the endpoint is rejected.
+impl Payload for () {
+    const KIND: BodyKind = BodyKind::Ignored;
+
+    fn parse(bytes: &Bytes, _: &HeaderMap, call: &Context) -> HandlerResult<()> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let names = call.endpoint.operation.query.iter().map(|param| param.name);
+        let missing: Vec<_> = names.filter(|name| *name != "format" && !call.query.has(&[name])).collect();
+        misplaced::check(bytes, &missing)
+    }
+}
+
+/// A raw body whose content type does not matter.
+impl Payload for Bytes {
+    const KIND: BodyKind = BodyKind::Value;
+
+    fn parse(bytes: &Bytes, _: &HeaderMap, _: &Context) -> HandlerResult<Self> {
+        Ok(bytes.clone())
+    }
+}
+
+/// A raw body, and the content type to store with it.
+pub struct RawValue(pub Value, pub ContentType);
+
+impl Payload for RawValue {
+    const KIND: BodyKind = BodyKind::Value;
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, _: &Context) -> HandlerResult<Self> {
+        Ok(Self(Value::from(&**bytes), content_type(headers, bytes)?))
+    }
+}
+
+impl RawValue {
+    /// Applies a lower limit than that of all values. `limit` is its name.
+    pub fn at_most(self, limit: &str, max: usize) -> HandlerResult<Self> {
+        if self.0.len() > max {
+            Err(too_large(limit, max as u64, Some(self.0.len() as u64)))
+        } else {
+            Ok(self)
+        }
+    }
+}
+
+pub fn is_batch(query: &RawQuery) -> bool {
+    query.peek_flag("batch") == Some(true)
+}
+
+/// Reads the whole body, and takes the request apart.
+pub async fn read(request: Request, kind: BodyKind) -> HandlerResult<(Call, HeaderMap, Bytes)> {
+    let (Parts { headers, mut extensions, .. }, body) = request.into_parts();
+    let mut call = Context::take(&mut extensions);
+    let is_json = kind == BodyKind::Json || (kind == BodyKind::ValueOrBatch && is_batch(&call.query));
+    let (limit, max) = match kind {
+        BodyKind::Ignored => ("body_bytes", 64 * 1024),
+        _ if is_json => ("body_bytes", JSON_BYTES),
+        _ => ("value_bytes", usize::try_from(call.state.config.max_value.0).unwrap_or(usize::MAX)),
+    };
+    let mut bytes = Bytes::new();
+    if !body.is_end_stream() {
+        let announced =
+            headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+        if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
+            return Err(too_large(limit, max as u64, Some(actual)));
+        }
+        // Most bodies have already arrived, so poll once before paying for a timer.
+        let mut collecting = pin!(collect(body, limit, max, &call.state, &mut call.body_reservation));
+        bytes = match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
+            Poll::Ready(done) => done?,
+            Poll::Pending => {
+                let done =
+                    tokio::time::timeout(call.state.config.body_timeout.as_duration(), collecting).await;
+                done.map_err(|_| bad_body("timed out waiting for the request body"))??
+            }
+        };
+    }
+    if kind != BodyKind::Ignored {
+        check_unencoded(&headers)?;
+    }
+    if is_json {
+        json::check_media_type(&headers)?;
+    } else if kind != BodyKind::Ignored {
+        // A session opened with this value counts its TTL from the end of the upload, not from its first byte.
+        call.received = Instant::now();
+    }
+    Ok((call, headers, bytes))
+}
+
 async fn collect(
-    mut body: Incoming,
+    mut body: Body,
     limit: &'static str,
     max: usize,
     app: &App,
@@ -92,12 +164,9 @@ async fn collect(
                 .get_or_insert_with(|| BudgetReservation::empty(app.body_budget.clone()))
                 .reserve(data.len())
         {
-            app.count_rejection(Code::Overloaded);
-            return Err(Problem::new_v2(
-                Code::Overloaded,
-                "too many large requests are in progress; retry later",
-            )
-            .into());
+            app.count_rejection(ErrorCode::Overloaded);
+            let detail = "too many large requests are in progress; retry later";
+            return Err(Problem::from_code(ErrorCode::Overloaded, detail).into());
         }
         match &mut rest {
             Some(rest) => rest.extend_from_slice(&data),
@@ -114,7 +183,7 @@ async fn collect(
 }
 
 /// Rejects multipart, compressed and partial bodies.
-pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
+fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
     for (name, value) in headers {
         let is = |word: &str| {
             let first = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
@@ -139,14 +208,15 @@ pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
             }
             _ => continue,
         };
-        return Err(Problem::new_v2(Code::UnsupportedMediaType, format!("{detail} {name}={value:?}")).into());
+        let detail = format!("{detail} {name}={value:?}");
+        return Err(Problem::from_code(ErrorCode::UnsupportedMediaType, detail).into());
     }
     Ok(())
 }
 
 /// Returns the content type to store with a raw body. If the header is missing or has curl's default form type, the
 /// body is text if it is UTF-8 and binary otherwise.
-pub fn content_type(headers: &HeaderMap, body: &[u8]) -> HandlerResult<ContentType> {
+fn content_type(headers: &HeaderMap, body: &[u8]) -> HandlerResult<ContentType> {
     let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(guess_content_type(body)) };
     let given =
         given.to_str().map_err(|_| invalid_type("must contain only visible ASCII characters"))?.trim();

@@ -1,32 +1,48 @@
 //! Parses `If-Held` guards: the claims that must still be held for a write to be applied.
 
-use coracle_api::{CodeV2 as Code, Problem};
+use coracle_api::{ErrorCode, Problem};
 use coracle_app::App;
 use coracle_recipes::Condition::{IsLeader, LockHeld, PermitsHeld};
 use coracle_store::command::Condition;
 use coracle_store::{Revision, limits};
+use http::HeaderName;
 use percent_encoding::percent_decode_str;
 
-use crate::request::call::{HttpCall, IF_HELD, header_text};
+use crate::endpoint::operation::Operation;
+use crate::request::field::{Field, Input, Parsed};
+use crate::request::headers::header_text;
+use crate::request::param::Param;
 use crate::request::{names, query};
 use crate::response::problem::{HandlerResult, HttpError};
 
-impl HttpCall {
-    /// Collects the guards of all `If-Held` headers and `if_held` parameters, after those that the server added.
-    pub fn guards(&mut self) -> HandlerResult<Vec<Condition>> {
-        let mut guards = std::mem::take(&mut self.implied_guards);
-        while let Some(text) = self.query.text("if_held")? {
-            parse_guards(&self.state, &text, &mut guards)?;
+pub const IF_HELD: HeaderName = HeaderName::from_static("if-held");
+
+/// The guards of all `if_held` parameters and `If-Held` headers.
+pub struct Guards(pub Vec<Condition>);
+
+impl Field for Guards {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        let mut guards = Vec::new();
+        while let Some(text) = input.query.text(param.name)? {
+            parse_guards(&input.call.state, &text, &mut guards)?;
         }
-        for value in self.headers.get_all(&IF_HELD) {
-            parse_guards(&self.state, header_text(&IF_HELD, value)?, &mut guards)?;
+        for value in input.headers.get_all(&IF_HELD) {
+            parse_guards(&input.call.state, header_text(&IF_HELD, value)?, &mut guards)?;
         }
-        if guards.len() > limits::OPERATIONS {
-            let detail = format!("too many guards max={}", limits::OPERATIONS);
-            return Err(Problem::new_v2(Code::TooManyOps, detail).into());
-        }
-        Ok(guards)
+        check_count(&guards).map(|()| Some(Self(guards)))
     }
+
+    fn describe(param: &Param, operation: &mut Operation) {
+        Vec::<String>::describe(param, operation);
+    }
+}
+
+pub fn check_count(guards: &[Condition]) -> HandlerResult<()> {
+    if guards.len() > limits::OPERATIONS {
+        let detail = format!("too many guards max={}", limits::OPERATIONS);
+        return Err(Problem::from_code(ErrorCode::TooManyOps, detail).into());
+    }
+    Ok(())
 }
 
 /// Parses a list of `locks/NAME; token=N` with percent-encoded names. A comma after a token starts the next guard. Any

@@ -3,91 +3,128 @@
 mod error;
 pub mod shape;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use coracle_api::{CodeV2 as Code, Problem, text};
+use coracle_api::{ErrorCode, Problem, text};
 use coracle_app::request::read::Freshness;
 use coracle_store::{Selection, View};
-use schemars::{JsonSchema, SchemaGenerator};
+use http::{HeaderMap, header};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 
-use crate::request::body::{JSON_BYTES, check_unencoded};
-use crate::request::call::{HttpCall, media_type};
-use crate::response::problem::{HandlerResult, bad_body};
+use crate::endpoint::operation::{SchemaOf, schema_of};
+use crate::request::body::{BodyKind, Payload};
+use crate::request::call::Context;
+use crate::request::headers::media_type;
+use crate::response::problem::{HandlerResult, HttpError, bad_body};
 
 /// The content type that `curl -d` sends with every body.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-impl HttpCall {
-    /// Parses a JSON body, or returns the default if it is empty. Also returns the bytes, for the idempotency
-    /// fingerprint.
-    pub async fn json<T: DeserializeOwned + JsonSchema + Default>(&mut self) -> HandlerResult<(T, Bytes)> {
-        let bytes = self.json_bytes().await?;
-        Ok((parse(&bytes)?.unwrap_or_default(), bytes))
+/// A JSON body, which is the default if it is empty.
+pub struct Json<T>(pub T);
+
+impl<T: DeserializeOwned + JsonSchema + Default + Send> Payload for Json<T> {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = Some(schema_of::<T>());
+
+    fn parse(bytes: &Bytes, _: &HeaderMap, _: &Context) -> HandlerResult<Self> {
+        Ok(Self(parse(bytes)?.unwrap_or_default()))
+    }
+}
+
+/// A JSON body for which the handler decides what it means to be empty.
+pub struct OptionalJson<T> {
+    value: Option<T>,
+    /// Whether the client meant to send a file, which is blank or which curl could not find.
+    is_blank_file: bool,
+}
+
+impl<T: DeserializeOwned + JsonSchema + Send> Payload for OptionalJson<T> {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = Some(schema_of::<T>());
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, _: &Context) -> HandlerResult<Self> {
+        // Other clients send the form type even without a body.
+        let is_curl = headers.get(header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"curl/"));
+        let is_blank_file = !bytes.is_empty() || (is_curl && media_type(headers).as_deref() == Some(FORM));
+        Ok(Self { value: parse(bytes)?, is_blank_file })
+    }
+}
+
+impl<T> OptionalJson<T> {
+    /// Rejects an empty body. The error message shows `example`.
+    pub fn required(self, example: &str) -> HandlerResult<T> {
+        self.value.ok_or_else(|| bad_body(format!("the body is empty; send a JSON object such as {example}")))
     }
 
-    /// Parses a JSON body that must not be empty. The error message shows `example`.
-    pub async fn required_json<T: DeserializeOwned + JsonSchema>(
-        &mut self,
-        example: &str,
-    ) -> HandlerResult<(T, Bytes)> {
-        let bytes = self.json_bytes().await?;
-        Ok((parse_required(&bytes, example)?, bytes))
-    }
-
-    /// Parses a JSON body that may contain a secret. The error message shows `example` and never quotes the body.
-    pub async fn secret_json<T: DeserializeOwned + JsonSchema>(&mut self, example: &str) -> HandlerResult<T> {
-        let bytes = self.json_bytes().await?;
-        let bytes = if bytes.is_empty() { &b"{}"[..] } else { &bytes };
-        parse(bytes).ok().flatten().ok_or_else(|| {
-            let schema = SchemaGenerator::default().into_root_schema_for::<T>();
-            let members =
-                schema.get("properties").and_then(|it| it.as_object()).into_iter().flat_map(|it| it.keys());
-            let members = members.map(String::as_str).collect::<Vec<_>>().join(", ");
-            bad_body(format!(
-                "invalid JSON body; expected an object such as {example}, with fields from: {members}"
-            ))
-        })
-    }
-
-    /// Parses settings that replace those of an object.
+    /// Returns settings that replace those of an object.
     ///
     /// A request without a body gets the defaults. It is rejected if `has_settings` reports that the object has other
     /// settings, so that they are not reset by accident.
-    pub async fn settings_json<T: DeserializeOwned + JsonSchema + Default>(
-        &mut self,
-        has_settings: impl Fn(View<'_>) -> bool,
-    ) -> HandlerResult<(T, Bytes)> {
-        let bytes = self.json_bytes().await?;
-        if let Some(settings) = parse(&bytes)? {
-            return Ok((settings, bytes));
+    pub async fn settings(self, call: &Context, has_settings: impl Fn(View<'_>) -> bool) -> HandlerResult<T>
+    where
+        T: Default,
+    {
+        if let Some(settings) = self.value {
+            return Ok(settings);
         }
-        // Detect a blank file, or one that curl could not find. Other clients send the form type even without a body.
-        let is_curl =
-            self.headers.get(http::header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"curl/"));
-        if !bytes.is_empty() || (is_curl && media_type(&self.headers).as_deref() == Some(FORM)) {
+        if self.is_blank_file {
             return Err(bad_body("the body is empty; send the settings as JSON, or {} for the defaults"));
         }
-        self.await_freshness(&Selection::All, Freshness::default()).await?;
-        if self.state.state_matches(has_settings) {
+        call.await_freshness(&Selection::All, Freshness::default()).await?;
+        if call.state.state_matches(has_settings) {
             return Err(bad_body(
                 "a body is required to replace existing settings; send {} to reset them to the defaults",
             ));
         }
-        Ok((T::default(), bytes))
+        Ok(T::default())
+    }
+}
+
+/// A JSON body that may contain a secret. Errors never quote it, and it is not part of an idempotency fingerprint,
+/// because fingerprints are stored in the log and are fast to compute.
+pub trait SecretBody: DeserializeOwned + JsonSchema + Send {
+    /// The example in the error message.
+    const EXAMPLE: &str;
+
+    /// Returns what a retry must repeat.
+    fn without_secrets(&self) -> String {
+        String::new()
+    }
+}
+
+impl<T: SecretBody> Payload for T {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = Some(schema_of::<T>());
+
+    fn parse(bytes: &Bytes, _: &HeaderMap, _: &Context) -> HandlerResult<Self> {
+        let parsed = parse(if bytes.is_empty() { b"{}" } else { bytes }).ok().flatten();
+        parsed.ok_or_else(|| {
+            invalid_secret(&SchemaGenerator::default().into_root_schema_for::<T>(), T::EXAMPLE)
+        })
     }
 
-    /// The bytes of a JSON body, not yet parsed.
-    pub async fn json_bytes(&mut self) -> HandlerResult<Bytes> {
-        let bytes = self.read_body("body_bytes", JSON_BYTES).await?;
-        check_unencoded(&self.headers)?;
-        match media_type(&self.headers).as_deref() {
-            // A missing type and the type that `curl -d` sends are treated as JSON. The body is never parsed as a form.
-            None | Some("" | "application/json" | FORM | "text/plain") => Ok(bytes),
-            Some(other) if other.ends_with("+json") => Ok(bytes),
-            Some(other) => {
-                let detail = format!("the content type must be application/json actual={other}");
-                Err(Problem::new_v2(Code::UnsupportedMediaType, detail).into())
-            }
+    fn fingerprinted<'a>(&self, _: &'a [u8]) -> Cow<'a, [u8]> {
+        self.without_secrets().into_bytes().into()
+    }
+}
+
+fn invalid_secret(schema: &Schema, example: &str) -> HttpError {
+    let fields = schema.get("properties").and_then(|it| it.as_object()).into_iter().flat_map(|it| it.keys());
+    let fields = fields.map(String::as_str).collect::<Vec<_>>().join(", ");
+    bad_body(format!("invalid JSON body; expected an object such as {example}, with fields from: {fields}"))
+}
+
+pub(super) fn check_media_type(headers: &HeaderMap) -> HandlerResult<()> {
+    match media_type(headers).as_deref() {
+        // A missing type and the type that `curl -d` sends are treated as JSON. The body is never parsed as a form.
+        None | Some("" | "application/json" | FORM | "text/plain") => Ok(()),
+        Some(other) if other.ends_with("+json") => Ok(()),
+        Some(other) => {
+            let detail = format!("the content type must be application/json actual={other}");
+            Err(Problem::from_code(ErrorCode::UnsupportedMediaType, detail).into())
         }
     }
 }
@@ -103,11 +140,6 @@ impl<T: DeserializeOwned + JsonSchema> JsonBody for T {
     fn parse_body(bytes: &[u8]) -> Result<Self, String> {
         parse(bytes).map_err(|error| error.0.detail)?.ok_or_else(|| "the body is empty".to_owned())
     }
-}
-
-/// Parses a body that must not be empty. The error message shows `example`.
-pub fn parse_required<T: DeserializeOwned + JsonSchema>(bytes: &[u8], example: &str) -> HandlerResult<T> {
-    parse(bytes)?.ok_or_else(|| bad_body(format!("the body is empty; send a JSON object such as {example}")))
 }
 
 /// Returns `None` if the body contains only whitespace.

@@ -1,102 +1,93 @@
 //! Validates and normalizes the names of objects and of their parts, such as a group and its members.
 
+use std::collections::HashSet;
+
 use coracle_api::Problem;
-use coracle_api::ValueEncoding;
 use coracle_api::name::fold;
-use coracle_app::App;
-use coracle_recipes::RECIPE_NAMES;
+use coracle_app::{App, Caller};
+use coracle_store::limits;
 use percent_encoding::percent_decode_str;
 
-use crate::request::call::{Handler, HandlerFuture, HttpCall, check_name};
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::response::{legacy, values};
+use crate::request::call::Context;
+use crate::request::extract::FromPath;
+use crate::request::guards;
+use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query};
 
-/// Index of the object's name segment in `/v1/{family}/{name}`.
-pub const NAME_SEGMENT: usize = 2;
+/// The normalized name of an object.
+impl FromPath for String {
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        call.name(0)
+    }
+}
 
-impl HttpCall {
-    fn segment(&self, index: usize) -> &str {
-        self.uri.path().split('/').nth(index + 1).unwrap_or_default()
+impl FromPath for Box<str> {
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        call.name(0).map(Into::into)
+    }
+}
+
+impl Context {
+    /// Returns the path's parameter at `index` as it was sent. A wildcard has the rest of the path.
+    pub fn path_param(&self, index: usize) -> &str {
+        let Some(&segment) = self.endpoint.path_params.get(index) else { return "" };
+        let mut segments = self.uri.path().splitn(self.endpoint.path_segments, '/');
+        segments.nth(segment).unwrap_or_default()
     }
 
-    fn resource_type(&self) -> &str {
-        self.segment(NAME_SEGMENT - 1)
-    }
-
-    /// Returns the path segment at `index` as a normalized name. The segment at [`NAME_SEGMENT`] names the object, and
-    /// later ones name its parts.
+    /// Returns the path's parameter at `index` as a normalized name. The first names the object, and the second one
+    /// of its parts.
     pub fn name(&self, index: usize) -> HandlerResult<String> {
         let invalid = |detail: String| HttpError::from(Problem::invalid("path", "name", detail));
-        let given = percent_decode_str(self.segment(index)).decode_utf8();
+        let given = percent_decode_str(self.path_param(index)).decode_utf8();
         let given = given.map_err(|_| invalid("must be valid UTF-8".to_owned()))?;
         if fold(&given) == given {
             check_name(&given).map(|()| given.into_owned())
-        } else if index == NAME_SEGMENT {
-            object(&self.state, self.resource_type(), &given)
+        } else if index == 0 {
+            object(&self.state, self.endpoint.recipe, &given)
         } else {
-            part(&self.state, self.resource_type(), (&self.name(NAME_SEGMENT)?, &given))
+            part(&self.state, self.endpoint.recipe, (&self.name(0)?, &given))
         }
         .map_err(invalid)
     }
 
-    /// Parses `id=`, which names a participant of the barrier or latch in the path.
-    pub fn party_id(&mut self) -> HandlerResult<Option<Box<str>>> {
-        let Some(given) = self.query.text("id")? else { return Ok(None) };
-        let id = part(&self.state, self.resource_type(), (&self.name(NAME_SEGMENT)?, &given));
-        Ok(Some(id.map_err(|detail| bad_query("id", detail))?.into()))
+    /// Normalizes the `id` of a participant in a barrier or latch.
+    pub fn party_id(&self, object: &str, given: &str) -> HandlerResult<Box<str>> {
+        let id = part(&self.state, self.endpoint.recipe, (object, given));
+        Ok(id.map_err(|detail| bad_query("id", detail))?.into())
     }
 
-    /// Normalizes names of parts of the object in the path, without validating them.
-    pub fn part_names(&self, given: &[String]) -> HandlerResult<Vec<String>> {
-        let object = self.name(NAME_SEGMENT)?;
-        Ok(given.iter().map(|id| self.state.part_name(self.resource_type(), (&object, id))).collect())
+    /// Normalizes names of parts of an object, without validating them.
+    pub fn part_names(&self, object: &str, given: &[String]) -> Vec<String> {
+        given.iter().map(|id| self.state.part_name(self.endpoint.recipe, (object, id))).collect()
     }
 
-    /// Parses and normalizes `prefix=` for the resource type in the path.
-    pub fn prefix(&mut self) -> HandlerResult<Option<String>> {
-        Ok(self.query.text("prefix")?.map(|given| self.state.name_prefix(self.resource_type(), &given)))
+    /// Normalizes a prefix of names.
+    pub fn name_prefix(&self, given: &str) -> String {
+        self.state.name_prefix(self.endpoint.recipe, given)
     }
 
     /// Adds a guard so that the request claims this object and not another one whose name differs only in spelling.
-    pub fn guard_spelling(&mut self, family: &str, name: &str) {
-        self.implied_guards.extend(self.state.unnormalized_name_guard(family, name));
-        if legacy::is_legacy_client(&self.headers) {
-            self.note_alias(name, &percent_decode_str(self.segment(NAME_SEGMENT)).decode_utf8_lossy());
+    pub fn guard_spelling(&self, caller: &mut Caller, name: &str) -> HandlerResult<()> {
+        self.note_path_alias(name);
+        let Some(guard) = self.state.unnormalized_name_guard(self.endpoint.recipe, name) else {
+            return Ok(());
+        };
+        caller.guards.insert(0, guard);
+        guards::check_count(&caller.guards)
+    }
+
+    pub fn note_path_alias(&self, name: &str) {
+        if self.is_legacy_client {
+            self.note_alias(name, &percent_decode_str(self.path_param(0)).decode_utf8_lossy());
         }
     }
 
     /// Records the spelling that a legacy client has `given`, because the client will look for its claim under that
     /// name.
     pub fn note_alias(&self, name: &str, given: &str) {
-        if given != name && fold(given) == name && legacy::is_legacy_client(&self.headers) {
+        if self.is_legacy_client && given != name && fold(given) == name {
             self.state.aliases.record(name, given);
         }
-    }
-
-    /// Calls the handler with the requested value encoding, and converts the response if the client is a legacy one.
-    pub fn dispatch(self, handler: &'static Handler) -> HandlerFuture {
-        let is_former = legacy::is_legacy_client(&self.headers);
-        let answer = match self.values {
-            ValueEncoding::Inline => self.dispatch_when_spelling_known(handler),
-            encoding => values::with_encoding(encoding, self.dispatch_when_spelling_known(handler)),
-        };
-        if is_former {
-            return Box::pin(async move { answer.await.map(legacy::adapt_response) });
-        }
-        answer
-    }
-
-    /// Calls the handler. A write whose name may need normalizing first waits until a freshly started node knows the
-    /// spelling.
-    fn dispatch_when_spelling_known(self, handler: &'static Handler) -> HandlerFuture {
-        let is_plain = self.method.is_safe() || self.uri.path().bytes().all(|it| it != b'%' && it.is_ascii());
-        if is_plain || !RECIPE_NAMES.contains(&self.resource_type()) {
-            return handler(self);
-        }
-        Box::pin(async move {
-            self.state.sync_normalization_level(self.deadline).await?;
-            handler(self).await
-        })
     }
 }
 
@@ -117,4 +108,34 @@ fn check_normalized(name: String) -> Result<String, String> {
         return Err("must not consist only of whitespace and invisible characters".to_owned());
     }
     check_name(&name).map(|()| name)
+}
+
+/// Checks that a name is 1 to 512 bytes without control characters, and is not `.` or `..`, which URL libraries
+/// resolve.
+pub fn check_name(name: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > limits::NAME_BYTES {
+        Err(format!("must be 1 to {} bytes actual={}", limits::NAME_BYTES, name.len()))
+    } else if name == "." || name == ".." {
+        Err("must not be . or .., because URLs treat them as relative path segments".to_owned())
+    } else if !name.bytes().all(|byte| matches!(byte, 0x20..0x7f)) && name.chars().any(char::is_control) {
+        Err("must not contain control characters".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that the body field `what` lists at most `most` valid and distinct names. Keeps their order.
+pub fn check_names(what: &str, names: Vec<String>, most: usize) -> HandlerResult<Vec<Box<str>>> {
+    let error = |detail: String| bad_body(format!("{what}: {detail}"));
+    if names.len() > most {
+        return Err(error(format!("must have at most {most} names actual={}", names.len())));
+    }
+    let mut seen = HashSet::with_capacity(names.len());
+    for name in &names {
+        check_name(name).map_err(error)?;
+        if !seen.insert(name.as_str()) {
+            return Err(error(format!("a name is listed twice name={name:?}")));
+        }
+    }
+    Ok(names.into_iter().map(Into::into).collect())
 }

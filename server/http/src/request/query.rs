@@ -1,11 +1,11 @@
-//! Parses query strings. Unknown and repeated parameters are errors, and values stay bytes until a handler asks for a
+//! Parses query strings. Unknown and repeated parameters are errors, and values stay bytes until a field asks for a
 //! type.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use coracle_api::{CodeV2 as Code, Problem, Span};
+use coracle_api::{ErrorCode, Problem, Span};
 use http::Uri;
 use http::uri::PathAndQuery;
 use percent_encoding::percent_decode;
@@ -14,16 +14,16 @@ use crate::response::problem::{HandlerResult, HttpError, bad_query};
 
 /// A query with more parameters than this is rejected.
 const MAX_PARAMETERS: usize = 64;
-/// Initial capacity of [`Query::known`], enough for most handlers.
+/// Initial capacity of [`RawQuery::known`], enough for most handlers.
 const KNOWN_CAPACITY: usize = 16;
 
-/// Parameters that may be given more than once. If a handler reads only one of them, [`Query::finish`] rejects the rest.
+/// Parameters that may be given more than once. If a handler reads only one of them, [`RawQuery::finish`] rejects the rest.
 const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id"];
 
-/// The query string of a request. Handlers consume parameters by name, and [`Query::finish`] rejects any that are left,
+/// The query string of a request. Extractors consume parameters by name, and [`RawQuery::finish`] rejects any that are left,
 /// so that a typo is never silently ignored.
 #[derive(Debug, Default)]
-pub struct Query {
+pub struct RawQuery {
     target: Option<PathAndQuery>,
     params: Vec<QueryParam>,
     /// The names that the handler has looked up, listed in the error for an unknown parameter. Empty if the request has
@@ -41,7 +41,7 @@ struct QueryParam {
     consumed: bool,
 }
 
-impl Query {
+impl RawQuery {
     /// # Errors
     /// Fails on too many parameters, on an invalid percent-escape, or on a duplicate that is not in [`REPEATED`].
     pub fn parse(uri: &Uri) -> HandlerResult<Self> {
@@ -53,7 +53,7 @@ impl Query {
             if !part.is_empty() {
                 if params.len() == MAX_PARAMETERS {
                     let detail = format!("too many parameters max={MAX_PARAMETERS}");
-                    return Err(Problem::new_v2(Code::InvalidArgument, detail)
+                    return Err(Problem::from_code(ErrorCode::InvalidArgument, detail)
                         .with("max", MAX_PARAMETERS)
                         .into());
                 }
@@ -110,9 +110,6 @@ impl Query {
     }
 
     /// Consumes a parameter as text.
-    ///
-    /// # Errors
-    /// Fails if the value is not UTF-8.
     pub fn text(&mut self, name: &'static str) -> HandlerResult<Option<String>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         match String::from_utf8(bytes.into_owned()) {
@@ -122,9 +119,6 @@ impl Query {
     }
 
     /// Consumes all values of a repeatable parameter, in order.
-    ///
-    /// # Errors
-    /// Fails if a value is not UTF-8.
     pub fn texts(&mut self, name: &'static str) -> HandlerResult<Vec<String>> {
         let mut texts = Vec::new();
         while let Some(text) = self.text(name)? {
@@ -135,9 +129,6 @@ impl Query {
 
     /// Consumes the parameters whose names start with `prefix`, and strips it: `meta.zone=east` gives
     /// `("zone", "east")`.
-    ///
-    /// # Errors
-    /// Fails if a value is not UTF-8.
     pub fn with_prefix(&mut self, prefix: &str) -> HandlerResult<Vec<(String, String)>> {
         self.record_known(format!("{prefix}*"));
         let query = query_string(self.target.as_ref());
@@ -151,14 +142,11 @@ impl Query {
         Ok(found)
     }
 
-    /// Consumes a parameter and returns true if it has exactly this value. Any other value is left for a later lookup.
-    pub fn take_if_equal(&mut self, name: &'static str, value: &[u8]) -> bool {
-        self.record_known(name);
-        let query = query_string(self.target.as_ref());
-        let found = self.params.iter_mut().find(|p| !p.consumed && p.name == name);
-        let Some(param) = found.filter(|p| *decode(&query[p.value.clone()]) == *value) else { return false };
-        param.consumed = true;
-        true
+    /// Returns a boolean without consuming it. An invalid value is true until [`Self::flag`] rejects it.
+    pub fn peek_flag(&self, name: &str) -> Option<bool> {
+        let param = self.params.iter().find(|param| param.name == name)?;
+        let value = decode(&query_string(self.target.as_ref())[param.value.clone()]);
+        Some(!matches!(&*value, b"false" | b"0"))
     }
 
     /// Consumes a boolean. `?name`, `?name=true` and `?name=1` are true; `false` and `0` are false.
@@ -177,18 +165,12 @@ impl Query {
     }
 
     /// Consumes an unsigned integer.
-    ///
-    /// # Errors
-    /// Fails unless the value is a decimal number in `range`.
     pub fn number(&mut self, name: &'static str, range: RangeInclusive<u64>) -> HandlerResult<Option<u64>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         number(&bytes, &range).map(Some).ok_or_else(|| out_of_range(name, &range))
     }
 
     /// Consumes a signed integer.
-    ///
-    /// # Errors
-    /// Fails unless the value is a decimal number in `range`.
     pub fn integer(&mut self, name: &'static str, range: RangeInclusive<i64>) -> HandlerResult<Option<i64>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
         integer(&bytes).filter(|number| range.contains(number)).map(Some).ok_or_else(|| {
@@ -197,25 +179,23 @@ impl Query {
     }
 
     /// Consumes a duration.
-    ///
-    /// # Errors
-    /// Fails unless the value is a duration in `range`.
     pub fn span(&mut self, name: &'static str, range: RangeInclusive<Span>) -> HandlerResult<Option<Span>> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         span(name, &text, &range).map(Some)
     }
 
-    /// Consumes a parameter whose value is one of `words`, and returns the matching value.
-    ///
-    /// # Errors
-    /// Fails on any other value.
-    pub fn one_of<T: Copy>(&mut self, name: &'static str, words: &[(&str, T)]) -> HandlerResult<Option<T>> {
+    /// Consumes a parameter whose value is one of `words`, and returns its index.
+    pub fn one_of(&mut self, name: &'static str, words: &[&str]) -> HandlerResult<Option<usize>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
-        let found = words.iter().find(|(word, _)| word.as_bytes() == &*bytes).map(|(_, value)| *value);
-        found.map(Some).ok_or_else(|| {
-            let list: Vec<_> = words.iter().map(|(word, _)| *word).collect();
-            bad_query(name, format!("must be one of {}", list.join(", ")))
-        })
+        let found = words.iter().position(|word| word.as_bytes() == &*bytes);
+        found.map(Some).ok_or_else(|| bad_query(name, format!("must be one of {}", words.join(", "))))
+    }
+
+    /// Like [`Self::finish`], for a handler that finds out from the state that it accepts only these parameters.
+    pub fn accept_only(&mut self, names: &[&'static str]) -> HandlerResult<()> {
+        self.known = names.iter().map(|name| Cow::Borrowed(*name)).collect();
+        self.params.iter_mut().for_each(|param| param.consumed = names.contains(&&*param.name));
+        self.finish()
     }
 
     /// Ends parsing.
@@ -228,8 +208,8 @@ impl Query {
             Some(param) if self.params.iter().any(|p| p.consumed && p.name == param.name) => {
                 Err(bad_query(&param.name, "must not be repeated"))
             }
-            Some(param) => Err(Problem::new_v2(
-                Code::UnknownParameter,
+            Some(param) => Err(Problem::from_code(
+                ErrorCode::UnknownParameter,
                 format!("unknown query parameter for this request name={}", param.name),
             )
             .with("name", &param.name)
@@ -253,9 +233,6 @@ impl Query {
 }
 
 /// Parses `text` as the duration of the parameter `name`.
-///
-/// # Errors
-/// Fails unless it is a duration in `range`.
 pub fn span(name: &str, text: &str, range: &RangeInclusive<Span>) -> HandlerResult<Span> {
     let span: Span = text.parse().map_err(|e: coracle_api::InvalidSpan| bad_query(name, e.to_string()))?;
     if range.contains(&span) {
@@ -300,8 +277,8 @@ fn decode_name(raw: &str) -> HandlerResult<Cow<'static, str>> {
     }
     match String::from_utf8(decode(raw).into_owned()) {
         Ok(name) if name.len() <= 256 => Ok(Cow::Owned(name)),
-        _ => Err(Problem::new_v2(
-            Code::InvalidArgument,
+        _ => Err(Problem::from_code(
+            ErrorCode::InvalidArgument,
             "a parameter name must be UTF-8 and at most 256 bytes",
         )
         .into()),
@@ -333,8 +310,8 @@ fn decode(raw: &str) -> Cow<'_, [u8]> {
 mod tests {
     use super::*;
 
-    fn parse(query: &str) -> HandlerResult<Query> {
-        Query::parse(&format!("/x?{query}").parse().unwrap())
+    fn parse(query: &str) -> HandlerResult<RawQuery> {
+        RawQuery::parse(&format!("/x?{query}").parse().unwrap())
     }
 
     fn detail<T: std::fmt::Debug>(answer: HandlerResult<T>) -> String {
@@ -350,7 +327,7 @@ mod tests {
         assert_eq!(query.number("limit", 1..=7).unwrap(), Some(7));
         assert_eq!(parse("d=-7").unwrap().integer("d", -7..=7).unwrap(), Some(-7));
         assert_eq!(query.text("empty").unwrap().as_deref(), Some(""));
-        assert_eq!(query.one_of("mode", &[("exclusive", 0), ("shared", 1)]).unwrap(), Some(1));
+        assert_eq!(query.one_of("mode", &["exclusive", "shared"]).unwrap(), Some(1));
         assert_eq!(query.text("absent").unwrap(), None);
         query.finish().unwrap();
     }
@@ -371,9 +348,12 @@ mod tests {
         assert!(detail(query.span("t", Span::ZERO..=Span::MAX)).contains("name=t"));
         assert!(detail(query.flag("f")).contains("true or false"));
         assert!(detail(query.text("u")).contains("must be valid UTF-8"));
-        assert!(detail(query.one_of("w", &[("a", ()), ("b", ())])).contains("one of a, b"));
+        assert!(detail(query.one_of("w", &["a", "b"])).contains("one of a, b"));
         let problem = query.finish().unwrap_err().0;
-        assert_eq!((problem.code_v2(), &problem.extra["name"]), (Code::UnknownParameter, &"whatch".into()));
+        assert_eq!(
+            (problem.error_code(), &problem.extra["name"]),
+            (ErrorCode::UnknownParameter, &"whatch".into())
+        );
         assert_eq!(problem.extra["known"], serde_json::json!(["big", "f", "m", "n", "t", "u", "w"]));
     }
 

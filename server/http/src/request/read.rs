@@ -1,123 +1,167 @@
 //! Parses the parameters that all reads share (consistency, long polling and response format), and waits as they
 //! specify.
 
-use coracle_api::Span;
+use axum::response::Response;
+use coracle_api::{ErrorCode, Span};
 use coracle_app::request::read::{Freshness, LongPoll};
 use coracle_store::{Revision, Selection};
 use http::header;
 
-use crate::request::call::HttpCall;
+use crate::endpoint::operation::{Content, Operation};
+use crate::request::call::Context;
+use crate::request::field::{Field, FromParams, Input, Parsed, params};
+use crate::request::headers::preferred_wait;
+use crate::request::param::{Kind, Param, duration, one_of};
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 use crate::state::HttpState;
 
-/// The format of a response or stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResponseFormat {
-    Raw,
-    Json,
-    Ndjson,
-    Sse,
+/// The longest `wait` that a request may specify.
+pub const WAIT_MAX: Span = Span::from_millis_saturating(600_000);
+
+pub const WAIT: Param = duration(Span::ZERO, WAIT_MAX)
+    .description("How long to wait for a change or a grant before responding.")
+    .header("Prefer", "wait=2");
+
+pub const JSON: Param = formats(&["json"]);
+pub const JSON_OR_RAW: Param = formats(&["json", "raw"]);
+pub const STREAM_FORMAT: Param = formats(&["ndjson", "sse"]);
+
+pub const fn formats(words: &'static [&'static str]) -> Param {
+    one_of(words).named("format")
 }
 
-impl HttpCall {
-    /// Parses `consistency`, `max_stale` and `min_revision`.
-    pub fn freshness(&mut self) -> HandlerResult<Freshness> {
-        let stale =
-            self.query.one_of("consistency", &[("linearizable", false), ("stale", true)])?.unwrap_or(false);
-        let max_stale = self.query.span("max_stale", Span::ZERO..=Span::MAX)?;
-        let min_revision = self.query.number("min_revision", 0..=u64::MAX)?.map(Revision);
+/// The word that `format=` selects, or else the `Accept` header. It is empty if neither selects an offered one.
+#[derive(Clone, Copy)]
+pub struct Format(pub &'static str);
+
+impl Format {
+    pub fn is_raw(self) -> bool {
+        self.0 == "raw"
+    }
+
+    pub fn is_sse(self) -> bool {
+        self.0 == "sse"
+    }
+}
+
+impl Field for Format {
+    const KIND: Kind = Kind::Word(&[]);
+
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        if let Some(word) = Field::parse(param, input)? {
+            return Ok(Some(Self(word)));
+        }
+        let Some(accept) = input.headers.get(header::ACCEPT).and_then(|it| it.to_str().ok()) else {
+            return Ok(None);
+        };
+        let word = match accept.split([',', ';']).next().unwrap_or_default().trim() {
+            "text/event-stream" => "sse",
+            // Many libraries list JSON first but accept anything. They do not mean to request the JSON envelope.
+            "application/json" if !accept.contains("*/*") => "json",
+            _ => return Ok(None),
+        };
+        Ok(matches!(param.kind, Kind::Word(words) if words.contains(&word)).then_some(Self(word)))
+    }
+
+    fn absent() -> Option<Self> {
+        Some(Self(""))
+    }
+}
+
+params! {
+    struct ConsistencyParams {
+        /// `stale` reads this node's local state without contacting the leader.
+        consistency: Option<&'static str> = one_of(&["linearizable", "stale"]),
+        /// Maximum age of a stale read. If the node's state is older, the read is linearizable instead.
+        max_stale: Option<Span> = param().requires("consistency=stale"),
+        /// Wait until this node has applied this revision.
+        min_revision: Option<Revision>,
+    }
+
+    struct ReadParams {
+        freshness: Freshness,
+        wait: Option<Span> = WAIT.problems(&[ErrorCode::TooManyWaiters]),
+        /// The last revision seen. The response is sent as soon as there is a newer change, or is 304 on timeout.
+        after: Option<Revision> = param().requires("wait=0"),
+        _format: Option<&'static str> = JSON,
+    }
+}
+
+impl FromParams for Freshness {
+    type Params = ConsistencyParams;
+
+    fn from_params(params: ConsistencyParams, _: &Input<'_>) -> HandlerResult<Self> {
+        let ConsistencyParams { consistency, max_stale, min_revision } = params;
+        let stale = consistency == Some("stale");
         if max_stale.is_some() && !stale {
             return Err(bad_query("max_stale", "requires consistency=stale"));
         }
-        Ok(Freshness { stale, max_stale, min_revision })
+        Ok(Self { stale, max_stale, min_revision })
     }
+}
 
-    /// Parses `wait` and `after`. Returns `None` if the request is not a long poll.
-    pub fn long_poll(&mut self) -> HandlerResult<Option<LongPoll>> {
-        let wait = self.wait()?;
-        let after = self.query.number("after", 0..=u64::MAX)?.map(Revision);
-        match (wait, after) {
-            (Some(wait), after) => Ok(Some(LongPoll { wait, after })),
-            (None, Some(_)) if self.preferred_wait().is_none() => {
-                Err(bad_query("after", "requires wait or watch=true"))
-            }
-            (None, _) => Ok(None),
+/// The options of a JSON read that can be a long poll.
+pub struct ReadOptions {
+    pub freshness: Freshness,
+    pub poll: Option<LongPoll>,
+}
+
+impl FromParams for ReadOptions {
+    type Params = ReadParams;
+
+    fn from_params(params: ReadParams, input: &Input<'_>) -> HandlerResult<Self> {
+        let ReadParams { freshness, wait, after, .. } = params;
+        if wait.is_none() && after.is_some() && preferred_wait(input.headers).is_none() {
+            return Err(bad_query("after", "requires wait or watch=true"));
         }
+        Ok(Self { freshness, poll: wait.map(|wait| LongPoll { wait, after }) })
     }
 
-    /// Parses `format=`, or else the `Accept` header. Returns `None` if neither selects one of `words`.
-    pub fn format(&mut self, words: &[(&str, ResponseFormat)]) -> HandlerResult<Option<ResponseFormat>> {
-        if let Some(format) = self.query.one_of("format", words)? {
-            return Ok(Some(format));
-        }
-        let Some(accept) = self.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()) else {
-            return Ok(None);
-        };
-        let requested = match accept.split([',', ';']).next().unwrap_or_default().trim() {
-            "text/event-stream" => ResponseFormat::Sse,
-            "application/x-ndjson" => ResponseFormat::Ndjson,
-            // Many libraries list JSON first but accept anything. They do not mean to request the JSON envelope.
-            "application/json" if !accept.contains("*/*") => ResponseFormat::Json,
-            _ => return Ok(None),
-        };
-        Ok(words.iter().any(|(_, format)| *format == requested).then_some(requested))
+    fn describe(operation: &mut Operation) {
+        operation.other_responses.push((304, Content::None));
     }
+}
 
+impl Context {
     /// Waits until this node's state is fresh enough to read `what`.
     pub async fn await_freshness(&self, what: &Selection, freshness: Freshness) -> HandlerResult<()> {
         Ok(self.state.prepare_read(&self.plain_caller(), what, freshness).await?)
     }
 
-    /// Parses `merge=true`, which keeps the settings that the body omits. If it is set, also waits until this node can
-    /// read the current settings.
-    pub async fn prepare_merge(&mut self, what: &Selection) -> HandlerResult<bool> {
-        let merges = self.query.flag("merge")?.unwrap_or(false);
-        if merges {
-            self.await_freshness(what, Freshness::default()).await?;
+    /// Waits for freshness or for a long poll. Returns the 304 response if a long poll saw no change.
+    pub async fn prepare_read(
+        &mut self,
+        selection: Selection,
+        read: ReadOptions,
+    ) -> HandlerResult<Option<Response>> {
+        match read.poll {
+            None => self.await_freshness(&selection, read.freshness).await.map(|()| None),
+            Some(poll) => Box::pin(self.wait_for_change(poll, selection, read.freshness)).await,
         }
-        Ok(merges)
     }
 
-    /// Parses the remaining parameters of a JSON read, and waits for freshness or for a long poll.
-    ///
-    /// Returns `Some(revision)` if a long poll saw no change up to that revision. The handler then responds with 304.
-    pub async fn prepare_read(&mut self, selection: Selection) -> HandlerResult<Option<Revision>> {
-        let freshness = self.freshness()?;
-        let poll = self.long_poll()?;
-        self.format(&[("json", ResponseFormat::Json)])?;
-        self.query.finish()?;
-        let Some(poll) = poll else {
-            self.await_freshness(&selection, freshness).await?;
-            return Ok(None);
-        };
-        let (changed, revision) = Box::pin(self.wait_for_change(poll, selection, freshness)).await?;
-        Ok((!changed).then_some(revision))
-    }
-
-    /// Waits until the selection changes after the poll's revision. Returns whether it changed in time, and a revision.
-    /// If it did not change, that holds up to and including the returned revision.
-    pub async fn wait_for_change(
+    async fn wait_for_change(
         &mut self,
         poll: LongPoll,
         selection: Selection,
         freshness: Freshness,
-    ) -> HandlerResult<(bool, Revision)> {
+    ) -> HandlerResult<Option<Response>> {
         let Some(quiet) =
             self.state.start_long_poll(&self.plain_caller(), poll, selection, freshness).await?
         else {
-            return Ok((true, self.state.revision()));
+            return Ok(None);
         };
         self.park();
-        let found = self.auth.wait(&self.state, quiet.wait()).await??;
+        let (changed, revision) = self.auth.wait(&self.state, quiet.wait()).await??;
         self.deadline = self.fresh_deadline();
-        Ok(found)
+        Ok((!changed).then(|| respond::not_modified(revision)))
     }
 
-    /// Like [`Self::wait_for_change`], but drops the request before waiting, so that only the response closure stays in
+    /// Runs a long poll as a deferred response, so that only the response closure stays in
     /// memory. The closure gets `Some(revision)` if nothing changed up to that revision.
     pub async fn respond_on_change(
-        self,
+        &self,
         poll: LongPoll,
         selection: Selection,
         freshness: Freshness,

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use coracle_api::{CodeV2 as Code, Problem};
+use coracle_api::{ErrorCode, Problem};
 use coracle_store::Revision;
 
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
@@ -59,8 +59,8 @@ impl ListCursor {
 
 /// Builds the error for a cursor whose revision has been compacted.
 pub fn expired(oldest: Revision) -> HttpError {
-    Problem::new_v2(
-        Code::CursorExpired,
+    Problem::from_code(
+        ErrorCode::CursorExpired,
         format!("the cursor's revision has been compacted; restart the list without a cursor compact_revision={oldest}"),
     )
     .with("compact_revision", oldest.0)

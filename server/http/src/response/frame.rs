@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
 use coracle_api::{Problem, escape_line_separators};
 use coracle_app::calendar::instant;
@@ -10,7 +12,6 @@ use coracle_store::{Change, Event, Revision, Timestamp};
 use futures::{Stream, StreamExt};
 use http::{HeaderName, HeaderValue, header};
 
-use crate::message::{Body, Response};
 pub use crate::response::event::{any_event, kv_event, named_event};
 use crate::response::json;
 
@@ -197,7 +198,7 @@ pub fn interruptible(
     revision: Revision,
     frames: impl Stream<Item = Result<Bytes, TooSlow>> + Send + 'static,
 ) -> Response {
-    let mut response = Response::new(Body::streamed(frames));
+    let mut response = Response::new(Body::from_stream(frames));
     let headers = response.headers_mut();
     let kind = if sse { "text/event-stream" } else { "application/x-ndjson" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));

@@ -4,13 +4,15 @@
 //! These clients treat `value` as the stored bytes, so a JSON value with different exact bytes is sent to them as
 //! `value_base64`.
 
+use axum::body::Body;
+use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use coracle_app::request::body_budget::Packed;
 use futures::TryStreamExt;
 use http::{HeaderMap, header};
 use serde::de::IgnoredAny;
 
-use crate::message::{Body, Response};
+use crate::message::{IsPacked, take_whole};
 use crate::response::respond;
 
 const VALUE: &str = ",\"value\":";
@@ -30,27 +32,29 @@ pub fn adapt_response(mut response: Response) -> Response {
     if response.headers().contains_key(header::CONTENT_SECURITY_POLICY) {
         return response;
     }
-    response.map(|body| match body {
-        other @ (Body::Empty | Body::Delegated(_)) => other,
-        Body::Whole(json) => Body::Whole(rewrite_as_base64(&json).unwrap_or(json)),
-        Body::Packed(json) => match rewrite_as_base64(&json.bytes).map(Packed::edited) {
-            Some(edited) if edited.is_plain() => Body::Whole(edited.bytes),
-            edited => Body::Packed(edited.map_or(json, Box::new)),
-        },
-        Body::Streamed(pieces) => {
-            let mut begun = BytesMut::new();
-            let lines = pieces.into_data_stream().try_filter_map(move |piece| {
-                let end = piece.iter().rposition(|byte| *byte == b'\n').map(|at| begun.len() + at + 1);
-                begun.extend_from_slice(&piece);
-                let whole = end.map(|end| begun.split_to(end).freeze());
-                if begun.is_empty() {
-                    // An idle stream must not keep the buffer of its largest frame.
-                    begun = BytesMut::new();
-                }
-                std::future::ready(Ok(whole.map(|json| rewrite_as_base64(&json).unwrap_or(json))))
-            });
-            Body::Streamed(axum::body::Body::from_stream(lines))
+    if let Some(json) = take_whole(response.body_mut()) {
+        match rewrite_as_base64(&json) {
+            Some(edited) if response.extensions_mut().remove::<IsPacked>().is_some() => {
+                response.headers_mut().remove(header::CONTENT_LENGTH);
+                respond::set_packed(&mut response, Packed::edited(edited));
+            }
+            edited => *response.body_mut() = edited.unwrap_or(json).into(),
         }
+        return response;
+    }
+    response.map(|pieces| {
+        let mut begun = BytesMut::new();
+        let lines = pieces.into_data_stream().try_filter_map(move |piece| {
+            let end = piece.iter().rposition(|byte| *byte == b'\n').map(|at| begun.len() + at + 1);
+            begun.extend_from_slice(&piece);
+            let whole = end.map(|end| begun.split_to(end).freeze());
+            if begun.is_empty() {
+                // An idle stream must not keep the buffer of its largest frame.
+                begun = BytesMut::new();
+            }
+            std::future::ready(Ok(whole.map(|json| rewrite_as_base64(&json).unwrap_or(json))))
+        });
+        Body::from_stream(lines)
     })
 }
 

@@ -1,11 +1,12 @@
 //! Builds the `overloaded` response. Its body is serialized in advance, because it is needed when the node has no time
 //! to spare.
 
-use coracle_api::{CodeV2 as Code, PROBLEM_JSON, Problem, TraceParent};
+use axum::body::Body;
+use axum::response::Response;
+use coracle_api::{ErrorCode, PROBLEM_JSON, Problem, TraceParent};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::message::request_id::RequestId;
-use crate::message::{Body, Response};
 use crate::response::json;
 use crate::response::problem::retry_after;
 use crate::response::respond::{self, REVISION};
@@ -18,14 +19,15 @@ impl OverloadResponse {
     pub fn new(max: usize) -> Self {
         let (id, revision) = ("{id}", u64::MAX);
         let detail = format!("too many concurrent requests; retry later max={max}");
-        let mut problem = Problem::new_v2(Code::Overloaded, detail).with("max", max).at_revision(revision);
+        let mut problem =
+            Problem::from_code(ErrorCode::Overloaded, detail).with("max", max).at_revision(revision);
         problem.instance = Some(format!("/requests/{id}"));
         let text = serde_json::to_string(&problem).unwrap_or_default();
         let (head, rest) = text.split_once(id).unwrap_or_default();
         let (between, tail) = rest.split_once(&revision.to_string()).unwrap_or_default();
         let mut headers = HeaderMap::with_capacity(7);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if let Some(after) = retry_after(Code::Overloaded) {
+        if let Some(after) = retry_after(ErrorCode::Overloaded) {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(after.as_secs()));
         }
         Self([head.into(), between.into(), tail.into()], headers)
@@ -60,13 +62,14 @@ mod tests {
         let id = RequestId::next();
         let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let response = OverloadResponse::new(7).response(&id, 41, trace.parse().ok());
-        assert_eq!(response.status(), Code::Overloaded.status());
+        assert_eq!(response.status(), ErrorCode::Overloaded.status());
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");
         assert_eq!(response.headers()[header::CONTENT_TYPE], PROBLEM_JSON);
         assert_eq!(response.headers()[REVISION], "41");
-        let Body::Whole(body) = response.into_body() else { panic!("the body is not a single buffer") };
-        let expected = Problem::new_v2(Code::Overloaded, "too many concurrent requests; retry later max=7")
-            .with("max", 7);
+        let body = crate::message::take_whole(&mut response.into_body()).unwrap();
+        let expected =
+            Problem::from_code(ErrorCode::Overloaded, "too many concurrent requests; retry later max=7")
+                .with("max", 7);
         let mut expected = expected.at_revision(41).with("traceparent", trace);
         expected.instance = Some(format!("/requests/{id}"));
         assert_eq!(std::str::from_utf8(&body).unwrap(), serde_json::to_string(&expected).unwrap());

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use coracle_api::{CodeV2 as Code, Problem};
+use axum::response::IntoResponse;
+use axum::response::Response;
+use coracle_api::{ErrorCode, Problem};
 use coracle_app::error::rejection;
 use coracle_app::{ApiError, ErrorDetails, ErrorField};
 use coracle_raft::node::{MemberError, RenewError, Unavailable};
 use coracle_store::HistoryError;
 use serde_json::Value;
 
-use crate::message::Response;
 use crate::response::wire;
 
 /// The error of a failed request. It is boxed to keep results small, because most requests succeed.
@@ -49,9 +50,9 @@ fn shorten_all(value: &mut Value) {
     }
 }
 
-impl HttpError {
+impl IntoResponse for HttpError {
     /// Wraps the problem in a response extension. The middleware, which knows the request ID, writes the body later.
-    pub fn into_response(self) -> Response {
+    fn into_response(self) -> Response {
         let mut response = Response::default();
         response.extensions_mut().insert(PendingProblem(self.0));
         response
@@ -82,7 +83,7 @@ impl From<ApiError> for HttpError {
             Some("items") => Problem::invalid("body", "body", format!("items: {detail}")),
             Some("body") => Problem::invalid("body", "body", detail),
             Some(name) => Problem::invalid("query", name, detail),
-            None => Problem::new_v2(code, detail),
+            None => Problem::from_code(code, detail),
         };
         (problem.effect, problem.revision) = (effect, revision.map(|revision| revision.0));
         for (name, fact) in facts {
@@ -122,15 +123,15 @@ pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> HttpError {
 }
 
 /// How long to wait before trying again, for codes that carry `Retry-After`.
-pub fn retry_after(code: Code) -> Option<Duration> {
+pub fn retry_after(code: ErrorCode) -> Option<Duration> {
     match code {
-        Code::RateLimited
-        | Code::LimitReached
-        | Code::TooManyWaiters
-        | Code::TooManyStreams
-        | Code::TooManyInFlight
-        | Code::Overloaded
-        | Code::NotReady => Some(Duration::from_secs(1)),
+        ErrorCode::RateLimited
+        | ErrorCode::LimitReached
+        | ErrorCode::TooManyWaiters
+        | ErrorCode::TooManyStreams
+        | ErrorCode::TooManyInFlight
+        | ErrorCode::Overloaded
+        | ErrorCode::NotReady => Some(Duration::from_secs(1)),
         _ => None,
     }
 }

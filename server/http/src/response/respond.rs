@@ -2,18 +2,18 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
+use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
-use coracle_api::{self as api, OCTET_STREAM, TEXT};
+use coracle_api::{OCTET_STREAM, TEXT};
 use coracle_app::AppReply;
-use coracle_app::request::body_budget::Packer;
-use coracle_app::wait::deferred::Deferred;
+use coracle_app::request::body_budget::{Packed, Packer};
 use coracle_store::{ContentType, Key, Record, Revision};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
 
-use crate::message::{Body, Response};
+use crate::message::IsPacked;
 use crate::response::json;
 use crate::response::problem::HandlerResult;
 
@@ -26,7 +26,7 @@ pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 /// The `valid_for` of a delivery whose body is the raw message.
 pub const VALID_FOR: HeaderName = HeaderName::from_static("coracle-valid-for");
 pub const WARNING: HeaderName = HeaderName::from_static("coracle-warning");
-const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
+pub const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
@@ -50,18 +50,7 @@ pub fn defer(answer: impl Future<Output = HandlerResult> + Send + 'static) -> Re
     response
 }
 
-/// Converts a result to a response, immediately or as a deferred response.
-pub fn from_deferred<T: Send + 'static>(
-    deferred: Deferred<T>,
-    render: impl FnOnce(T) -> Response + Send + 'static,
-) -> Response {
-    match deferred {
-        Deferred::Ready(answer) => render(answer),
-        Deferred::Pending(answer) => defer(async move { Ok(render(answer.await?)) }),
-    }
-}
-
-type DeferredFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
+pub type DeferredFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// A response extension with a deferred response, which the middleware moves out. Extensions must be `Clone` and
 /// `Sync`.
@@ -81,12 +70,18 @@ pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Resp
 
 /// A JSON response whose escapes may be large.
 pub fn json_packed(status: StatusCode, revision: Revision, json: Packer) -> Response {
-    let json = json.finish();
-    json_body(
-        status,
-        revision,
-        if json.is_plain() { Body::Whole(json.bytes) } else { Body::Packed(Box::new(json)) },
-    )
+    let mut response = json_body(status, revision, Body::empty());
+    set_packed(&mut response, json.finish());
+    response
+}
+
+/// Replaces the body. If it is packed, the connection unpacks it while the client reads.
+pub fn set_packed(response: &mut Response, json: Packed) {
+    if !json.is_plain() {
+        response.extensions_mut().insert(IsPacked);
+        response.headers_mut().insert(header::CONTENT_LENGTH, json.length.into());
+    }
+    *response.body_mut() = json.bytes.into();
 }
 
 fn json_body(status: StatusCode, revision: Revision, body: Body) -> Response {
@@ -145,34 +140,10 @@ pub fn plain(text: String) -> Response {
     response
 }
 
-/// Builds the response to a delete, with the number of deleted objects.
-pub fn deleted(deleted: &AppReply<u64>) -> Response {
-    let body = api::Deleted { deleted: deleted.outcome, revision: deleted.revision.0, previous: None };
-    write_result(deleted, StatusCode::OK, &body)
-}
-
 /// Sets `Idempotency-Replayed` if the response is that of an earlier request.
 pub fn replayed(mut response: Response, replayed: bool) -> Response {
     if replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
-    }
-    response
-}
-
-/// Sets `Coracle-Waited` if the request has waited, so that the client knows when the response's durations started.
-pub fn waited(mut response: Response, waited: Duration) -> Response {
-    if !waited.is_zero()
-        && let Ok(value) = api::Span::from(waited).to_string().try_into()
-    {
-        response.headers_mut().insert(WAITED, value);
-    }
-    response
-}
-
-/// Sets `Coracle-Claim` to the name under which the claim is recorded.
-pub fn with_claim_name(mut response: Response, claim: Option<HeaderValue>) -> Response {
-    if let Some(claim) = claim {
-        response.headers_mut().insert(CLAIM, claim);
     }
     response
 }

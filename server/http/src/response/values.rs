@@ -5,41 +5,51 @@
 
 use std::future::poll_fn;
 
+use axum::body::Body;
+use axum::response::Response;
 use coracle_api::{Problem, ValueEncoding};
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderName};
 
-use crate::message::{Body, Response};
-use crate::request::call::HandlerFuture;
-use crate::request::query::Query;
+use crate::message::is_stream;
+use crate::request::param::{Param, one_of};
+use crate::request::query::RawQuery;
 use crate::response::problem::HandlerResult;
 use crate::response::respond;
 
 const VALUES: HeaderName = HeaderName::from_static("coracle-values");
 
-/// Parses the header and the equivalent parameter `values`, which every endpoint accepts. `documented` are the
-/// endpoint's own parameters.
+/// Every endpoint accepts this parameter, but it is documented only where it has an effect.
+pub const PARAM: Param = one_of(&["base64"])
+    .named("values")
+    .description("Return every stored value in `value_base64`, never in `value`. This preserves its exact bytes in any \
+         JSON parser.")
+    .header("Coracle-Values", "base64");
+
+/// Parses the header and the equivalent parameter.
 pub fn requested(
     headers: &HeaderMap,
-    query: &mut Query,
-    documented: &[&str],
+    query: &mut RawQuery,
+    has_effect: bool,
 ) -> HandlerResult<ValueEncoding> {
-    let mut encoding = ValueEncoding::Inline;
-    // A lookup adds the name to the `known` parameters of an error, which should list it only where it has an effect.
-    if query.has(&["values"]) || documented.contains(&"values") {
-        encoding = query.one_of("values", &[("base64", ValueEncoding::Base64)])?.unwrap_or_default();
-    }
+    // A lookup adds the name to the `known` parameters of an error.
+    let mut is_base64 =
+        (has_effect || query.has(&[PARAM.name])) && query.one_of(PARAM.name, &["base64"])?.is_some();
     for value in headers.get_all(&VALUES) {
         if value != "base64" {
             return Err(Problem::invalid("header", VALUES.as_str(), "must be base64").into());
         }
-        encoding = ValueEncoding::Base64;
+        is_base64 = true;
     }
-    Ok(encoding)
+    Ok(if is_base64 { ValueEncoding::Base64 } else { ValueEncoding::Inline })
 }
 
 /// Runs a handler, and whatever continues its response later, with `encoding`.
-pub fn with_encoding(encoding: ValueEncoding, mut handler: HandlerFuture) -> HandlerFuture {
+pub fn with_encoding<E: 'static>(
+    encoding: ValueEncoding,
+    mut handler: BoxFuture<'static, Result<Response, E>>,
+) -> BoxFuture<'static, Result<Response, E>> {
     Box::pin(poll_fn(move |context| {
         encoding.scope(|| handler.as_mut().poll(context)).map_ok(|response| continue_with(encoding, response))
     }))
@@ -49,13 +59,12 @@ fn continue_with(encoding: ValueEncoding, mut response: Response) -> Response {
     if let Some(pending) = respond::take_deferred(&mut response) {
         return respond::defer(with_encoding(encoding, pending));
     }
-    response.map(|body| match body {
-        Body::Streamed(frames) => {
-            let mut frames = frames.into_data_stream();
-            let scoped = stream::poll_fn(move |context| encoding.scope(|| frames.poll_next_unpin(context)));
-            Body::Streamed(axum::body::Body::from_stream(scoped))
-        }
-        serialized => serialized,
+    if !is_stream(response.body()) {
+        return response;
+    }
+    response.map(|frames| {
+        let mut frames = frames.into_data_stream();
+        Body::from_stream(stream::poll_fn(move |context| encoding.scope(|| frames.poll_next_unpin(context))))
     })
 }
 

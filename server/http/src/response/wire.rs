@@ -116,8 +116,8 @@ pub fn service_strategy(settings: &Settings) -> Option<api::DefaultStrategy> {
 }
 
 /// Converts a service's settings without the strategy, because released clients reject unknown settings.
-pub fn service_config(settings: &Settings) -> api::ServiceConfigV2 {
-    let mut config = api::ServiceConfigV2::default();
+pub fn service_config(settings: &Settings) -> api::ServiceSpec {
+    let mut config = api::ServiceSpec::default();
     config.protect = api::Ratio::from_thousandths(settings.protect);
     config.deregister_after = Some(span(settings.deregister_after));
     config.slow_start = Some(span(settings.slow_start));
@@ -131,9 +131,12 @@ pub fn settled(
     receipts: impl IntoIterator<Item = String>,
     current: &[bool],
     visibility_left: &[Option<api::Span>],
-) -> Vec<api::SettledV2> {
-    let mut items: Vec<_> =
-        receipts.into_iter().zip(current).map(|(receipt, ok)| api::SettledV2::new(receipt, *ok)).collect();
+) -> Vec<api::ReceiptResult> {
+    let mut items: Vec<_> = receipts
+        .into_iter()
+        .zip(current)
+        .map(|(receipt, ok)| api::ReceiptResult::new(receipt, *ok))
+        .collect();
     for (item, left) in items.iter_mut().zip(visibility_left) {
         item.valid_for = *left;
     }
@@ -142,11 +145,11 @@ pub fn settled(
 
 /// Builds the response to `ack`, `nack` or `renew`.
 pub fn settled_many(
-    items: Vec<api::SettledV2>,
+    items: Vec<api::ReceiptResult>,
     visibility: Option<Millis>,
     revision: Revision,
-) -> api::SettledManyV2 {
-    let mut body = api::SettledManyV2::default();
+) -> api::ReceiptResults {
+    let mut body = api::ReceiptResults::default();
     (body.items, body.visibility, body.revision) = (items, visibility.map(span), revision.0);
     body
 }

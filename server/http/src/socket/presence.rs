@@ -18,7 +18,7 @@ const MAX_HEALTHY_SILENCE: Duration = PROBE_AFTER.saturating_add(Duration::from_
 const GONE_AFTER: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(PROBES as u64));
 
 /// The client has disconnected or is unreachable, so no response can be sent.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 #[error("the client has disconnected")]
 pub struct ClientGone;
 

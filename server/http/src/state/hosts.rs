@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use coracle_api::{CodeV2 as Code, Problem};
+use coracle_api::{ErrorCode, Problem};
 use coracle_host::config::hosts::{HostPattern, host_of};
 use http::{Method, header};
 
@@ -72,7 +72,7 @@ impl AllowedHosts {
         }
         let detail =
             format!("unknown host name; to accept it, start the server with {flag} {name} host={host:?}");
-        Problem::new_v2(Code::HostNotAllowed, detail).with("host", host)
+        Problem::from_code(ErrorCode::HostNotAllowed, detail).with("host", host)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::{PoisonError, RwLock};
 
-use coracle_api::{ClusterIdentity, CodeV2 as Code, Problem};
+use coracle_api::{ClusterIdentity, ErrorCode, Problem};
 use coracle_app::{App, cluster};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -43,7 +43,7 @@ impl ClusterHeader {
         if own.conflicts_with(&expected) {
             let detail =
                 format!("the request is for another cluster expected=\"{expected}\" cluster=\"{own}\"");
-            return Err(Problem::new_v2(Code::EpochChanged, detail).with("epoch", own.epoch).into());
+            return Err(Problem::from_code(ErrorCode::EpochChanged, detail).with("epoch", own.epoch).into());
         }
         Ok(())
     }

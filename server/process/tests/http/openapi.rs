@@ -55,7 +55,7 @@ fn resolved() -> Value {
             assert!(!value.is_null(), "nothing is at {to:?}");
         }
     }
-    let mut document: Value = serde_json::from_str(coracle_server::openapi()).unwrap();
+    let mut document: Value = serde_json::from_str(coracle_http::document()).unwrap();
     close(&mut document);
     let components = document["components"].clone();
     for operation in document["paths"]
@@ -93,14 +93,14 @@ pub fn operations() -> Vec<(String, &'static str, &'static Value)> {
 fn matches_the_committed_file() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../api/openapi.json");
     if std::env::var_os("REWRITE").is_some() {
-        std::fs::write(&path, coracle_server::openapi()).unwrap();
+        std::fs::write(&path, coracle_http::document()).unwrap();
     }
     let committed = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = committed.lines().zip(coracle_server::openapi().lines()).find(|(old, new)| old != new);
+    let differs = committed.lines().zip(coracle_http::document().lines()).find(|(old, new)| old != new);
     assert!(
-        committed == coracle_server::openapi(),
+        committed == coracle_http::document(),
         "api/openapi.json is another, first line (committed, made): {differs:#?}\n\
-         tests/regenerate --test http document:: writes it; then read the diff"
+         tests/regenerate --test http openapi:: writes it; then read the diff"
     );
 }
 

@@ -7,5 +7,6 @@ mod console;
 mod framing;
 mod host_names;
 mod http2;
+mod routing;
 pub(crate) mod tls;
 mod unread_bodies;

@@ -90,7 +90,7 @@ async fn limits(flags: &[(&str, &str)]) -> BTreeMap<String, Value> {
 }
 
 fn document() -> Value {
-    serde_json::from_str(coracle_server::openapi()).unwrap()
+    serde_json::from_str(coracle_http::document()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -283,7 +283,7 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         dns::add_own_ip(&mut registration).await;
     }
     if args.permanent {
-        let instance = client.service(args.name).put(&id, &registration, None).await?;
+        let instance = client.service(args.name).put_instance(&id, &registration, None).await?;
         report!("coracle: {PERMANENT}");
         return connection.output().item(&instance, &[("id", instance.id.clone())]);
     }

@@ -42,7 +42,7 @@ pub async fn configure(
     let operation = if flow == FlowChange::default() {
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
-        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+        app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;
         Operation::ConfigureFlow { queue: name.into(), config: config.clone().into(), flow }
     };
     configured(app, app.run_recipe(caller, operation).await?, name, config).await
@@ -58,7 +58,7 @@ pub async fn change_flow(
     name: &str,
     flow: FlowChange,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
-    app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
+    app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;
     let done = app.run_recipe(caller, Operation::ChangeFlow(name.into(), flow)).await?;
     configured(app, done, name, queue::default_config(name)).await
 }

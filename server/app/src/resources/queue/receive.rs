@@ -103,7 +103,7 @@ pub(super) async fn check_owner_supported(
     owner: Option<&str>,
 ) -> Result<(), ApiError> {
     match owner {
-        Some(_) => app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await,
+        Some(_) => app.require_rule(FeatureLevel::receiver_owners, caller.deadline).await,
         None => Ok(()),
     }
 }

@@ -76,7 +76,7 @@ pub async fn redrive_ids(
     to: Option<&str>,
     ids: BTreeSet<MessageId>,
 ) -> Result<AppReply<Redriven>, ApiError> {
-    app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+    app.require_rule(FeatureLevel::redrive_by_id, caller.deadline).await?;
     let ids = Vec::from_iter(ids);
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: Redriven::default() };
     let mut remaining = &ids[..];

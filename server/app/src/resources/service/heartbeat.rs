@@ -24,7 +24,7 @@ pub async fn renew(
 ) -> Result<AppReply<InstanceSnapshot>, ApiError> {
     let (received, deadline) = (caller.received, caller.deadline);
     // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
-    if news.note.is_some() && !app.has_level(FeatureLevel::HISTORY_ARCHIVE, deadline).await? {
+    if news.note.is_some() && !app.has_rule(FeatureLevel::instance_health_details, deadline).await? {
         news.note = None;
     }
     // Renew the locally known session while the node catches up, unless guards have to be checked first.

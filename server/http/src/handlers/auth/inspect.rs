@@ -1,25 +1,42 @@
 //! Handlers that query the access configuration: permission checks, the dry run, and a user's logins.
 
-use coracle_api::{CodeV2 as Code, Page, Problem, auth as api};
+use coracle_api::ErrorCode::{RoleNotFound, TokenNotFound, UserNotFound};
+use coracle_api::{Page, Problem, auth as api};
 use coracle_app::auth::{admin, rules};
 use coracle_app::calendar::instant;
 use coracle_store::auth::{AccessToken, AuthKeyKind, User};
-use http::StatusCode;
 
-use super::prepare_read;
-use super::resources;
-use crate::request::call::HttpCall;
-use crate::response::problem::{HandlerResult, HttpError};
-use crate::response::respond;
+use super::resources::AuthName;
+use crate::handlers::prelude::*;
 
-fn invalid(detail: impl Into<String>) -> HttpError {
-    Problem::new_v2(Code::InvalidArgument, detail).into()
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/auth/check", check, super::READ_ACCESS)
+            .summary("Check whether a role, user or token has a permission.")
+            .problems(&[RoleNotFound, UserNotFound, TokenNotFound]),
+        Endpoint::get("/v1/auth/dry-run", dry_run, super::READ_ACCESS)
+            .summary("List the clients that this node would have rejected with authentication enabled."),
+        Endpoint::get("/v1/auth/users/{name}/logins", logins, super::READ_ACCESS)
+            .summary("List a user's logins.")
+            .problems(&[UserNotFound]),
+    ]
 }
 
-/// `GET /v1/auth/check`
-pub async fn check(mut call: HttpCall) -> HandlerResult {
-    let (subject, rule) = (call.query.text("subject")?, call.query.text("rule")?);
-    prepare_read(&mut call).await?;
+fn invalid(detail: impl Into<String>) -> HttpError {
+    Problem::from_code(ErrorCode::InvalidArgument, detail).into()
+}
+
+params! { struct CheckParams {
+    /// Whose permissions to check: `role:NAME`, `user:NAME` or `token:NAME`.
+    subject: Option<String> = param().example("role:team-a").required(),
+    /// The permission to check, written as a rule.
+    rule: Option<String> = param().example("write locks/deploy").required(),
+    freshness: Freshness,
+}}
+
+async fn check(Query(params): Query<CheckParams>, call: Call) -> ApiResult<api::Check> {
+    let CheckParams { subject, rule, freshness } = params;
+    call.await_freshness(&Selection::All, freshness).await?;
     let (kind, name) = match subject.as_deref().and_then(|it| it.split_once(':')) {
         Some(("role", name)) => (AuthKeyKind::Role, name),
         Some(("user", name)) => (AuthKeyKind::User, name),
@@ -33,19 +50,20 @@ pub async fn check(mut call: HttpCall) -> HandlerResult {
     check.allowed = missing.as_ref().is_some_and(Vec::is_empty);
     check.expired = missing.is_none();
     check.missing = missing.iter().flatten().map(rules::permission_text).collect();
-    Ok(respond::json(StatusCode::OK, call.state.revision(), &check))
+    Ok(Reply::read(call.state.revision(), &check))
 }
 
-/// `GET /v1/auth/dry-run`
-pub async fn dry_run(mut call: HttpCall) -> HandlerResult {
-    prepare_read(&mut call).await?;
-    Ok(respond::json(StatusCode::OK, call.state.revision(), &call.state.dry_run()))
+async fn dry_run(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::DryRun> {
+    call.await_freshness(&Selection::All, freshness).await?;
+    Ok(Reply::read(call.state.revision(), &call.state.dry_run()))
 }
 
-/// `GET /v1/auth/users/{name}/logins`
-pub async fn logins(mut call: HttpCall) -> HandlerResult {
-    let user = resources::name(&call)?;
-    prepare_read(&mut call).await?;
+async fn logins(
+    Path(AuthName(user)): Path<AuthName>,
+    Query(freshness): Query<Freshness>,
+    call: Call,
+) -> ApiResult<coracle_api::Page<api::LoginInfo>> {
+    call.await_freshness(&Selection::All, freshness).await?;
     admin::find::<User>(&call.state, &user)?;
     let info = |login: &AccessToken| {
         let mut info = api::LoginInfo::new(instant(login.created_at), instant(login.expires?));
@@ -54,5 +72,5 @@ pub async fn logins(mut call: HttpCall) -> HandlerResult {
     };
     let items = admin::logins(&call.state, &user).iter().filter_map(info).collect();
     let revision = call.state.revision();
-    Ok(respond::json(StatusCode::OK, revision, &Page { items, next_cursor: None, revision: revision.0 }))
+    Ok(Reply::read(revision, &Page { items, next_cursor: None, revision: revision.0 }))
 }

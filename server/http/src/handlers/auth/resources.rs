@@ -1,38 +1,86 @@
 //! Handlers that roles, users and tokens share (list, show and remove), and their JSON representations.
 
-use coracle_api::Deleted;
-use coracle_api::auth as api;
-use coracle_app::ApiError;
+use coracle_api::ErrorCode::{
+    AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
+};
+use coracle_api::{Deleted, auth as api};
 use coracle_app::auth::admin::{self, AuthRecord};
 use coracle_app::auth::rules;
 use coracle_app::calendar::{instant, local_log_time};
 use coracle_app::request::objects::ObjectLister;
 use coracle_store::auth::{AccessToken, AuthChange, Role, RoleLimits, User};
-use coracle_store::{Revision, Selection, View};
-use http::StatusCode;
+use coracle_store::{Selection, View};
 use serde::Serialize;
 
-use crate::handlers::shared::list::Pagination;
-use crate::request::call::HttpCall;
-use crate::response::problem::HandlerResult;
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{PageParams, Pagination};
 
-/// Index of the name segment in `/v1/auth/roles/{name}`.
-const NAME_SEGMENT: usize = 3;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/auth/roles", list::<Role>, super::READ_ACCESS).summary("List roles."),
+        Endpoint::get("/v1/auth/roles/{name}", show::<Role>, super::READ_ACCESS)
+            .summary("Get a role.")
+            .problems(&[RoleNotFound]),
+        Endpoint::put("/v1/auth/roles/{name}", super::set_role, Admin)
+            .summary("Create a role, or replace its rules and limits.")
+            .audited(Audit::Always)
+            .required_body(super::ROLE_EXAMPLE)
+            .statuses(&[200, 201])
+            .problems(&[AlreadyExists, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
+        Endpoint::delete("/v1/auth/roles/{name}", super::remove_role, Admin)
+            .summary("Delete a role and remove it from all users and tokens.")
+            .audited(Audit::Always)
+            .problems(&[RoleNotFound, LastAdmin, NotImplemented]),
+        Endpoint::get("/v1/auth/users", list::<User>, super::READ_ACCESS).summary("List users."),
+        Endpoint::get("/v1/auth/users/{name}", show::<User>, super::READ_ACCESS)
+            .summary("Get a user.")
+            .problems(&[UserNotFound]),
+        Endpoint::put("/v1/auth/users/{name}", super::set_user, Admin)
+            .summary("Create a user, or change its roles or password.")
+            .audited(Audit::Always)
+            .statuses(&[200, 201])
+            .problems(&[
+                AlreadyExists,
+                UserNotFound,
+                RoleNotFound,
+                RevisionMismatch,
+                LastAdmin,
+                NotImplemented,
+            ]),
+        Endpoint::delete("/v1/auth/users/{name}", remove::<User>, Admin)
+            .summary("Delete a user and its tokens.")
+            .audited(Audit::Always)
+            .problems(&[UserNotFound, LastAdmin, NotImplemented]),
+        Endpoint::get("/v1/auth/tokens", list::<AccessToken>, super::READ_ACCESS).summary("List tokens."),
+        Endpoint::get("/v1/auth/tokens/{name}", show::<AccessToken>, super::READ_ACCESS)
+            .summary("Get a token, without its secret.")
+            .problems(&[TokenNotFound]),
+        Endpoint::put("/v1/auth/tokens/{name}", super::new_token, Admin)
+            .summary("Create a token. Only this response contains its secret.")
+            .audited(Audit::Always)
+            .required_body(r#"{"roles":["readers"],"ttl":"30d"}"#)
+            .statuses(&[201])
+            .problems(&[AlreadyExists, UserNotFound, RoleNotFound, TokenNotFound, LastAdmin, NotImplemented]),
+        Endpoint::delete("/v1/auth/tokens/{name}", remove::<AccessToken>, Admin)
+            .summary("Revoke a token.")
+            .audited(Audit::Always)
+            .problems(&[TokenNotFound, LastAdmin, NotImplemented]),
+    ]
+}
 
 /// Converts a stored role, user or token to its JSON representation.
 pub trait AuthResourceJson: AuthRecord {
     type Body: Serialize + Send;
 
-    fn into_json(self, call: &HttpCall, name: &str, revision: Revision) -> Self::Body;
+    fn into_json(self, call: &Context, name: &str, revision: Revision) -> Self::Body;
 }
 
 impl AuthResourceJson for Role {
-    type Body = api::RoleV2;
+    type Body = api::RoleInfo;
 
-    fn into_json(self, call: &HttpCall, name: &str, revision: Revision) -> api::RoleV2 {
+    fn into_json(self, call: &Context, name: &str, revision: Revision) -> api::RoleInfo {
         let RoleLimits { rate, streams, waits, sessions, bytes, write_rate } = self.limits;
-        let mut role = api::RoleV2::default();
+        let mut role = api::RoleInfo::default();
         name.clone_into(&mut role.name);
         role.allow = self.rules.iter().map(rules::text).collect();
         role.limits = api::Limits { rate, streams, waits, sessions, bytes };
@@ -47,7 +95,7 @@ impl AuthResourceJson for Role {
 impl AuthResourceJson for User {
     type Body = api::User;
 
-    fn into_json(self, _: &HttpCall, name: &str, revision: Revision) -> api::User {
+    fn into_json(self, _: &Context, name: &str, revision: Revision) -> api::User {
         let roles = self.roles.into_iter().map(Into::into).collect();
         api::User {
             name: name.to_owned(),
@@ -59,10 +107,10 @@ impl AuthResourceJson for User {
 }
 
 impl AuthResourceJson for AccessToken {
-    type Body = api::TokenV2;
+    type Body = api::TokenInfo;
 
-    fn into_json(self, call: &HttpCall, name: &str, revision: Revision) -> api::TokenV2 {
-        let mut token = api::TokenV2::new(name.to_owned(), instant(self.created_at));
+    fn into_json(self, call: &Context, name: &str, revision: Revision) -> api::TokenInfo {
+        let mut token = api::TokenInfo::new(name.to_owned(), instant(self.created_at));
         token.last_used = call.state.last_use(&self);
         token.roles = self.roles.into_iter().map(Into::into).collect();
         token.user = self.user.map(Into::into);
@@ -75,20 +123,26 @@ impl AuthResourceJson for AccessToken {
     }
 }
 
-pub fn name(call: &HttpCall) -> HandlerResult<Box<str>> {
-    Ok(admin::validate_name(&call.name(NAME_SEGMENT)?)?)
+/// The name of a role, user or token.
+pub struct AuthName(pub Box<str>);
+
+impl FromPath for AuthName {
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        Ok(Self(admin::validate_name(&call.name(0)?)?))
+    }
 }
 
 /// Reads a role, user or token from this node's state and returns its JSON representation.
-pub fn read_json<T: AuthResourceJson>(call: &HttpCall, name: &str) -> Result<T::Body, ApiError> {
+pub fn read_json<T: AuthResourceJson>(call: &Context, name: &str) -> Result<T::Body, ApiError> {
     admin::find::<T>(&call.state, name).map(|(it, revision)| it.into_json(call, name, revision))
 }
 
-/// `GET /v1/auth/roles`
-pub async fn list<T: AuthResourceJson>(mut call: HttpCall) -> HandlerResult {
-    let pagination = Pagination::parse(&mut call, &[b"auth", &[T::KIND as u8]])?;
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+async fn list<T: AuthResourceJson>(
+    Query(page): Query<PageParams>,
+    Query(freshness): Query<Freshness>,
+    call: Call,
+) -> ApiResult<coracle_api::Page<T::Body>> {
+    let pagination = Pagination::new(page, &[b"auth", &[T::KIND as u8]])?;
     pagination.await_freshness(&call, &Selection::All, freshness).await?;
     let names = |view: View<'_>, after: Option<&str>, limit| admin::names(view, T::KIND, after, limit);
     let show = |view: View<'_>, name: &str| {
@@ -99,24 +153,22 @@ pub async fn list<T: AuthResourceJson>(mut call: HttpCall) -> HandlerResult {
         .await?;
     let items = std::mem::take(&mut page.items).into_iter();
     let items = items.map(|(name, (it, revision), _)| it.into_json(&call, &name, revision)).collect();
-    Ok(page.with_items::<T::Body>(items).into_response())
+    Ok(page.with_items::<T::Body>(items).into_response().into())
 }
 
-/// `GET /v1/auth/roles/{name}`
-pub async fn show<T: AuthResourceJson>(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    super::prepare_read(&mut call).await?;
-    Ok(respond::json(StatusCode::OK, call.state.revision(), &read_json::<T>(&call, &name)?))
+async fn show<T: AuthResourceJson>(
+    Path(AuthName(name)): Path<AuthName>,
+    Query(freshness): Query<Freshness>,
+    call: Call,
+) -> ApiResult<T::Body> {
+    call.await_freshness(&Selection::All, freshness).await?;
+    Ok(Reply::read(call.state.revision(), &read_json::<T>(&call, &name)?))
 }
 
-/// `DELETE /v1/auth/users/{name}`
-pub async fn remove<T: AuthResourceJson>(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn remove<T: AuthResourceJson>(
+    Path(AuthName(name)): Path<AuthName>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<Deleted> {
     let done = admin::change(&call.state, caller, vec![AuthChange::Remove(T::KIND, name)]).await?;
-    Ok(respond::write_result(
-        &done,
-        StatusCode::OK,
-        &Deleted { deleted: 1, revision: done.revision.0, previous: None },
-    ))
+    Ok(Reply::deleted(&done.map(|()| 1)))
 }

@@ -1,29 +1,84 @@
 //! Self-service handlers: a client looks up its identity, logs in and out, changes its password, and manages its own
 //! tokens.
 
-use coracle_api::auth as api;
-use coracle_api::{Deleted, Page};
-use coracle_app::auth::{RequestCredentials, admin, denial_index, rules, self_service};
+use axum::response::IntoResponse;
+use coracle_api::ErrorCode::{AlreadyExists, NotImplemented, TokenNotFound};
+use coracle_api::{Deleted, Page, auth as api};
+use coracle_app::auth::self_service;
+use coracle_app::auth::{RequestCredentials, admin, denial_index, rules};
 use coracle_app::calendar::instant;
-use coracle_store::ResourceType;
-use coracle_store::auth::{AccessToken, NameSet, User, Verb};
-use http::StatusCode;
+use coracle_store::auth::{AccessToken, NameSet, User};
+use coracle_store::{ResourceType, Selection};
 
-use super::resources;
-use crate::message::Response;
-use crate::request::call::HttpCall;
+use super::resources::{self, AuthName};
+use crate::handlers::prelude::*;
+use crate::request::extract::WithBody;
+use crate::request::json::SecretBody;
 use crate::response::AuditNote;
-use crate::response::problem::{HandlerResult, HttpError, PendingProblem};
-use crate::response::respond;
+use crate::response::problem::PendingProblem;
 
-pub const LOGIN_EXAMPLE: &str = r#"{"user":"ann","password":"…"}"#;
-pub const PASSWORD_EXAMPLE: &str = r#"{"user":"ann","password":"…","new_password":"…"}"#;
-pub const ROTATION_EXAMPLE: &str = r#"{"overlap":"10m"}"#;
-pub const OWN_TOKEN_EXAMPLE: &str = r#"{"ttl":"30d"}"#;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/auth/me", me, Authenticated).summary("Get the caller's identity and permissions."),
+        Endpoint::post("/v1/auth/login", login, Permission::Password)
+            .summary("Log in with a password to get an access token.")
+            .audited(Audit::Always)
+            .required_body(api::Login::EXAMPLE)
+            .problems(&[NotImplemented]),
+        Endpoint::post("/v1/auth/logout", logout, Authenticated)
+            .summary("Log out by revoking the login's token.")
+            .audited(Audit::Always)
+            .limit_exempt(),
+        Endpoint::put("/v1/auth/password", password, Permission::Password)
+            .summary("Change the caller's password and revoke its logins.")
+            .audited(Audit::Always)
+            .required_body(api::PasswordChange::EXAMPLE),
+        Endpoint::post("/v1/auth/rotate", rotate, Authenticated)
+            .summary("Replace the secret of the request's token.")
+            .description(
+                "The token keeps its name, roles and sessions. Its lifetime restarts only if the caller \
+                 has the rule `write own-token`.",
+            )
+            .audited(Audit::Always)
+            .example_body(api::Rotation::EXAMPLE)
+            .problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
+        Endpoint::get("/v1/auth/own-tokens", tokens, Authenticated)
+            .summary("List the tokens that the calling user created for itself."),
+        Endpoint::put("/v1/auth/own-tokens/{name}", new_token, Authenticated)
+            .summary("Create a token for the calling user.")
+            .description(
+                "The request must use the user's password or a login. The token is named `USER.NAME`, and \
+                 a password change revokes it.",
+            )
+            .audited(Audit::Always)
+            .example_body(api::OwnTokenConfig::EXAMPLE)
+            .statuses(&[201])
+            .problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
+        Endpoint::delete("/v1/auth/own-tokens/{name}", revoke_token, Authenticated)
+            .summary("Revoke a token that the calling user created for itself.")
+            .audited(Audit::Always)
+            .problems(&[TokenNotFound, NotImplemented]),
+    ]
+}
 
-/// `GET /v1/auth/me`
-pub async fn me(mut call: HttpCall) -> HandlerResult {
-    super::prepare_read(&mut call).await?;
+impl SecretBody for api::Login {
+    const EXAMPLE: &str = r#"{"user":"ann","password":"…"}"#;
+}
+
+impl SecretBody for api::PasswordChange {
+    const EXAMPLE: &str = r#"{"user":"ann","password":"…","new_password":"…"}"#;
+}
+
+impl SecretBody for api::Rotation {
+    const EXAMPLE: &str = r#"{"overlap":"10m"}"#;
+}
+
+impl SecretBody for api::OwnTokenConfig {
+    const EXAMPLE: &str = r#"{"ttl":"30d"}"#;
+}
+
+async fn me(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::CallerInfo> {
+    call.await_freshness(&Selection::All, freshness).await?;
     let who = &call.auth.principal;
     let (me, revision) = admin::read_policy(&call.state, |view, policy| {
         let roles = policy.roles_of(who).map(|(name, _)| name.to_owned()).collect();
@@ -31,7 +86,7 @@ pub async fn me(mut call: HttpCall) -> HandlerResult {
         ((policy.is_auth_enabled(), roles, allow), view.revision())
     });
     let (closed, roles, allow) = me;
-    let mut me = api::MeV2::default();
+    let mut me = api::CallerInfo::default();
     (me.principal, me.closed, me.roles) = (who.0.to_string(), closed, roles);
     me.allow = allow.iter().map(rules::text).collect();
     me.rules = Some(allow.iter().filter_map(rules::structured).collect());
@@ -39,100 +94,84 @@ pub async fn me(mut call: HttpCall) -> HandlerResult {
         allow.iter().any(|rule| rule.verbs.has(Verb::Admin) && rule.names == NameSet::all(ResourceType::ANY));
     me.token_name = self_service::token_of(&call.state, &call.auth).map(|(name, _)| name);
     me.expires = call.auth.expires().map(instant);
-    Ok(respond::json(StatusCode::OK, revision, &me))
+    Ok(Reply::read(revision, &me))
 }
 
-/// `POST /v1/auth/login`
-pub async fn login(mut call: HttpCall) -> HandlerResult {
-    let api::Login { user, password } = call.secret_json(LOGIN_EXAMPLE).await?;
-    call.query.finish()?;
+async fn login(WithBody(call, body): WithBody<api::Login>) -> ApiResult<api::LoggedIn> {
+    let api::Login { user, password } = body;
     let done = admin::login(&call.state, &call.client.identity, &user, &password).await;
     let answer = done.map(|done| {
         let body = api::LoggedIn { token: done.outcome.clone(), valid_for: call.state.config.login_ttl };
-        respond::write_result(&done, StatusCode::OK, &body)
+        Reply::written(&done, &body)
     });
     Ok(attribute_to_user(&call, &user, answer.map_err(HttpError::from)))
 }
 
-/// `PUT /v1/auth/password`
-pub async fn password(mut call: HttpCall) -> HandlerResult {
-    let api::PasswordChange { user, password, new_password } = call.secret_json(PASSWORD_EXAMPLE).await?;
-    call.query.finish()?;
+async fn password(WithBody(call, body): WithBody<api::PasswordChange>) -> ApiResult<api::User> {
+    let api::PasswordChange { user, password, new_password } = body;
     let done =
         admin::change_password(&call.state, &call.client.identity, &user, [&password, &new_password]).await;
     let answer = done.and_then(|done| {
-        Ok(respond::write_result(
-            &done,
-            StatusCode::OK,
-            &resources::read_json::<User>(&call, &admin::validate_name(&user)?)?,
-        ))
+        Ok(Reply::written(&done, &resources::read_json::<User>(&call, &admin::validate_name(&user)?)?))
     });
     Ok(attribute_to_user(&call, &user, answer.map_err(HttpError::from)))
 }
 
 /// Attributes the request to `user` in the audit log, if that user exists.
-fn attribute_to_user(call: &HttpCall, user: &str, answer: HandlerResult) -> Response {
-    let mut response = answer.unwrap_or_else(HttpError::into_response);
+fn attribute_to_user<T>(call: &Context, user: &str, answer: ApiResult<T>) -> Reply<T> {
+    let mut response = answer.into_response();
     // An error that is not an auth failure says nothing about the user, so it is not attributed to one.
     let is_of_user =
-        response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.code_v2()).is_some());
+        response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.error_code()).is_some());
     let who = is_of_user.then(|| {
         call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, ""))
     });
     response.extensions_mut().insert(AuditNote(String::new(), who));
-    response
+    response.into()
 }
 
-/// `POST /v1/auth/logout`
-pub async fn logout(mut call: HttpCall) -> HandlerResult {
-    let caller = call.write_caller_no_body().await?;
+async fn logout(Write(call, caller, ()): Write) -> ApiResult<coracle_api::Deleted> {
     let done = admin::logout(&call.state, &call.auth, caller).await?;
-    let mut response = respond::write_result(
-        &done,
-        StatusCode::OK,
-        &Deleted { deleted: done.outcome.into(), revision: done.revision.0, previous: None },
-    );
-    response.extensions_mut().insert(AuditNote(String::new(), None));
+    let mut response = Reply::deleted(&done.map(u64::from));
+    response.0.extensions_mut().insert(AuditNote(String::new(), None));
     Ok(response)
 }
 
-/// `POST /v1/auth/rotate`
-pub async fn rotate(mut call: HttpCall) -> HandlerResult {
-    let api::Rotation { overlap, token, .. } = call.secret_json(ROTATION_EXAMPLE).await?;
-    let (secret, caller) =
-        (super::given_or_new_secret(token)?, super::caller_without_idempotency(&mut call)?);
+async fn rotate(Write(call, caller, body): Write<api::Rotation>) -> ApiResult<api::TokenInfo> {
+    let api::Rotation { overlap, token, .. } = body;
+    let (secret, caller) = (super::given_or_new_secret(token)?, super::without_idempotency(caller));
     let done = self_service::rotate(&call.state, &call.auth, caller, admin::digest(&secret), overlap).await?;
-    let mut response = super::new_token_response(&call, &done.outcome, secret, &done)?;
-    *response.status_mut() = StatusCode::OK;
-    Ok(response)
+    Ok(super::new_token_response(&call, &done.outcome, secret, &done)?.status(StatusCode::OK))
 }
 
-/// `GET /v1/auth/own-tokens`
-pub async fn tokens(mut call: HttpCall) -> HandlerResult {
-    super::prepare_read(&mut call).await?;
+async fn tokens(
+    Query(freshness): Query<Freshness>,
+    call: Call,
+) -> ApiResult<coracle_api::Page<api::TokenInfo>> {
+    call.await_freshness(&Selection::All, freshness).await?;
     let names = self_service::list(&call.state, &call.auth);
     let items =
         names.iter().filter_map(|name| resources::read_json::<AccessToken>(&call, name).ok()).collect();
     let revision = call.state.revision();
-    Ok(respond::json(StatusCode::OK, revision, &Page { items, next_cursor: None, revision: revision.0 }))
+    Ok(Reply::read(revision, &Page { items, next_cursor: None, revision: revision.0 }))
 }
 
-/// `PUT /v1/auth/own-tokens/{name}`
-pub async fn new_token(mut call: HttpCall) -> HandlerResult {
-    let label = resources::name(&call)?;
-    let api::OwnTokenConfig { ttl, token, .. } = call.secret_json(OWN_TOKEN_EXAMPLE).await?;
-    let (secret, caller) =
-        (super::given_or_new_secret(token)?, super::caller_without_idempotency(&mut call)?);
+async fn new_token(
+    Path(AuthName(label)): Path<AuthName>,
+    Write(call, caller, body): Write<api::OwnTokenConfig>,
+) -> ApiResult<api::TokenInfo> {
+    let api::OwnTokenConfig { ttl, token, .. } = body;
+    let (secret, caller) = (super::given_or_new_secret(token)?, super::without_idempotency(caller));
     let done =
         self_service::issue(&call.state, &call.auth, caller, &label, admin::digest(&secret), ttl).await?;
     super::new_token_response(&call, &done.outcome, secret, &done)
 }
 
-/// `DELETE /v1/auth/own-tokens/{name}`
-pub async fn revoke_token(mut call: HttpCall) -> HandlerResult {
-    let label = resources::name(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn revoke_token(
+    Path(AuthName(label)): Path<AuthName>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<coracle_api::Deleted> {
     let done = self_service::revoke(&call.state, &call.auth, caller, &label).await?;
     let body = Deleted { deleted: 1, revision: done.revision.0, previous: None };
-    Ok(super::with_audit_note(respond::write_result(&done, StatusCode::OK, &body), &body))
+    Ok(Reply::written(&done, &body).audit_note(&body))
 }

@@ -1,5 +1,7 @@
 //! Serializes barriers and the results of entering one.
 
+use axum::response::IntoResponse;
+use axum::response::Response;
 use coracle_api::{self as api, BarrierKind, HoldFrame, Span};
 use coracle_app::App;
 use coracle_app::calendar::instant;
@@ -12,7 +14,6 @@ use coracle_store::Revision;
 use http::StatusCode;
 
 use crate::handlers::shared::claims::ClaimResponse;
-use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::HttpError;
 use crate::response::{respond, wire};
@@ -52,6 +53,8 @@ fn party(party: Party) -> api::Party {
 }
 
 impl ClaimResponse for BarrierClaim {
+    type Granted = api::Entered;
+
     fn granted(revision: Revision, entered: &BarrierEntered, valid_for: Span) -> Response {
         let BarrierPassage { id, generation, index, .. } = match &entered.passed {
             Ok(passed) => passed,

@@ -1,5 +1,6 @@
 //! Serializes elections as JSON, and a leader's value as a raw body.
 
+use axum::response::Response;
 use coracle_api::{self as api, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -10,7 +11,6 @@ use http::{HeaderValue, StatusCode, header};
 
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::{json, respond, wire};
 
@@ -67,6 +67,8 @@ pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> Response {
 }
 
 impl ClaimResponse for ElectionClaim {
+    type Granted = api::Elected;
+
     fn granted(revision: Revision, leader: &Leader, valid_for: Span) -> Response {
         let (leader, token) = (wire::session(leader.session), leader.token.0);
         let body = api::Elected { leader, session: Some(leader), token, valid_for };

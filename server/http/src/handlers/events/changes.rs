@@ -1,29 +1,47 @@
 //! Handler for `/v1/changes`, which streams the names of the objects that change.
 
-use coracle_api::{ChangedNames, Span};
+use coracle_api::ChangedNames;
 use coracle_app::stream::changes::{ChangesFrame, ChangesRequest};
-use coracle_store::Revision;
 
 use super::FilterParams;
+use crate::handlers::prelude::*;
 use crate::handlers::shared::watch::{self, StreamParams};
-use crate::request::call::HttpCall;
 use crate::response::frame::{self, FrameBuffer};
-use crate::response::problem::HandlerResult;
 use crate::response::{json, wire};
+
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/changes", stream, Authenticated)
+            .summary("Stream the names of the objects that change.")
+            .description(
+                "Changes are combined into at most one frame per interval. The first change after a quiet \
+                 period is sent at once. After a `gap`, any object may have changed.",
+            )
+            .streams::<api::ChangesFrame>(""),
+    ]
+}
 
 pub const INTERVAL_MIN: Span = Span::from_millis_saturating(50);
 pub const INTERVAL_MAX: Span = Span::from_millis_saturating(60_000);
 const INTERVAL_DEFAULT: Span = Span::from_millis_saturating(500);
 
-/// `GET /v1/changes`
-pub async fn stream(mut call: HttpCall) -> HandlerResult {
-    let filter = FilterParams::parse(&mut call)?;
-    let interval = call.query.span("interval", INTERVAL_MIN..=INTERVAL_MAX)?.unwrap_or(INTERVAL_DEFAULT);
-    // The response is always a stream, so `watch` is accepted and ignored.
-    call.query.flag("watch")?;
-    let after = watch::parse_after(&mut call)?;
-    let StreamParams { heartbeat, limit, sse, freshness } = StreamParams::parse(&mut call)?;
-    call.query.finish()?;
+params! {
+    /// The response is always a stream, so `watch` has no effect.
+    struct ChangesParams {
+        filter: FilterParams,
+        /// The shortest time between two `changed` frames. Defaults to 500ms.
+        interval: Option<Span> = duration(INTERVAL_MIN, INTERVAL_MAX),
+        _watch: bool = watch::WATCH,
+        after: Option<watch::After> = watch::AFTER,
+        stream: StreamParams,
+    }
+}
+
+async fn stream(Query(params): Query<ChangesParams>, mut call: Call) -> HandlerResult {
+    let ChangesParams { filter, interval, after, stream, .. } = params;
+    let (interval, after) = (interval.unwrap_or(INTERVAL_DEFAULT), after.map(|after| after.revision));
+    let (heartbeat, sse, StreamParams { limit, freshness, .. }) =
+        (stream.heartbeat(), stream.format.is_sse(), stream);
     let filter = filter.authorize(&mut call).await?;
     let request = ChangesRequest { filter, after, interval: interval.as_duration(), heartbeat, freshness };
     let (revision, stream) = call.state.watch_changes(&call.plain_caller(), request).await?;

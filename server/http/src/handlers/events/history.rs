@@ -4,49 +4,74 @@ use coracle_api::Instant;
 use coracle_app::calendar::log_time;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
-use http::StatusCode;
 
-use super::{FilterParams, nonempty_text, word_list};
-use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::request::call::HttpCall;
+use super::{FilterParams, NOT_EMPTY, word_list};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{CURSOR, LIMIT};
 use crate::response::cursor::{self, ListCursor};
 use crate::response::event::{self, EventValues};
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{frame, json, respond};
-use crate::routes::openapi::events::operations;
+use crate::response::event_kinds::operations;
+use crate::response::{frame, json};
 
-/// `GET /v1/history`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let params = FilterParams::parse(&mut call)?;
-    let ops = word_list(&mut call, "op", "operation", &operations())?;
-    let (item, author) = (nonempty_text(&mut call, "item")?, nonempty_text(&mut call, "principal")?);
-    let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
-    let until = call.query.text("until")?.map(|text| Instant::parse_input(&text));
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/history", list, Authenticated)
+            .summary("List past events, newest first.")
+            .description(
+                "Events have the `size` of a stored value instead of the value. Each request searches a \
+                 bounded part of the history, so a page can be short or empty and still have a \
+                 `next_cursor`.",
+            )
+            .problems(&[ErrorCode::Compacted]),
+    ]
+}
+
+params! { struct HistoryParams {
+    filter: FilterParams,
+    /// Include only events of this message, instance, member or subscription.
+    item: Option<String> = NOT_EMPTY.example("web-1"),
+    /// Include only these operations, separated by commas.
+    op: Option<String> = PARSED.example("put"),
+    /// Include only changes that this user or token made.
+    principal: Option<String> = NOT_EMPTY.example("user:ann"),
+    /// Start with the events at or before this time, in RFC 3339 with a UTC offset. Defaults to now.
+    until: Option<String> = PARSED.example("2100-01-01T03:12:00Z"),
+    limit: usize = LIMIT,
+    cursor: Option<String> = CURSOR,
+    freshness: Freshness,
+}}
+
+/// Text whose parser has a better message for an empty value.
+const PARSED: Param = NOT_EMPTY.check(|_| Ok(()));
+
+async fn list(Query(params): Query<HistoryParams>, mut call: Call) -> ApiResult<api::History> {
+    let HistoryParams { filter: params, item, op, principal: author, until, limit, cursor, mut freshness } =
+        params;
+    let (selected, ops) = (params.families()?, word_list(op.as_deref(), "op", "operation", &operations())?);
+    let until = until.map(|text| Instant::parse_input(&text));
     let until = until.transpose().map_err(|cause| bad_query("until", cause))?.map(log_time);
     let until_text = until.map(|until| until.0.to_string());
-    let (families, op_list) = (params.families.join(","), ops.join(","));
+    let (families, op_list) = (selected.join(","), ops.join(","));
     let optional = [&params.name, &item, &author].map(|it| it.as_deref().unwrap_or_default());
     let parts = ["/v1/history", &families, &op_list, &params.prefix]
         .into_iter()
         .chain(optional)
         .chain(until_text.as_deref());
     let list = cursor::list_hash(&parts.map(str::as_bytes).collect::<Vec<_>>());
-    let before = call.query.text("cursor")?.map(|text| decode_cursor(&text, list)).transpose()?;
-    let mut freshness = call.freshness()?;
+    let before = cursor.map(|text| decode_cursor(&text, list)).transpose()?;
     freshness.min_revision = freshness.min_revision.max(before.map(|before| before.revision));
-    call.query.finish()?;
     let filter = params.authorize(&mut call).await?;
     call.await_freshness(&filter.selection(), freshness).await?;
-    let item = item.map(|item| match (&params.families[..], &params.name) {
+    let item = item.map(|item| match (&selected[..], &params.name) {
         ([family], Some(name)) => {
             call.state.part_name(family, (&call.state.object_name(family, name), &item))
         }
         _ => item,
     });
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
     let query = HistoryQuery { filter, item, ops, author, before, until, limit };
     let page = app::list(&call.state, &call.plain_caller().principal, &query).await?;
-    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&page, list)))
+    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&page, list)).into())
 }
 
 fn encode_cursor(EventPosition { revision, index }: EventPosition, list: u64) -> String {

@@ -1,5 +1,6 @@
 //! Serializes keys, lists and histories. These are hot paths, so they use the [`json`] writers instead of serde.
 
+use axum::response::Response;
 use coracle_api::Span;
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -9,7 +10,6 @@ use coracle_store::{Key, Record, Revision};
 use http::StatusCode;
 
 use crate::handlers::shared::list::{PAGE_BYTES, Pagination};
-use crate::message::Response;
 use crate::response::{json, respond};
 
 pub fn written(

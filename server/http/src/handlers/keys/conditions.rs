@@ -2,12 +2,31 @@
 
 use coracle_app::error::rejection;
 use coracle_store::command::Precondition;
-use coracle_store::{Key, Record, Rejection, Revision};
-use http::{HeaderName, header};
+use coracle_store::{Key, Record, Rejection};
 
-use crate::request::call::{HttpCall, header_text};
+use crate::handlers::prelude::*;
+use crate::request::headers::header_text;
 use crate::request::query;
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
+
+const TAGS: Param = pattern(r#"^(\*|(W/)?"?[0-9]+"?(, *(W/)?"?[0-9]+"?)*)$"#);
+const IF_MATCH: Param = TAGS
+    .description("Proceed only if the object is at this revision. `*` requires only that it exists.")
+    .header("If-Match", "\"41\"")
+    .example("*");
+
+params! {
+    struct ReadConditions {
+        if_match: Option<EntityTags> = IF_MATCH,
+        /// Return 304 if the key is still at this revision.
+        if_none_match: Option<EntityTags> = TAGS.header("If-None-Match", "\"41\"").example("0"),
+    }
+
+    struct WriteConditions {
+        if_match: Option<Joined> = IF_MATCH,
+        /// With `*`, proceed only if the object does not exist.
+        if_none_match: Option<Joined> = one_of(&["*"]).header("If-None-Match", "*"),
+    }
+}
 
 /// The value of a conditional header: `*`, or a list of revisions.
 pub enum EntityTags {
@@ -16,15 +35,6 @@ pub enum EntityTags {
 }
 
 impl EntityTags {
-    /// Parses the entity tags of a read from the parameter `name` or from `header`.
-    pub fn parse(
-        call: &mut HttpCall,
-        name: &'static str,
-        header: &HeaderName,
-    ) -> HandlerResult<Option<Self>> {
-        joined_value(call, name, header)?.map(|text| parse_tags(name, &text)).transpose()
-    }
-
     pub fn matches(&self, revision: Revision) -> bool {
         match self {
             Self::Any => true,
@@ -36,20 +46,28 @@ impl EntityTags {
 /// A revision that no key ever has.
 const IMPOSSIBLE_REVISION: u64 = u64::MAX;
 
-/// Returns the query parameter, or all lines of the header joined with commas.
-fn joined_value(
-    call: &mut HttpCall,
-    name: &'static str,
-    header: &HeaderName,
-) -> HandlerResult<Option<String>> {
-    let Some(mut text) = call.query_or_header(name, header)? else { return Ok(None) };
-    for line in call.headers.get_all(header).iter().skip(1) {
-        let line = header_text(header, line)?;
-        if line != text {
-            text.extend([",", line]);
-        }
+impl Field for EntityTags {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        Joined::parse(param, input)?.map(|Joined(text)| parse_tags(param.name, &text)).transpose()
     }
-    Ok(Some(text))
+}
+
+/// A query parameter, or all lines of its header joined with commas.
+pub struct Joined(String);
+
+impl Field for Joined {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        let Some(mut text) = String::parse(param, input)? else { return Ok(None) };
+        if let Some(header) = input.header_of(param) {
+            for line in input.headers.get_all(header).iter().skip(1) {
+                let line = header_text(header, line)?;
+                if line != text {
+                    text.extend([",", line]);
+                }
+            }
+        }
+        Ok(Some(Self(text)))
+    }
 }
 
 /// Parses `*`, `41`, `"41"`, `W/"41"`, and lists of these. A quoted tag that is not a revision, such as `"abc"`, can
@@ -79,27 +97,28 @@ fn parse_tags(name: &str, text: &str) -> HandlerResult<EntityTags> {
     Ok(EntityTags::List(revisions))
 }
 
-/// Parses `If-Match` and `If-None-Match` into the precondition of a write.
-pub fn precondition(call: &mut HttpCall) -> HandlerResult<Precondition> {
-    let if_match = joined_value(call, "if_match", &header::IF_MATCH)?;
-    let if_none_match = joined_value(call, "if_none_match", &header::IF_NONE_MATCH)?;
-    match (if_match, if_none_match) {
-        (None, None) => Ok(Precondition::None),
-        (Some(_), Some(_)) => Err(bad_query("if_match", "cannot be combined with if_none_match")),
-        (Some(text), None) => match parse_tags("if_match", &text)? {
-            EntityTags::Any => Ok(Precondition::Present),
-            EntityTags::List(list) => match list.as_slice() {
-                [] => Ok(Precondition::Matches(Revision(IMPOSSIBLE_REVISION))),
-                [0] => Ok(Precondition::Absent),
-                [revision] => Ok(Precondition::Matches(Revision(*revision))),
-                _ => Err(bad_query("if_match", "must be a single revision on writes")),
+impl FromParams for Precondition {
+    type Params = WriteConditions;
+
+    fn from_params(params: WriteConditions, _: &Input<'_>) -> HandlerResult<Self> {
+        match (params.if_match, params.if_none_match) {
+            (None, None) => Ok(Self::None),
+            (Some(_), Some(_)) => Err(bad_query("if_match", "cannot be combined with if_none_match")),
+            (Some(Joined(text)), None) => match parse_tags("if_match", &text)? {
+                EntityTags::Any => Ok(Self::Present),
+                EntityTags::List(list) => match list.as_slice() {
+                    [] => Ok(Self::Matches(Revision(IMPOSSIBLE_REVISION))),
+                    [0] => Ok(Self::Absent),
+                    [revision] => Ok(Self::Matches(Revision(*revision))),
+                    _ => Err(bad_query("if_match", "must be a single revision on writes")),
+                },
             },
-        },
-        (None, Some(text)) => match parse_tags("if_none_match", &text) {
-            Ok(EntityTags::Any) => Ok(Precondition::Absent),
-            Ok(EntityTags::List(list)) if list.is_empty() => Ok(Precondition::None),
-            _ => Err(bad_query("if_none_match", "must be * on writes")),
-        },
+            (None, Some(Joined(text))) => match parse_tags("if_none_match", &text) {
+                Ok(EntityTags::Any) => Ok(Self::Absent),
+                Ok(EntityTags::List(list)) if list.is_empty() => Ok(Self::None),
+                _ => Err(bad_query("if_none_match", "must be * on writes")),
+            },
+        }
     }
 }
 

@@ -1,35 +1,57 @@
 //! Handlers that list, count and delete ranges of keys, and list the versions of one key.
 
-use coracle_app::auth::audit::Audit;
+use coracle_app::request::text_filter::TextFilter;
 use coracle_app::resources::kv::{self as app, KeyListQuery, KeySelector};
-use coracle_store::Selection;
-use coracle_store::auth::Verb;
-use coracle_store::{Key, Order, limits};
-use http::{Method, StatusCode};
+use coracle_store::{Key, Order, Selection, limits};
 
-use super::{body, method_not_allowed};
-use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX, Pagination};
+use super::{ANY_EXACT, WITH_KEY, WITHOUT_KEY, body, read, write};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{CURSOR, LIMIT, PageParams, Pagination};
 use crate::handlers::shared::{filter, watch};
-use crate::request::call::HttpCall;
-use crate::request::read::ResponseFormat;
 use crate::response::cursor::{self, ListCursor};
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
 
-/// Handles every request for `/v1/kv` that names no key.
-pub async fn serve(call: HttpCall) -> HandlerResult {
-    match call.method {
-        Method::GET | Method::HEAD => list(call).await,
-        Method::DELETE => delete(call).await,
-        _ => Err(method_not_allowed("GET, HEAD, DELETE")),
-    }
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/kv", list, Authenticated)
+            .summary("List keys, or read the key given in `key`.")
+            .description(
+                "With `key`, this behaves like `GET /v1/kv/{key}` and does not accept the list parameters.",
+            )
+            .with_values()
+            .watches::<api::Entry>()
+            .responds(200, Content::Value)
+            .problems(&[ErrorCode::KeyNotFound, ErrorCode::RevisionMismatch]),
+        Endpoint::delete("/v1/kv", delete, Authenticated)
+            .summary("Delete a range of keys, or the key given in `key`.")
+            .with_values()
+            .operation_id("kv.delete_range")
+            .example_query("prefix=app/")
+            .problems(&[ErrorCode::RevisionMismatch]),
+    ]
 }
 
-/// Parses `prefix`, or `start` and `end`. Returns `None` if none of them is given.
-fn parse_range(call: &mut HttpCall) -> HandlerResult<Option<KeySelector>> {
-    let prefix = call.query.bytes("prefix");
-    let start = call.query.bytes("start");
-    let end = call.query.bytes("end");
+/// A page of keys, one entry with `key=`, or a key's versions with `history=true`.
+#[derive(schemars::JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+#[allow(dead_code, reason = "for its schema only")]
+pub enum Listed {
+    List(api::KvPage),
+    History(api::KvHistory),
+    Entry(api::Entry),
+}
+
+params! { struct RangeParams {
+    /// Select the keys that start with this prefix.
+    prefix: Option<Vec<u8>> = param().example("app/"),
+    /// Start of the key range, inclusive.
+    start: Option<Vec<u8>> = param().example("a"),
+    /// End of the key range, exclusive.
+    end: Option<Vec<u8>> = param().example("b"),
+}}
+
+/// Returns `None` if no parameter is given.
+fn selector(RangeParams { prefix, start, end }: RangeParams) -> HandlerResult<Option<KeySelector>> {
     for (name, value) in [("prefix", &prefix), ("start", &start), ("end", &end)] {
         if value.as_ref().is_some_and(|value| value.len() > limits::KEY_BYTES) {
             return Err(bad_query(name, "is longer than the maximum key length"));
@@ -43,20 +65,45 @@ fn parse_range(call: &mut HttpCall) -> HandlerResult<Option<KeySelector>> {
     }
 }
 
-/// `GET /v1/kv`
-async fn list(mut call: HttpCall) -> HandlerResult {
-    let keys = parse_range(&mut call)?.unwrap_or(KeySelector::Prefix(Vec::new()));
-    call.require(|| Verb::Read.on(keys.names())).await?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        filter::reject_with_watch(&call, &["contains", "count_only"])?;
-        return watch::open(call, watch_params, watch::HttpWatchScope::kv(keys.selection())).await;
+params! {
+    struct ListKeysParams {
+        listing: Listing = WITHOUT_KEY,
+        key: Option<Key> = ANY_EXACT,
+        one: Option<read::KeyRead> = WITH_KEY.documents(&["history", "if_match", "if_none_match"]),
+        page: PageParams = param().when(|input| !input.is_watch && !input.query.has(&["key"])),
+        mode: ReadOrWatch = WITHOUT_KEY,
     }
-    let keys_only = call.query.flag("keys_only")?.unwrap_or(false);
-    let count_only = call.query.flag("count_only")?.unwrap_or(false);
-    let contains = filter::contains(&mut call)?;
-    let order = call.query.one_of("order", &[("asc", Order::Ascending), ("desc", Order::Descending)])?;
+
+    struct Listing {
+        range: RangeParams,
+        /// Omit the values, and return their `size`.
+        keys_only: bool = UNLESS_WATCH,
+        /// Include only keys that contain this text, ignoring case. A filtered page can be short or empty, so follow
+        /// `next_cursor` until it is null. Not for a watch.
+        contains: Option<TextFilter> = filter::CONTAINS,
+        /// Return only the number of keys. With `contains`, a count that has a `next_cursor` is partial.
+        count_only: bool = param().not_for_watch(),
+        /// Group keys that are equal up to the next delimiter into one folder in `prefixes`.
+        delimiter: Option<Vec<u8>> = UNLESS_WATCH.example("/"),
+        /// Sort order by key.
+        order: Option<Order> = UNLESS_WATCH,
+    }
+}
+
+words!(Order { "asc" => Ascending, "desc" => Descending });
+
+async fn list(Query(params): Query<ListKeysParams>, mut call: Call) -> ApiResult<Listed> {
+    let ListKeysParams { listing, key, one, page, mode } = params;
+    if let (Some(key), Some(one)) = (key, one) {
+        return Ok(read::get(Path(key), Query(one), call).await?.0.into());
+    }
+    let Listing { range, keys_only, contains, count_only, delimiter, order } = listing;
+    let keys = selector(range)?.unwrap_or(KeySelector::Prefix(Vec::new()));
+    call.require(|| Verb::Read.on(keys.names())).await?;
+    if let Some(watch) = mode.watch {
+        return watch::open(call, watch, watch::HttpWatchScope::kv(keys.selection())).await.map(Reply::from);
+    }
     let order = order.unwrap_or(Order::Ascending);
-    let delimiter = call.query.bytes("delimiter");
     if delimiter.as_ref().is_some_and(Vec::is_empty) {
         return Err(bad_query("delimiter", "must not be empty"));
     }
@@ -68,16 +115,16 @@ async fn list(mut call: HttpCall) -> HandlerResult {
         direction,
         delimiter.as_deref().unwrap_or_default(),
     ];
-    let mode = [u8::from(count_only)];
-    parts.extend(contains.iter().flat_map(|text| [text.as_bytes(), &mode]));
-    let pagination = Pagination::parse(&mut call, &parts)?;
-    if let Some(unchanged) = pagination.prepare_read(&mut call, keys.selection()).await? {
-        return Ok(unchanged);
+    let counts = [u8::from(count_only)];
+    parts.extend(contains.iter().flat_map(|text| [text.as_bytes(), &counts]));
+    let pagination = Pagination::new(page, &parts)?;
+    if let Some(unchanged) = pagination.prepare_read(&mut call, keys.selection(), mode.read).await? {
+        return Ok(unchanged.into());
     }
     if count_only && contains.is_none() {
         let counted = app::count(&call.state, &keys, pagination.pinned_revision()).await;
         let (count, revision) = counted.map_err(|error| pagination.history_error(error))?;
-        return Ok(body::counted(count, count, None, revision));
+        return Ok(body::counted(count, count, None, revision).into());
     }
     let after = match pagination.after() {
         Some(mark) => Some(app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await),
@@ -106,47 +153,61 @@ async fn list(mut call: HttpCall) -> HandlerResult {
             listed.scanned,
             cursor.as_deref(),
             listed.revision,
-        ));
+        )
+        .into());
     }
-    Ok(body::listed(&pagination, &listed, keys_only, contains.is_some().then_some(listed.scanned)))
+    Ok(body::listed(&pagination, &listed, keys_only, contains.is_some().then_some(listed.scanned)).into())
 }
 
-/// `DELETE /v1/kv?prefix=`
-async fn delete(mut call: HttpCall) -> HandlerResult {
-    let all = call.query.flag("all")?.unwrap_or(false);
-    let Some(keys) = parse_range(&mut call)? else {
+params! { struct DeleteRangeParams {
+    range: RangeParams = WITHOUT_KEY,
+    /// Confirms that an empty prefix should delete every key.
+    all: bool = WITHOUT_KEY,
+    key: Option<Key> = ANY_EXACT,
+    one: Option<write::DeleteParams> = WITH_KEY.documents(&["if_match", "if_none_match", "return"]),
+    comment: Comment = WITHOUT_KEY,
+}}
+
+async fn delete(
+    Query(params): Query<DeleteRangeParams>,
+    Write(mut call, mut caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    if let (Some(key), Some(one)) = (params.key, params.one) {
+        return write::delete(Path(key), Query(one), Write(call, caller, ())).await;
+    }
+    let Some(keys) = selector(params.range)? else {
         return Err(bad_query("prefix", "required unless start or end is given"));
     };
-    if keys.are_all() && !all {
+    if keys.are_all() && !params.all {
         return Err(bad_query("all", "this would delete every key; add all=true to confirm"));
     }
     for verb in [Verb::Write, Verb::Read] {
         call.require(|| verb.on(keys.names())).await?;
     }
-    let bytes = call.read_ignored_body().await?;
-    let caller = call.commented_caller(&bytes).await?;
+    params.comment.add_to(&mut caller, &call).await?;
     let audit = call.start_audit(Audit::InFile, || "delete a range of keys".to_owned());
     let done = app::delete_range(&call.state, caller, keys).await;
     if let Some(audit) = audit {
         audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
-    let done = done?;
-    let body = coracle_api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None };
-    Ok(respond::write_result(&done, StatusCode::OK, &body))
+    Ok(Reply::deleted(&done?))
 }
 
+params! { struct HistoryParams {
+    freshness: Freshness,
+    limit: usize = LIMIT,
+    cursor: Option<String> = CURSOR,
+    _format: Format = JSON,
+}}
+
 /// `GET /v1/kv?key=K&history=true`: the retained versions of one key, newest last. Each further page goes back in time.
-pub async fn history(mut call: HttpCall, key: Key) -> HandlerResult {
-    let mut freshness = call.freshness()?;
-    let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
+pub async fn history(call: Call, key: Key, params: HistoryParams) -> HandlerResult {
+    let HistoryParams { mut freshness, limit, cursor, .. } = params;
     let list = cursor::list_hash(&[b"history", key.name()]);
-    let cursor = call.query.text("cursor")?.map(|text| ListCursor::decode(&text, list)).transpose()?;
+    let cursor = cursor.map(|text| ListCursor::decode(&text, list)).transpose()?;
     let before = cursor.map(|cursor| cursor.revision);
     freshness.min_revision = freshness.min_revision.max(before);
-    call.format(&[("json", ResponseFormat::Json)])?;
-    call.query.finish()?;
     call.await_freshness(&Selection::Key(key.clone()), freshness).await?;
-    let history =
-        app::history(&call.state, &key, before, usize::try_from(limit).unwrap_or(usize::MAX)).await?;
+    let history = app::history(&call.state, &key, before, limit).await?;
     Ok(body::history(&key, &history, |revision| ListCursor { revision, list, last: Vec::new() }.encode()))
 }

@@ -1,5 +1,6 @@
 //! Serializes locks and the results of lock operations.
 
+use axum::response::Response;
 use coracle_api::{self as api, Acquired, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -12,7 +13,6 @@ use http::StatusCode;
 
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::{json, respond, wire};
 
@@ -94,6 +94,8 @@ pub fn broken(done: &AppReply<LockBroken>) -> api::Broken {
 }
 
 impl ClaimResponse for LockClaim {
+    type Granted = api::Acquired;
+
     fn granted(revision: Revision, hold: &Hold, valid_for: Span) -> Response {
         let mut out = Vec::with_capacity(128);
         out.extend_from_slice(b"{\"session\":\"");
@@ -121,6 +123,8 @@ impl ClaimResponse for LockClaim {
 }
 
 impl ClaimResponse for MultiLockClaim {
+    type Granted = api::AcquiredMany;
+
     fn granted(revision: Revision, holds: &Self::Grant, valid_for: Span) -> Response {
         let one = |(name, hold): &(Box<str>, Hold)| api::AcquiredOne {
             name: name.to_string(),

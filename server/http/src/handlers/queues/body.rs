@@ -19,9 +19,9 @@ use crate::response::json;
 use crate::response::wire as ids;
 
 /// Builds the body of a receive response. `acks` are the receipts that the request acknowledged.
-pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::ReceivedV2 {
+pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::ReceivedBatch {
     let QueueReceived { delivered, valid_for, .. } = &done.outcome;
-    let mut body = wire::ReceivedV2::default();
+    let mut body = wire::ReceivedBatch::default();
     body.items = deliveries(&done.outcome);
     if is_once {
         // There is nothing to acknowledge.
@@ -36,7 +36,7 @@ pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt])
 }
 
 /// Converts the delivered messages, including the items of each batch.
-pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageV2> {
+pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageInfo> {
     let QueueReceived { delivered, visibility_left, batches, .. } = received;
     let convert = |(it, valid_for): (&Delivery, &Option<Span>)| {
         let mut message = delivery(it, delivered.session);
@@ -44,7 +44,7 @@ pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageV2> {
             let batch = message.generation.and_then(|number| batches.get(&number));
             message.items = Some(batch.into_iter().flatten().map(item).collect());
         }
-        let mut message = wire::MessageV2::from(message);
+        let mut message = wire::MessageInfo::from(message);
         message.valid_for = *valid_for;
         message
     };
@@ -52,8 +52,8 @@ pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageV2> {
 }
 
 /// Builds the body for a broadcast generation. It has no items if none was found.
-pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::ReceivedV2 {
-    let mut body = wire::ReceivedV2::default();
+pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::ReceivedBatch {
+    let mut body = wire::ReceivedBatch::default();
     body.revision = revision.0;
     if let Some(ReleasedGeneration { number, items, more }) = found {
         (body.generation, body.more) = (Some(*number), *more);
@@ -62,7 +62,7 @@ pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wir
     body
 }
 
-pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::SettledManyV2 {
+pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::ReceiptResults {
     let QueueSettled { current, visibility, visibility_left } = &done.outcome;
     let items = ids::settled(receipts.receipts.iter().map(receipt::encode), current, visibility_left);
     ids::settled_many(items, *visibility, done.revision)
@@ -72,13 +72,13 @@ pub fn deleted(done: &AppReply<u64>) -> api::Deleted {
     api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None }
 }
 
-pub fn count(done: &AppReply<u64>) -> wire::CountV2 {
-    let mut body = wire::CountV2::default();
+pub fn count(done: &AppReply<u64>) -> wire::RedriveResult {
+    let mut body = wire::RedriveResult::default();
     (body.count, body.revision) = (done.outcome, done.revision.0);
     body
 }
 
-pub fn redriven(done: &AppReply<Redriven>) -> wire::CountV2 {
+pub fn redriven(done: &AppReply<Redriven>) -> wire::RedriveResult {
     let skipped = |it: &SkippedMessage| {
         let reason = match it.reason {
             SkipReason::NotFound => wire::SkipReason::NotFound,
@@ -87,7 +87,7 @@ pub fn redriven(done: &AppReply<Redriven>) -> wire::CountV2 {
         };
         wire::Skipped::new(it.id.to_string(), reason)
     };
-    let mut body = wire::CountV2::default();
+    let mut body = wire::RedriveResult::default();
     (body.count, body.revision) = (done.outcome.count, done.revision.0);
     body.skipped = done.outcome.skipped.iter().map(skipped).collect();
     body
@@ -138,8 +138,8 @@ pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Messag
 }
 
 /// Converts a message that is being browsed. With `is_preview`, it also reports the size of the whole value.
-pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageV2 {
-    let mut message = wire::MessageV2::from(item(details));
+pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageInfo {
+    let mut message = wire::MessageInfo::from(item(details));
     message.owner = text(details.owner.as_deref());
     message.waiting_for = details.waiting_for.map(flow::waiting_for);
     message.value_size = is_preview.then_some(details.value_size as u64);
@@ -241,9 +241,9 @@ fn age(at: Timestamp) -> Span {
     span(local_log_time().since(at))
 }
 
-pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {
+pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueInfo {
     let QueueSnapshot { statistics: seen, progress, consumers } = snapshot;
-    let mut body = wire::QueueV2::default();
+    let mut body = wire::QueueInfo::default();
     name.clone_into(&mut body.name);
     (body.config, body.configured) = (config::to_json(&seen.config), seen.configured);
     body.length = seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held;
@@ -263,9 +263,9 @@ pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {
     body
 }
 
-fn consumer(receiver: &WaitingReceiver) -> wire::ConsumerV2 {
+fn consumer(receiver: &WaitingReceiver) -> wire::ConsumerInfo {
     let mut body =
-        wire::ConsumerV2::new(ids::session(receiver.session), instant(receiver.since), receiver.terms.max);
+        wire::ConsumerInfo::new(ids::session(receiver.session), instant(receiver.since), receiver.terms.max);
     body.owner = text(receiver.owner.as_deref());
     body
 }

@@ -10,8 +10,8 @@ use coracle_store::{Millis, Value};
 use super::body::{span, text};
 use super::duration_range;
 use crate::request::body;
-use crate::request::call::check_names;
 use crate::request::names;
+use crate::request::names::check_names;
 use crate::response::json;
 use crate::response::problem::{HandlerResult, bad_body};
 
@@ -80,7 +80,7 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
 }
 
 /// Validates the requested configuration of the queue `name` and converts it to its stored form.
-pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfigV2) -> HandlerResult<Config> {
+pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
     let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
     if let Some(dead_letter) = &mut wanted.dead_letter {

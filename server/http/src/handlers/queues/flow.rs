@@ -31,7 +31,7 @@ pub fn from_json(wanted: wire::QueueFlow) -> HandlerResult<FlowChange> {
 }
 
 /// Adds the settings that differ from the defaults, and the limit that holds the ready messages back.
-pub fn add_to(body: &mut wire::QueueV2, flow: Flow, throttle: Option<Throttle>) {
+pub fn add_to(body: &mut wire::QueueInfo, flow: Flow, throttle: Option<Throttle>) {
     body.order = flow.fair.then_some(QueueOrder::Fair);
     body.group_concurrency = Some(flow.group_concurrency).filter(|limit| *limit != 1);
     body.max_in_flight = Some(flow.max_in_flight).filter(|limit| *limit > 0);

@@ -2,52 +2,88 @@
 
 use std::ops::ControlFlow;
 
-use coracle_api::Problem;
 use coracle_app::request::objects::{self, ObjectLister};
+use coracle_app::request::text_filter::TextFilter;
 use coracle_app::resources::queue::{self as app, MessageFilter, MessageRead, MessageSelector, QUEUES};
 use coracle_recipes::queue::{self, MessageHandle, MessageId, MessageStateKind};
 use coracle_recipes::{EventDescription, describe};
-use coracle_store::auth::Verb;
 use coracle_store::limits::VALUE_BYTES;
 use coracle_store::{Event, Selection, View};
-use http::StatusCode;
 use serde::{Serialize, Serializer};
 
 use super::{body, receipt};
-use crate::handlers::shared::list::{ListPage, PAGE_BYTES, Pagination};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{ListPage, PAGE_BYTES, PageParams, Pagination};
 use crate::handlers::shared::{filter, watch};
-use crate::request::call::{HttpCall, check_name};
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::response::{frame, json, respond};
+use crate::response::{frame, json};
 
-/// Index of the ID segment in `/v1/queues/{name}/messages/{id}`.
-const ID_SEGMENT: usize = 4;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/queues/{name}/messages", messages, Object(Verb::Read))
+            .summary("List messages without receiving them.")
+            .description(
+                "A page with `id`, `group` or `contains` examines at most 10,000 messages or 8 MiB, so it \
+                 can be empty and still have `next_cursor`. These filters and `preview` cannot be combined \
+                 with `watch`. In a watch with `state`, events report that a message `entered` or `left` \
+                 that state.",
+            )
+            .with_values()
+            .watches::<api::queue::Message>(),
+        Endpoint::get("/v1/queues/{name}/messages/{id}", message, Object(Verb::Read))
+            .summary("Get one message without receiving it.")
+            .with_values()
+            .watches::<api::queue::Message>()
+            .problems(&[ErrorCode::MessageNotFound]),
+        Endpoint::delete("/v1/queues/{name}/messages/{id}", remove, Object(Verb::Purge))
+            .summary("Delete one message, in any state.")
+            .audited(Audit::InFile)
+            .problems(&[ErrorCode::MessageNotFound]),
+    ]
+}
 
-const STATES: [(&str, Option<MessageStateKind>); 6] = [
-    ("ready", Some(MessageStateKind::Ready)),
-    ("blocked", Some(MessageStateKind::Blocked)),
-    ("delayed", Some(MessageStateKind::Delayed)),
-    ("in_flight", Some(MessageStateKind::InFlight)),
-    ("held", Some(MessageStateKind::Held)),
-    // Selects all messages of the dead-letter queue.
-    ("dead", None),
-];
+pub(super) const MESSAGE_ID: Param = pattern("^[0-9]+-[0-9]+$").named("id").example("812-0");
 
-/// `GET /v1/queues/{q}/messages`
-pub async fn messages(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let words = STATES.map(|(word, state)| (word, (word, state)));
-    let requested = call.query.one_of("state", &words)?;
-    let generation = call.query.number("generation", 1..=u64::MAX)?;
+/// Returns `None` for `dead`, which selects all messages of the dead-letter queue.
+fn state_of(word: &str) -> Option<MessageStateKind> {
+    match word {
+        "ready" => Some(MessageStateKind::Ready),
+        "blocked" => Some(MessageStateKind::Blocked),
+        "delayed" => Some(MessageStateKind::Delayed),
+        "in_flight" => Some(MessageStateKind::InFlight),
+        "held" => Some(MessageStateKind::Held),
+        _ => None,
+    }
+}
+
+params! { struct MessagesParams {
+    /// Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter
+    /// queue.
+    state: Option<&'static str> = one_of(&["ready", "blocked", "delayed", "in_flight", "held", "dead"]),
+    /// Include only the items of this generation of a barrier queue, in order.
+    generation: Option<u64> = positive(),
+    /// Include only the message with this ID, or the dead letter that had it in its original queue.
+    id: Option<String> = MESSAGE_ID.not_for_watch(),
+    /// Include only the messages of this group, and the dead letters that belonged to it.
+    group: Option<String> = name().not_for_watch(),
+    /// Include only messages with this text, ignoring case, in the value, an ID, the group, a header or the failure
+    /// reason.
+    contains: Option<TextFilter> = filter::CONTAINS,
+    /// Return at most this many bytes of each value, and its full size as `value_size`.
+    preview: Option<usize> = number(0, VALUE_BYTES as u64).not_for_watch(),
+    page: PageParams = UNLESS_WATCH,
+    mode: ReadOrWatch,
+}}
+
+async fn messages(
+    Path(name): Path<String>,
+    Query(params): Query<MessagesParams>,
+    mut call: Call,
+) -> ApiResult<api::ResultPage<api::queue::Message>> {
+    let MessagesParams { state: requested, generation, id, group, contains, preview, page, mode } = params;
     if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
-    let (word, state) = requested.unwrap_or_default();
-    let watch_params = watch::parse_if_requested(&mut call)?;
-    if watch_params.is_some() {
-        filter::reject_with_watch(&call, &["id", "group", "contains", "preview"])?;
-    }
+    let (word, state) = (requested.unwrap_or_default(), requested.and_then(state_of));
     let queue = if word == "dead" {
         app::dead_letters(&call.state, &call.plain_caller(), &name).await?
     } else {
@@ -56,7 +92,7 @@ pub async fn messages(mut call: HttpCall) -> HandlerResult {
     call.require(|| Verb::Read.on(coracle_recipes::auth::object(queue::RESOURCE_TYPE, &queue))).await?;
     let wanted = MessageSelector { queue, state, generation };
     let selection = QUEUES.selection(&wanted.queue)?;
-    if let Some(watch_params) = watch_params {
+    if let Some(watch) = mode.watch {
         wanted.check_watchable(&call.state, &call.plain_caller()).await?;
         let event_writer: watch::EventWriter = if word == "dead" {
             Box::new(write_dead_letter_event)
@@ -65,11 +101,9 @@ pub async fn messages(mut call: HttpCall) -> HandlerResult {
         };
         let scope =
             watch::HttpWatchScope::objects(selection, wanted.lister(LazyMessage::whole), event_writer);
-        return watch::open(call, watch_params, scope).await;
+        return watch::open(call, watch, scope).await.map(Reply::from);
     }
-    let filter = parse_filter(&mut call)?;
-    let preview = call.query.number("preview", 0..=VALUE_BYTES as u64)?;
-    let preview = preview.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+    let filter = MessageFilter { id: id.as_deref().map(parse_id).transpose()?, group, contains };
     let number = generation.map(u64::to_be_bytes).unwrap_or_default();
     let id = filter.id.map(|id| id.to_string()).unwrap_or_default();
     let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), word.as_bytes(), &number];
@@ -81,23 +115,16 @@ pub async fn messages(mut call: HttpCall) -> HandlerResult {
             filter.contains.as_ref().map_or(&[], |it| it.as_bytes()),
         ]);
     }
-    let pagination = Pagination::parse(&mut call, &list)?;
-    if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
-        return Ok(unchanged);
+    let pagination = Pagination::new(page, &list)?;
+    if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let page = if filter.is_empty() {
         pagination.page(&call, &wanted.lister(move |handle| LazyMessage { handle, preview })).await?
     } else {
         search(&call, &pagination, &wanted, &filter, preview).await?
     };
-    Ok(page.into_response())
-}
-
-fn parse_filter(call: &mut HttpCall) -> HandlerResult<MessageFilter> {
-    let id = call.query.text("id")?.map(|text| parse_id(&text)).transpose()?;
-    let group = call.query.text("group")?;
-    group.as_deref().map(check_name).transpose().map_err(|detail| bad_query("group", detail))?;
-    Ok(MessageFilter { id, group, contains: filter::contains(call)? })
+    Ok(page.into_response().into())
 }
 
 /// Parses the value of an `id` query parameter.
@@ -107,7 +134,7 @@ pub(super) fn parse_id(text: &str) -> HandlerResult<MessageId> {
 
 /// Reads one page of the messages that match a filter.
 async fn search(
-    call: &HttpCall,
+    call: &Context,
     pagination: &Pagination,
     selector: &MessageSelector,
     filter: &MessageFilter,
@@ -131,35 +158,48 @@ async fn search(
     Ok(ListPage { items, next_cursor, revision: end.revision, scanned: Some(end.scanned) })
 }
 
-fn id(call: &HttpCall) -> HandlerResult<MessageId> {
-    let raw = call.uri.path().split('/').nth(ID_SEGMENT + 1).unwrap_or_default();
-    raw.parse()
-        .map_err(|()| HttpError::from(Problem::invalid("path", "id", "must be a message ID, such as 812-0")))
+impl FromPath for (String, MessageId) {
+    const PARAMS: &[Param] = &[MESSAGE_ID.description("The message's ID.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let invalid = |()| Problem::invalid("path", "id", "must be a message ID, such as 812-0");
+        Ok((call.name(0)?, call.path_param(1).parse().map_err(invalid)?))
+    }
 }
 
-/// `GET /v1/queues/{q}/messages/{id}`
-pub async fn message(mut call: HttpCall) -> HandlerResult {
-    let (name, id) = (call.name(NAME_SEGMENT)?, id(&call)?);
+params! { struct MessageParams {
+    /// Include the receipt of the current delivery, with which an operator can `nack` one that hangs. Not for a
+    /// watch.
+    with_receipt: bool = UNLESS_WATCH,
+    mode: ReadOrWatch,
+}}
+
+async fn message(
+    Path((name, id)): Path<(String, MessageId)>,
+    Query(MessageParams { with_receipt, mode }): Query<MessageParams>,
+    mut call: Call,
+) -> ApiResult<api::queue::Message> {
     let selection = QUEUES.selection(&name)?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, message_scope(selection, name, id)).await;
+    if let Some(watch) = mode.watch {
+        return watch::open(call, watch, message_scope(selection, name, id)).await.map(Reply::from);
     }
-    let with_receipt = call.query.flag("with_receipt")?.unwrap_or(false);
-    if let Some(revision) = call.prepare_read(selection).await? {
-        return Ok(respond::not_modified(revision));
+
+    if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let MessageRead { item, receipt, revision } = app::read_message(&call.state, &name, id, with_receipt)?;
     let mut body = body::browsed(&item, false);
     body.message.receipt = receipt.as_ref().map(receipt::encode);
-    Ok(respond::json(StatusCode::OK, revision, &body))
+    // The schema of the released type also has the fields that were added later.
+    Ok(respond::json(StatusCode::OK, revision, &body).into())
 }
 
-/// `DELETE /v1/queues/{q}/messages/{id}`
-pub async fn remove(mut call: HttpCall) -> HandlerResult {
-    let (name, id) = (call.name(NAME_SEGMENT)?, id(&call)?);
-    let caller = call.write_caller_no_body().await?;
+async fn remove(
+    Path((name, id)): Path<(String, MessageId)>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     let done = app::remove(&call.state, caller, &name, id).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::deleted(&done)))
+    Ok(Reply::written(&done, &body::deleted(&done)))
 }
 
 /// Builds the watch scope for one message, whose events report what happens to it.

@@ -1,60 +1,86 @@
 //! Handler for receiving from a queue: as one response, as a stream, or by reading a broadcast generation.
 
-use coracle_api::{CodeV2 as Code, Span};
-use coracle_app::AppReply;
+use axum::body::Body;
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived, ReceiveRequest};
 use coracle_recipes::queue::{Delivery, MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOptions, Receipt};
-use coracle_store::{Attach, Millis, Revision};
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use coracle_store::Attach;
+use http::{HeaderName, HeaderValue};
 
-use super::{body, duration_range, receipt, send};
+use super::{body, duration_from, receipt};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::messages::{ACK, META};
 use crate::handlers::shared::{claims, holds};
-use crate::message::{Body, Response};
-use crate::request::call::HttpCall;
-use crate::request::lifetime::{SessionLifetime, parse_lifetime};
-use crate::request::names::NAME_SEGMENT;
-use crate::request::read::ResponseFormat;
 use crate::response::frame::FrameBuffer;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{json, respond};
+use crate::response::json;
 
-/// `POST /v1/queues/{q}/receive`
-pub async fn receive(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let after = call.query.number("after", 0..=u64::MAX)?;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::post("/v1/queues/{name}/receive", receive, Object(Verb::Write))
+            .summary("Receive messages, or wait for them.")
+            .description(
+                "With a session, the delivery lasts as long as the session. With `format=raw`, 204 means \
+                 that there is no message.",
+            )
+            .with_values()
+            .acquiring()
+            .raw_headers(&[
+                "Coracle-Receipt",
+                "Coracle-Message-Id",
+                "Coracle-Deliveries",
+                "Coracle-Valid-For",
+                "Coracle-Meta-Name",
+            ])
+            .responds(200, Content::Value)
+            .responds(204, Content::None)
+            .problems(&[ErrorCode::SessionRequired, ErrorCode::TooManyWaiters, ErrorCode::QueueKindMismatch]),
+    ]
+}
+
+params! { struct ReceiveParams {
+    /// Maximum number of messages. Defaults to 1.
+    max: u16 = number(1, MAX_RECEIVE_BATCH as u64).or(1),
+    /// The visibility timeout, after which messages that were not settled can be delivered again.
+    visibility: Option<Millis> = duration_from(MIN_VISIBILITY),
+    ack: bool = ACK,
+    /// The last generation seen, in a barrier queue with `delivery=broadcast`.
+    after: Option<u64>,
+    /// Receipts to acknowledge in the same log entry.
+    acks: Vec<String> = param().example("r1:812-0.830"),
+    /// Human-readable name of the receiver, shown on its messages while they are in flight.
+    owner: Box<str> = claims::OWNER,
+    wait: Option<Span> = WAIT,
+    format: Format = JSON_OR_RAW,
+    lifetime: Lifetime,
+}}
+
+async fn receive(
+    Path(name): Path<String>,
+    Query(params): Query<ReceiveParams>,
+    Write(mut call, caller, ()): Write,
+) -> ApiResult<api::queue::ReceivedBatch> {
+    let ReceiveParams { max, visibility, ack: at_most_once, after, acks, owner, wait, format, lifetime } =
+        params;
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
-        return Box::pin(receive_broadcast(call, &name, after.unwrap_or(0))).await;
+        if format.is_raw() {
+            return Err(bad_query("format", "must be one of json"));
+        }
+        call.query.accept_only(&["after", "wait", "format", "values"])?;
+        return Box::pin(generation(call, &name, after.unwrap_or(0), wait.unwrap_or_default())).await;
     }
     if after.is_some() {
         return Err(app::not_broadcast_error(&call.state, &name).into());
     }
-    let format = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?;
-    let is_raw = format == Some(ResponseFormat::Raw);
-    let max = call.query.number("max", 1..=MAX_RECEIVE_BATCH as u64)?.unwrap_or(1);
+    let is_raw = format.is_raw();
     if is_raw && max > 1 {
         return Err(bad_query("max", "must be 1 with format=raw"));
     }
-    let wait = call.wait()?;
-    let visibility = call.query.span("visibility", duration_range(MIN_VISIBILITY))?;
-    let at_most_once = call.query.flag("ack")?.unwrap_or(false);
-    let acks = acks(&mut call)?;
-    let owner = Some(claims::owner(&mut call)?).filter(|owner| !owner.is_empty());
-    let lifetime = parse_lifetime(&mut call)?;
-    let bytes = call.read_ignored_body().await?;
-    let held = lifetime.as_ref().and_then(|lifetime| lifetime.hold);
-    let prepared = holds::prepare_deliveries(&mut call, held, is_raw, !acks.is_empty())?;
-    let bound = lifetime.is_some();
-    let SessionLifetime { attach, private, .. } = lifetime.unwrap_or(SessionLifetime::none(Attach::None));
-    let visibility = visibility.map(|span| Millis(span.as_millis()));
-    let terms = QueueReceiveOptions {
-        max: u32::try_from(max).unwrap_or(1),
-        visibility,
-        bound,
-        at_most_once,
-        node: None,
-    };
-    let caller = call.write_caller(&bytes)?;
+    let acks: Result<Vec<_>, _> = acks.iter().map(|text| receipt::parse_receipt(text)).collect();
+    let acks = acks.map_err(|detail| bad_query("acks", detail))?;
+    let owner = Some(owner).filter(|owner| !owner.is_empty());
+    let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
+    let (bound, Lifetime { attach, private, .. }) = (lifetime.is_given(), lifetime);
+    let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();
     if let (Some(prepared), Attach::Private(open)) = (prepared, &attach) {
         let wanted = ConsumeRequest { queue, terms, open: open.clone(), wait, owner };
@@ -64,51 +90,33 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
         let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
             holds::write_delivered(frames, session, &body::deliveries(&received), None);
         };
-        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames));
+        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into());
     }
     let wait_options = WaitOptions { attach, private, wait, keep: false };
     let request = ReceiveRequest { queue, terms, acks: acks.clone(), owner };
     let deferred = match app::receive(&call.state, caller, wait_options, request).await {
         // The queue has just been switched to broadcast delivery through another node.
-        Err(error) if error.code == Code::QueueKindMismatch => {
+        Err(error) if error.code == ErrorCode::QueueKindMismatch => {
             return Box::pin(generation(call, &name, 0, wait.unwrap_or_default())).await;
         }
         deferred => deferred?,
     };
-    Ok(respond::from_deferred(deferred, move |done| {
+    Ok(Reply::deferred(deferred, move |done| {
         let response = if is_raw {
-            respond::replayed(raw(&done, at_most_once), done.replayed)
+            respond::replayed(raw(&done, at_most_once), done.replayed).into()
         } else {
-            respond::write_result(&done, StatusCode::OK, &body::received(&done, at_most_once, &acks))
+            Reply::written(&done, &body::received(&done, at_most_once, &acks))
         };
-        respond::waited(response, done.outcome.waited)
+        response.waited(done.outcome.waited)
     }))
-}
-
-/// Handles a receive from a barrier queue with `delivery=broadcast`.
-async fn receive_broadcast(mut call: HttpCall, name: &str, after: u64) -> HandlerResult {
-    let wait = call.wait()?.unwrap_or_default();
-    call.format(&[("json", ResponseFormat::Json)])?;
-    call.query.finish()?;
-    call.read_ignored_body().await?;
-    generation(call, name, after, wait).await
 }
 
 /// Returns the newest broadcast generation after `after`, or waits for the next one.
-async fn generation(call: HttpCall, name: &str, after: u64, wait: Span) -> HandlerResult {
+async fn generation(call: Call, name: &str, after: u64, wait: Span) -> ApiResult<api::queue::ReceivedBatch> {
     let deferred = app::read_generation(&call.state, &call.plain_caller(), name.into(), after, wait).await?;
-    Ok(respond::from_deferred(deferred, |(found, revision)| {
-        respond::json(StatusCode::OK, revision, &body::generation(found.as_ref(), revision))
+    Ok(Reply::deferred(deferred, |(found, revision)| {
+        Reply::read(revision, &body::generation(found.as_ref(), revision))
     }))
-}
-
-/// Parses all `acks=RECEIPT` parameters.
-fn acks(call: &mut HttpCall) -> HandlerResult<Vec<Receipt>> {
-    let mut acks = Vec::new();
-    while let Some(text) = call.query.text("acks")? {
-        acks.push(receipt::parse_receipt(&text).map_err(|detail| bad_query("acks", detail))?);
-    }
-    Ok(acks)
 }
 
 /// Returns the delivered message as a raw body, or 204 if there is none.
@@ -146,7 +154,7 @@ fn raw_message(revision: Revision, message: &Delivery, valid_for: Option<Span>, 
     add("coracle-message-id", &message.id.to_string());
     add("coracle-deliveries", &message.deliveries.to_string());
     for header in &message.headers {
-        add(&format!("{}{}", send::META, header.name), &header.value);
+        add(&format!("{}{}", META, header.name), &header.value);
     }
     response
 }

@@ -2,72 +2,97 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::{HoldFrame, Span, queue as wire};
-use coracle_app::AppReply;
+use coracle_api::ErrorCode::{MessageNotFound, QueueFull, QueueKindMismatch, SessionExpired};
+use coracle_api::{HoldFrame, queue as wire};
 use coracle_app::auth::UsageKind;
 use coracle_app::resources::queue::{self as app, AwaitedItem, HoldItemResult, ReleasedItem, SentMessage};
 use coracle_recipes::queue::{
     Header, MAX_HEADERS, MAX_SEND_BATCH, Message, OwnItemState, Receipt, Send, Sent,
 };
-use coracle_store::{Attach, Millis, Value, limits};
-use http::{HeaderMap, StatusCode, header};
+use coracle_store::{Attach, Value, limits};
+use http::HeaderMap;
 
-use super::{duration_range, receipt};
+use super::{duration_from, duration_range, receipt};
 use crate::handlers::keys::escape_key;
+use crate::handlers::prelude::*;
 use crate::handlers::shared::holds;
-use crate::message::Response;
-use crate::request::call::{HttpCall, check_name, header_text};
-use crate::request::lifetime::{SessionLifetime, parse_lifetime, ttl_range};
-use crate::request::names::NAME_SEGMENT;
+use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
+use crate::request::headers::header_text;
+use crate::request::lifetime::{TTL_MAX, TTL_MIN};
 use crate::request::{body, query};
 use crate::response::frame::FrameBuffer;
-use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
-use crate::response::respond;
+use crate::response::problem::too_large;
 use crate::response::wire as ids;
 
-/// Prefix of the HTTP headers that carry a message's headers.
-pub const META: &str = "coracle-meta-";
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::post("/v1/queues/{name}/messages", send, Permission::Send)
+            .summary("Send the body as a message.")
+            .description(
+                "With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added \
+                 but its turn has not come.",
+            )
+            .example_body(r#"{"items":[{"value":"hello"}]}"#)
+            .responds_with::<api::queue::SentOneOrMany>(201)
+            .statuses(&[200, 202])
+            .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound]),
+    ]
+}
 
-/// `POST /v1/queues/{q}/messages`
-pub async fn send(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    if call.query.flag("batch")?.unwrap_or(false) {
-        return Box::pin(send_many(call, name)).await;
+params! {
+    struct SendParams {
+        message: MessageParams = param().when(is_single),
+        /// In a barrier queue, withdraw the item if this session ends before the release.
+        session: Option<SessionId> = param().when(|input| !is_single(input)),
+        lifetime: Lifetime = param().when(is_single),
+        /// The body is a batch, `{"items":[..]}`, which is added atomically and in order.
+        _batch: bool = param().named("batch"),
+        wait: Option<Span> = WAIT.when(is_single),
     }
-    let priority = call.query.number("priority", 0..=9)?.and_then(|priority| u8::try_from(priority).ok());
-    let named = |call: &mut HttpCall, what: &'static str| match call.query.text(what)? {
-        Some(text) => {
-            check_name(&text).map_err(|detail| bad_query(what, detail))?;
-            Ok::<_, HttpError>(Some(text.into()))
-        }
-        None => Ok(None),
+
+    struct MessageParams {
+        /// In a queue of kind `priority`, messages with a higher priority are delivered first.
+        priority: u8 = number(0, 9).or(0),
+        /// The message group. By default, one message of a group is in flight at a time.
+        group: Option<Box<str>> = name(),
+        /// Do not deliver the message before this much time has passed.
+        delay: Option<Millis> = duration_from(Millis(0)),
+        /// The message expires after this time. In a barrier queue, the item is instead attached to a private session
+        /// with this TTL.
+        ttl: Option<String> =
+            duration_from(Millis(0)).when(|it| !it.query.has(&["session", "hold", "on_disconnect"])).example("1h"),
+        /// A message with the same ID is a duplicate within the queue's `dedup_window` or, with `dedup=while_waiting`,
+        /// until the first is delivered.
+        dedup_id: Option<Box<str>> = name(),
+        /// The producer's ID for an item in a barrier queue, which counts once per generation.
+        id: Option<Box<str>> = name(),
+    }
+}
+
+async fn send(
+    Path(name): Path<String>,
+    Query(params): Query<SendParams>,
+    Write(call, caller, body): Write<Messages<wire::SendMany>>,
+) -> ApiResult<wire::Sent> {
+    let (RawValue(value, content_type), headers) = match body {
+        Messages::One(value, headers) => (value, check_headers(headers)?),
+        Messages::Batch(many) => return Box::pin(send_many(&call, caller, name, params.session, many)).await,
     };
-    let (group, dedup_id, item) =
-        (named(&mut call, "group")?, named(&mut call, "dedup_id")?, named(&mut call, "id")?);
-    let delay = call.query.span("delay", duration_range(Millis(0)))?.unwrap_or_default();
-    let lives = message_lifetime(&mut call, &name).await?;
-    let MessageLifetime { ttl, session: SessionLifetime { attach, private, hold } } = lives;
-    let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let wait = call.wait()?.filter(|wait| !wait.is_zero());
+    let MessageParams { priority, group, delay, ttl, dedup_id, id: item } = params.message;
+    let ttl = match ttl {
+        Some(ttl) => Some(Box::pin(message_ttl(&call, &name, &ttl)).await?),
+        None => None,
+    };
+    // The state machine decides whether the TTL is the message's or, in a barrier queue, that of a private session.
+    let Lifetime { attach, private, hold } =
+        ttl.map_or(params.lifetime, |ttl| Lifetime::private(&call, ttl, None));
+    let (prepared, wait) = (holds::prepare(&call, hold)?, params.wait.filter(|wait| !wait.is_zero()));
     if wait.is_some() && prepared.is_some() && call.query.has(&["wait"]) {
-        return Err(bad_query(
-            "wait",
-            "cannot be combined with hold, because the stream reports the release",
-        ));
+        let detail = "cannot be combined with hold, because the stream reports the release";
+        return Err(bad_query("wait", detail));
     }
-    let bytes = call.read_value().await?;
-    let message = Message {
-        content_type: body::content_type(&call.headers, &bytes)?,
-        value: Value::from(&*bytes),
-        priority: priority.unwrap_or(0),
-        group,
-        delay: Millis(delay.as_millis()),
-        ttl: ttl.map(|ttl| Millis(ttl.as_millis())),
-        dedup_id,
-        headers: meta(&call.headers)?,
-        item,
-    };
-    let caller = call.write_caller(&bytes)?;
+    let (delay, ttl) = (delay.unwrap_or_default(), ttl.map(|ttl| Millis(ttl.as_millis())));
+    let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
     let wanted = Send { queue: name.as_str().into(), messages: vec![message], attach };
     if let Some(prepared) = prepared {
         let holds::PreparedHold { hold, client: reader, slot: place } = prepared;
@@ -75,7 +100,7 @@ pub async fn send(mut call: HttpCall) -> HandlerResult {
         let (revision, replayed) = (done.revision, done.replayed);
         return Ok(match done.outcome {
             HoldItemResult::Held(stream) => {
-                holds::response(reader, revision, *stream, |frames, item| released(frames, &item))
+                holds::response(reader, revision, *stream, |frames, item| released(frames, &item)).into()
             }
             HoldItemResult::NotHeld(outcome) => {
                 sent_response(&name, &AppReply { revision, replayed, outcome })
@@ -86,23 +111,25 @@ pub async fn send(mut call: HttpCall) -> HandlerResult {
         // Check the wait limit first, because the item would stay in the queue if this failed after the send.
         call.auth.count_usage(&call.state, UsageKind::Wait)?;
         let deferred = Box::pin(app::send_and_wait(&call.state, caller, wait, wanted)).await?;
-        return Ok(respond::from_deferred(deferred, move |done| awaited_response(&name, &done)));
+        return Ok(Reply::deferred(deferred, move |done| awaited_response(&name, &done)));
     }
     Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?))
 }
 
 /// Builds the response to a send: 201, or 200 for a duplicate.
-fn sent_response(queue: &str, done: &AppReply<SentMessage>) -> Response {
+fn sent_response(queue: &str, done: &AppReply<SentMessage>) -> Reply<wire::Sent> {
     let SentMessage { sent, valid_for } = &done.outcome;
     let status = if sent.duplicate { StatusCode::OK } else { StatusCode::CREATED };
     let body = wire::Sent { valid_for: *valid_for, ..sent_one(sent, done.revision.0) };
-    with_location(respond::write_result(done, status, &body), queue, &sent.id.to_string())
+    let location =
+        format!("/v1/queues/{}/messages/{}", escape_key(queue.as_bytes()).replace('/', "%2F"), sent.id);
+    Reply::written(done, &body).status(status).header(header::LOCATION, Some(location))
 }
 
 /// Builds the response to a send that waited. It is 201 with the item's ordinal if the item's turn has come, and 202 if
 /// its generation is still filling or other items are ahead. To keep waiting, the client reads the item with `GET` or
 /// repeats the request with its `Idempotency-Key`.
-fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Response {
+fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Reply<wire::Sent> {
     let AwaitedItem { sent, sent_at, own } = &done.outcome;
     let mut body = sent_one(sent, sent_at.0);
     let status = match own {
@@ -123,7 +150,7 @@ fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Response {
             );
         }
     };
-    respond::write_result(done, status, &body)
+    Reply::written(done, &body).status(status)
 }
 
 /// Writes the frame for an item whose generation was released.
@@ -147,19 +174,15 @@ fn sent_one(sent: &Sent, revision: u64) -> wire::Sent {
     }
 }
 
-/// Adds a `Location` header that points to the message.
-fn with_location(mut response: Response, queue: &str, id: &str) -> Response {
-    let queue = escape_key(queue.as_bytes()).replace('/', "%2F");
-    if let Ok(location) = format!("/v1/queues/{queue}/messages/{id}").try_into() {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    response
-}
-
-async fn send_many(mut call: HttpCall, name: String) -> HandlerResult {
+async fn send_many(
+    call: &Context,
+    caller: Caller,
+    name: String,
+    session: Option<SessionId>,
+    many: wire::SendMany,
+) -> ApiResult<wire::Sent> {
     // In a barrier queue, the items are withdrawn if this session ends.
-    let attach = call.optional_session("session")?.map_or(Attach::None, Attach::Session);
-    let (many, bytes) = call.json::<wire::SendMany>().await?;
+    let attach = session.map_or(Attach::None, Attach::Session);
     if many.items.is_empty() {
         return Err(bad_body("items: must not be empty"));
     }
@@ -169,7 +192,6 @@ async fn send_many(mut call: HttpCall, name: String) -> HandlerResult {
     let most = call.state.config.max_value.0;
     let messages =
         many.items.into_iter().map(|item| parse_item(item, most)).collect::<HandlerResult<Vec<_>>>()?;
-    let caller = call.write_caller(&bytes)?;
     let sent = app::send(&call.state, caller, Send { queue: name.into(), messages, attach }).await?;
     let item = |sent: &Sent| wire::SentItem {
         id: sent.id.to_string(),
@@ -177,7 +199,7 @@ async fn send_many(mut call: HttpCall, name: String) -> HandlerResult {
         generation: sent.generation,
     };
     let body = wire::SentMany { items: sent.outcome.iter().map(item).collect(), revision: sent.revision.0 };
-    Ok(respond::write_result(&sent, StatusCode::CREATED, &body))
+    Ok(respond::write_result(&sent, StatusCode::CREATED, &body).into())
 }
 
 fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
@@ -217,40 +239,30 @@ fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
     })
 }
 
-/// The lifetime parameters of a message.
-struct MessageLifetime {
-    /// The message's TTL or, in a barrier queue, that of its private session. The state machine decides which applies.
-    ttl: Option<Span>,
-    session: SessionLifetime,
+/// Parses `ttl`, which in a barrier queue must also suit a session.
+async fn message_ttl(call: &Context, queue: &str, text: &str) -> HandlerResult<Span> {
+    let ttl = query::span("ttl", text, &duration_range(Millis(1)))?;
+    match query::span("ttl", text, &(TTL_MIN..=TTL_MAX)) {
+        Err(error) if app::is_barrier(&call.state, &call.plain_caller(), queue).await? => Err(error),
+        _ => Ok(ttl),
+    }
 }
 
-/// Parses `session=ID`, `ttl=1h` or `hold=true`.
-async fn message_lifetime(call: &mut HttpCall, queue: &str) -> HandlerResult<MessageLifetime> {
-    let none = || SessionLifetime { attach: Attach::None, private: None, hold: None };
-    if call.query.has(&["session", "hold", "on_disconnect"]) {
-        return Ok(MessageLifetime { ttl: None, session: parse_lifetime(call)?.unwrap_or_else(none) });
-    }
-    let ttl = call.query.span("ttl", duration_range(Millis(1)))?;
-    if let Some(ttl) = ttl.filter(|ttl| !ttl_range().contains(ttl))
-        && app::is_barrier(&call.state, &call.plain_caller(), queue).await?
-    {
-        query::span("ttl", &ttl.to_string(), &ttl_range())?;
-    }
-    let private = ttl.map(|ttl| SessionLifetime::private(call, ttl, None));
-    Ok(MessageLifetime { ttl, session: private.unwrap_or_else(none) })
-}
+impl Batch for wire::SendMany {
+    const FINGERPRINTS_HEADERS: bool = false;
 
-/// Collects the `Coracle-Meta-*` headers, with their names in lower case.
-fn meta(headers: &HeaderMap) -> HandlerResult<Vec<Header>> {
-    let mut found = BTreeMap::new();
-    for (name, value) in headers {
-        let Some(word) = name.as_str().strip_prefix(META) else { continue };
-        let value = header_text(name, value)?;
-        // Join repeated headers with commas, as a proxy would.
-        let joined = found.get(word).map_or_else(|| value.to_owned(), |first| format!("{first}, {value}"));
-        found.insert(word.to_owned(), joined);
+    fn message_headers(headers: &HeaderMap) -> HandlerResult<BTreeMap<String, String>> {
+        let mut found = BTreeMap::new();
+        for (name, value) in headers {
+            let Some(word) = name.as_str().strip_prefix(META) else { continue };
+            let value = header_text(name, value)?;
+            // Join repeated headers with commas, as a proxy would.
+            let joined =
+                found.get(word).map_or_else(|| value.to_owned(), |first| format!("{first}, {value}"));
+            found.insert(word.to_owned(), joined);
+        }
+        Ok(found)
     }
-    check_headers(found)
 }
 
 /// Checks the number and total size of a message's headers.

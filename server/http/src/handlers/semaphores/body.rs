@@ -1,6 +1,8 @@
 //! Serializes semaphores and the results of semaphore operations.
 
-use coracle_api::{self as api, CodeV2 as Code, Granted, HoldFrame, Span};
+use axum::response::IntoResponse;
+use axum::response::Response;
+use coracle_api::{self as api, ErrorCode, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::semaphore::{SemaphoreBroken, SemaphoreClaim};
@@ -10,7 +12,6 @@ use http::StatusCode;
 
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::HttpError;
 use crate::response::{respond, wire};
@@ -63,6 +64,8 @@ pub fn broken(done: &AppReply<SemaphoreBroken>) -> api::PermitsBroken {
 }
 
 impl ClaimResponse for SemaphoreClaim {
+    type Granted = api::PermitsAcquired;
+
     fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response {
         let hold = match grant {
             Ok(hold) => hold,
@@ -79,7 +82,8 @@ impl ClaimResponse for SemaphoreClaim {
                 frames.object("acquired", &HoldFrame::Acquired(granted));
             }
             Err(away) => {
-                let (reason, detail) = (Code::LimitMismatch.to_string(), Some(away.error().detail.clone()));
+                let (reason, detail) =
+                    (ErrorCode::LimitMismatch.to_string(), Some(away.error().detail.clone()));
                 frames.object("lost", &HoldFrame::Lost { reason, detail });
             }
         }

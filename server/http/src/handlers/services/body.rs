@@ -16,9 +16,9 @@ const PERMANENT_WARNING: &str = "a permanent instance keeps its status until it 
     removed automatically, register with ttl=30s and renew it, or use hold=true or a session";
 
 /// Converts a service for a list. It may have neither instances nor settings.
-pub fn service(name: &str, service: ServiceOverview) -> api::ServiceV2 {
+pub fn service(name: &str, service: ServiceOverview) -> api::ServiceInfo {
     let ServiceOverview { counts: InstanceCounts { instances, up, ejected, permanent }, settings } = service;
-    let mut body = api::ServiceV2::default();
+    let mut body = api::ServiceInfo::default();
     name.clone_into(&mut body.name);
     (body.instances, body.healthy, body.ejected) = (instances, up - ejected, ejected);
     body.permanent = permanent.filter(|count| *count > 0);
@@ -27,14 +27,14 @@ pub fn service(name: &str, service: ServiceOverview) -> api::ServiceV2 {
     body
 }
 
-/// [`api::ServiceInstancesV2`], with items that are built while they are serialized.
+/// [`api::InstanceList`], with items that are built while they are serialized.
 #[derive(Serialize)]
 struct ServiceInstances<I> {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     dns_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    config: Option<api::ServiceConfigV2>,
+    config: Option<api::ServiceSpec>,
     #[serde(skip_serializing_if = "Option::is_none")]
     strategy: Option<api::DefaultStrategy>,
     healthy: u64,
@@ -64,26 +64,26 @@ pub fn instances(
     }
 }
 
-pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::InstanceV2 {
+pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::InstanceInfo {
     let warns = it.instance.session().is_none() && !wants_permanent;
     let mut body = instance_with_validity(id, it);
     body.warning = warns.then(|| PERMANENT_WARNING.to_owned());
     body
 }
 
-pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::InstanceV2 {
+pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::InstanceInfo {
     let mut body = instance(id, &snapshot.instance);
     body.valid_for = snapshot.valid_for;
     body
 }
 
 /// Converts an instance, without `valid_for`, which only the leader knows.
-pub fn instance(id: &str, instance: &Instance) -> api::InstanceV2 {
+pub fn instance(id: &str, instance: &Instance) -> api::InstanceInfo {
     let InstanceDescription { address, port, ports, scheme, version, zone, weight, tags, meta } =
         &instance.description;
     let time = |at: Option<Timestamp>| at.map(instant);
     let text = |text: &str| text.to_owned();
-    let mut body = api::InstanceV2::default();
+    let mut body = api::InstanceInfo::default();
     body.id = text(id);
     body.generation = instance.generation.0;
     body.address = text(address);

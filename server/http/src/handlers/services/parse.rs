@@ -1,13 +1,12 @@
 //! Parses and validates instance registrations, service settings and instance filters.
 
-use coracle_api::{self as api, Ratio, Span};
+use coracle_api::Ratio;
 use coracle_recipes::service::{
     Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status,
 };
-use coracle_store::{Millis, limits};
 
-use crate::request::call::{HttpCall, check_name};
-use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
+use crate::handlers::prelude::*;
+use crate::response::problem::too_large;
 use crate::response::wire::DEFAULT_STRATEGIES;
 
 /// The default weight of an instance.
@@ -16,8 +15,8 @@ const WEIGHT: u16 = 100;
 const SCHEME_BYTES: usize = 64;
 
 /// Validates a registration and converts it to the stored description.
-pub fn description(registration: api::RegistrationV2) -> HandlerResult<InstanceDescription> {
-    let api::RegistrationV2 { address, port, ports, scheme, version, zone, weight, tags, meta, .. } =
+pub fn description(registration: api::InstanceSpec) -> HandlerResult<InstanceDescription> {
+    let api::InstanceSpec { address, port, ports, scheme, version, zone, weight, tags, meta, .. } =
         registration;
     super::address::check(&address).map_err(|why| bad_body(format!("address: {why}")))?;
     if port == Some(0) || ports.values().any(|port| *port == 0) {
@@ -64,7 +63,7 @@ pub fn description(registration: api::RegistrationV2) -> HandlerResult<InstanceD
 }
 
 /// Returns the status with which an instance registers.
-pub fn initial_status(registration: &api::RegistrationV2) -> HandlerResult<Status> {
+pub fn initial_status(registration: &api::InstanceSpec) -> HandlerResult<Status> {
     let is_unverified = registration.unverified == Some(true);
     match registration.status.map(status) {
         Some(status) if is_unverified && status.is_up() => {
@@ -89,7 +88,7 @@ pub fn note(note: Option<&str>, invalid: fn(&'static str) -> HttpError) -> Handl
     Ok(Some(note.into()))
 }
 
-pub fn settings(config: &api::ServiceConfigV2, default: &Settings) -> HandlerResult<Settings> {
+pub fn settings(config: &api::ServiceSpec, default: &Settings) -> HandlerResult<Settings> {
     let most = Span::from_millis_saturating(MAX_DURATION_MS);
     let span = |name: &str, given: Option<Span>, default: Millis| match given {
         Some(span) if span > most => Err(bad_body(format!("{name}: out of range max={most} actual={span}"))),
@@ -109,31 +108,53 @@ pub fn settings(config: &api::ServiceConfigV2, default: &Settings) -> HandlerRes
     })
 }
 
-/// Parses `tag` (repeatable), `meta.NAME`, `version`, `status` and `healthy`. `zone` is parsed only if `with_zone` is
-/// set, because a pick treats it as a preference instead.
-pub fn filter(call: &mut HttpCall, with_zone: bool) -> HandlerResult<Filter> {
-    let boxed = |text: Option<String>| text.map(Into::into);
-    let words = api::Status::WORDS.map(|(word, it)| (word, status(it)));
-    Ok(Filter {
-        tags: call.query.texts("tag")?.into_iter().map(Into::into).collect(),
-        meta: call
-            .query
-            .with_prefix("meta.")?
-            .into_iter()
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect(),
-        zone: if with_zone { boxed(call.query.text("zone")?) } else { None },
-        version: boxed(call.query.text("version")?),
-        status: call.query.one_of("status", &words)?,
-        healthy: call.query.flag("healthy")?.unwrap_or(false),
-    })
+words!(Status {
+    "starting" => Starting, "passing" => Passing, "warning" => Warning,
+    "critical" => Critical, "draining" => Draining, "maintenance" => Maintenance,
+});
+
+pub const ZONE: Param = param().description("Include only instances in this zone.");
+
+params! {
+    /// `zone` is apart from these, because a pick treats it as a preference.
+    struct InstanceFilter {
+        /// Include only instances with this tag. If repeated, they must have all of the tags.
+        tag: Vec<String>,
+        /// Include only instances whose `meta` has this value for `owner`. Any other `meta.NAME` works the same way.
+        meta: Option<MetaFilter> = param().named("meta.owner"),
+        /// Include only instances with this version.
+        version: Option<Box<str>>,
+        /// Include only instances with this status.
+        status: Option<Status>,
+        /// Include only instances that are passing or warning, and not ejected. If too few are healthy for the
+        /// `protect` setting, all are included.
+        healthy: bool,
+    }
 }
 
-/// Parses a ratio from 0 to 1, and returns it in thousandths.
-pub fn ratio(call: &mut HttpCall, name: &'static str) -> HandlerResult<Option<u16>> {
-    let Some(text) = call.query.text(name)? else { return Ok(None) };
-    let ratio: Ratio = text.parse().map_err(|error: api::InvalidRatio| bad_query(name, error.to_string()))?;
-    Ok(Some(ratio.thousandths()))
+impl InstanceFilter {
+    pub fn in_zone(self, zone: Option<Box<str>>) -> Filter {
+        let Self { tag, meta, version, status, healthy } = self;
+        let meta =
+            meta.into_iter().flat_map(|it| it.0).map(|(name, value)| (name.into(), value.into())).collect();
+        Filter { tags: tag.into_iter().map(Into::into).collect(), meta, zone, version, status, healthy }
+    }
+}
+
+/// All parameters of the form `meta.NAME`.
+pub struct MetaFilter(Vec<(String, String)>);
+
+impl Field for MetaFilter {
+    fn parse(_: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        Ok(Some(Self(input.query.with_prefix("meta.")?)))
+    }
+}
+
+impl Field for Ratio {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        let ratio = input.query.text(param.name)?.map(|text| text.parse()).transpose();
+        ratio.map_err(|error: api::InvalidRatio| bad_query(param.name, error.to_string()))
+    }
 }
 
 pub fn status(status: api::Status) -> Status {

@@ -1,19 +1,25 @@
 //! Handler for `GET /v1/services/{name}/pick`, which selects instances to call.
 
-use coracle_api as api;
-use coracle_app::resources::service as app;
-use coracle_app::resources::service::SERVICES;
+use coracle_app::resources::service::{self as app, SERVICES};
 use coracle_recipes::service::{PickRequest, PickResult, Strategy};
-use coracle_store::Revision;
-use http::{HeaderValue, StatusCode};
 
 use super::body;
-use super::parse::filter;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use super::parse::InstanceFilter;
+use crate::handlers::prelude::*;
+
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/services/{name}/pick", pick, Object(Verb::Read))
+            .summary("Pick an instance to call.")
+            .description(
+                "`format=raw` returns one `host:port` line per instance. Each node keeps its own \
+                 `round_robin` position.",
+            )
+            .responds(200, Content::Text(api::TEXT))
+            .warning()
+            .problems(&[ErrorCode::NoHealthyInstance, ErrorCode::TooManyWaiters]),
+    ]
+}
 
 /// The most instances that one pick can return.
 pub const COUNT_MAX: u64 = 100;
@@ -21,59 +27,53 @@ pub const COUNT_MAX: u64 = 100;
 const WEIGHTS_WARNING: &str = "the instances have unequal weights, which the default strategy round_robin ignores; \
     set the service's strategy, or pick with one";
 
-const STRATEGIES: [(&str, Strategy); 5] = [
-    ("round_robin", Strategy::RoundRobin),
-    ("random", Strategy::Random),
-    ("weighted", Strategy::Weighted),
-    ("least", Strategy::Least),
-    ("sticky", Strategy::Sticky),
-];
+words!(Strategy {
+    "round_robin" => RoundRobin, "random" => Random, "weighted" => Weighted, "least" => Least, "sticky" => Sticky,
+});
 
-/// `GET /v1/services/{name}/pick`
-pub async fn pick(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let pick_request = parse_pick_params(&mut call)?;
-    let filter = filter(&mut call, false)?;
-    let end = call.wait()?.map(|wait| call.received + wait.as_duration());
-    let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
-        == Some(ResponseFormat::Raw);
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+params! { struct PickParams {
+    /// The load-balancing strategy. Defaults to the service's `strategy`, or else `round_robin`. `sticky` requires
+    /// `key`.
+    strategy: Option<Strategy>,
+    /// With `strategy=sticky`, the same key selects the same instance.
+    key: Option<String> = param().requires("strategy=sticky"),
+    /// Number of distinct instances to return, if that many are available.
+    n: usize = number(1, COUNT_MAX).or(1),
+    /// Prefer instances in this zone, and fall back to all zones if it has none.
+    zone: Option<Box<str>>,
+    /// Do not pick this instance. Can be repeated.
+    exclude: Vec<String>,
+    filter: InstanceFilter,
+    freshness: Freshness,
+    wait: Option<Span> = WAIT,
+    format: Format = JSON_OR_RAW,
+}}
+
+async fn pick(
+    Path(name): Path<String>,
+    Query(params): Query<PickParams>,
+    call: Call,
+) -> ApiResult<api::PickedInstances> {
+    let PickParams { strategy, key, n: count, zone, exclude, filter, freshness, wait, format } = params;
+    if (strategy == Some(Strategy::Sticky)) != key.is_some() {
+        let detail = "is required with strategy=sticky, and not allowed with other strategies";
+        return Err(bad_query("key", detail));
+    }
+    let exclude = call.part_names(&name, &exclude).into_iter().map(Into::into).collect();
+    let pick_request = PickRequest { strategy, key: key.unwrap_or_default().into(), zone, count, exclude };
+    let (filter, end) = (filter.in_zone(None), wait.map(|wait| call.received + wait.as_duration()));
     call.await_freshness(&SERVICES.selection(&name)?, freshness).await?;
     let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
-    Ok(respond::from_deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
+    Ok(Reply::deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
         let items = picked.candidates.iter().map(|it| body::instance(&it.id, &it.instance));
-        let mut response = if raw {
-            respond::text(revision, items.map(|instance| instance.authority() + "\n").collect())
+        let reply = if format.is_raw() {
+            respond::text(revision, items.map(|instance| instance.authority() + "\n").collect()).into()
         } else {
-            let mut body = api::PickedV2::default();
+            let mut body = api::PickedInstances::default();
             (body.items, body.degraded, body.revision) = (items.collect(), picked.degraded, revision.0);
             body.warning = picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned());
-            respond::json(StatusCode::OK, revision, &body)
+            Reply::read(revision, &body)
         };
-        if picked.ignores_weights {
-            response.headers_mut().insert(respond::WARNING, HeaderValue::from_static(WEIGHTS_WARNING));
-        }
-        response
+        reply.header(respond::WARNING, picked.ignores_weights.then_some(WEIGHTS_WARNING))
     }))
-}
-
-fn parse_pick_params(call: &mut HttpCall) -> HandlerResult<PickRequest> {
-    let strategy = call.query.one_of("strategy", &STRATEGIES)?;
-    let key = call.query.text("key")?;
-    if (strategy == Some(Strategy::Sticky)) != key.is_some() {
-        return Err(bad_query(
-            "key",
-            "is required with strategy=sticky, and not allowed with other strategies",
-        ));
-    }
-    let exclude = call.query.texts("exclude")?;
-    let count = call.query.number("n", 1..=COUNT_MAX)?.unwrap_or(1);
-    Ok(PickRequest {
-        strategy,
-        key: key.unwrap_or_default().into(),
-        zone: call.query.text("zone")?.map(Into::into),
-        count: usize::try_from(count).unwrap_or(1),
-        exclude: call.part_names(&exclude)?.into_iter().map(Into::into).collect(),
-    })
 }

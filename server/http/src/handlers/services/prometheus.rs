@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::{InstanceV2, PrometheusGroup};
+use coracle_api::{InstanceInfo, PrometheusGroup};
 use coracle_app::resources::service::MatchingInstances;
 use serde::Serialize;
 
@@ -18,7 +18,7 @@ pub fn groups(services: &[(String, MatchingInstances)]) -> impl Serialize {
     })
 }
 
-fn group(service: &str, it: &InstanceV2) -> PrometheusGroup {
+fn group(service: &str, it: &InstanceInfo) -> PrometheusGroup {
     let mut labels = BTreeMap::new();
     // The last suffix used for each name that collided, so that the search does not start again at 2.
     let mut suffixes = BTreeMap::new();

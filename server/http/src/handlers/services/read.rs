@@ -1,45 +1,117 @@
 //! Handlers that read services: filter and watch instances, wait until enough are healthy, and serve Prometheus
 //! discovery.
 
-use coracle_api as api;
 use coracle_app::App;
 use coracle_app::request::objects::ObjectAtRevision;
-use coracle_app::request::read::Freshness;
 use coracle_app::resources::service::{self as app, SERVICES, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_app::wait::deferred::Deferred;
 use coracle_raft::runtime::run_blocking;
 use coracle_recipes::service::{Filter, MAX_INSTANCES};
-use coracle_store::{Event, Revision, Selection};
-use http::StatusCode;
+use coracle_store::{Event, Selection};
 
-use super::parse::filter;
-use super::{ID_SEGMENT, body};
-use crate::handlers::shared::list::Pagination;
-use crate::handlers::shared::objects::ResourceReader;
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use super::parse::{InstanceFilter, ZONE};
+use super::{InstancePath, body};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::filter::FilterParams;
+use crate::handlers::shared::list::{PageParams, Pagination};
+use crate::handlers::shared::objects::PREFIX;
+use crate::request::read::formats;
 
-static OBJECTS: ResourceReader<ServiceOverview, api::ServiceV2> =
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/services", list, Object(Verb::Read))
+            .summary("List services.")
+            .description(
+                "`format=prometheus` returns the instances of all services for Prometheus HTTP service \
+                 discovery, and accepts the instance filters.",
+            )
+            .param_description(
+                "attention",
+                "Include only services that cannot be picked, or have an instance that is not healthy or \
+                 is ejected.",
+            )
+            .watches::<api::ServiceInfo>(),
+        Endpoint::get("/v1/services/{name}", show, Object(Verb::Read))
+            .summary("Get the instances of a service.")
+            .description(
+                "`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown \
+                 service then gives an empty list.",
+            )
+            .watches::<api::InstanceInfo>()
+            .problems(&[ErrorCode::ServiceNotFound]),
+        Endpoint::get("/v1/services/{name}/instances", instances, Object(Verb::Read))
+            .summary("List the instances of a service in pages.")
+            .watches::<api::InstanceInfo>(),
+        Endpoint::get("/v1/services/{name}/instances/{id}", instance, Object(Verb::Read))
+            .summary("Get an instance.")
+            .watches::<api::InstanceInfo>()
+            .problems(&[ErrorCode::InstanceNotFound]),
+    ]
+}
+
+static OBJECTS: ResourceReader<ServiceOverview, api::ServiceInfo> =
     ResourceReader { resource: &SERVICES, to_json: body::service, sessions: None };
 
-/// `GET /v1/services`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    if !call.query.take_if_equal("format", b"prometheus") {
-        return OBJECTS.list(call).await;
+/// A page of services, or Prometheus targets with `format=prometheus`.
+#[derive(schemars::JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+#[allow(dead_code, reason = "for its schema only")]
+pub enum Listed {
+    Services(api::ResultPage<api::ServiceInfo>),
+    Prometheus(Vec<api::PrometheusGroup>),
+}
+
+/// A service's instances, or Prometheus targets with `format=prometheus`.
+#[derive(schemars::JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+#[allow(dead_code, reason = "for its schema only")]
+pub enum One {
+    Instances(api::InstanceList),
+    Prometheus(Vec<api::PrometheusGroup>),
+}
+
+fn is_for_prometheus(input: &Input<'_>) -> bool {
+    input.query.peek("format").is_some_and(|format| format == "prometheus")
+}
+
+const PROMETHEUS: Param = formats(&["json", "prometheus"]).when(is_for_prometheus);
+const UNLESS_PROMETHEUS: Param = param().when(|input| !is_for_prometheus(input));
+
+params! {
+    struct ListServicesParams {
+        prefix: Box<str> = PREFIX,
+        filter: FilterParams = UNLESS_PROMETHEUS,
+        targets: Option<TargetParams> = param().when(is_for_prometheus).requires("format=prometheus"),
+        page: PageParams = param().when(|input| !input.is_watch && !is_for_prometheus(input)),
+        mode: ReadOrWatch = UNLESS_PROMETHEUS,
+        read: ReadOptions = param().when(is_for_prometheus),
     }
-    let prefix = call.prefix()?.unwrap_or_default();
-    let filter = filter(&mut call, true)?;
-    if let Some(revision) = call.prepare_read(SERVICES.selection_under(&prefix)?).await? {
-        return Ok(respond::not_modified(revision));
+
+    /// Only the format of Prometheus lists instances.
+    struct TargetParams {
+        _format: Format = PROMETHEUS,
+        filter: InstanceFilter,
+        zone: Option<Box<str>> = ZONE,
+    }
+}
+
+async fn list(Query(params): Query<ListServicesParams>, mut call: Call) -> ApiResult<Listed> {
+    let ListServicesParams { prefix, filter, targets, page, mode, read } = params;
+    let Some(targets) = targets else {
+        return Ok(OBJECTS.list(Query(ListParams { prefix, filter, page, mode }), call).await?.0.into());
+    };
+    let (prefix, filter) = (call.name_prefix(&prefix), targets.filter.in_zone(targets.zone));
+    if let Some(unchanged) = call.prepare_read(SERVICES.selection_under(&prefix)?, read).await? {
+        return Ok(unchanged.into());
     }
     let (services, revision) = app::all(&call.state, &prefix, &filter).await;
-    Ok(run_blocking(move || respond::json(StatusCode::OK, revision, &super::prometheus::groups(&services)))
-        .await)
+    Ok(run_blocking(move || {
+        respond::json(StatusCode::OK, revision, &super::prometheus::groups(&services)).into()
+    })
+    .await)
 }
 
 /// The parameters of a read of one service.
@@ -49,31 +121,36 @@ struct ServiceReadParams {
     for_prometheus: bool,
 }
 
-/// `GET /v1/services/{name}`: with `min`, waits until that many instances are healthy, and returns 304 on timeout.
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let filter = filter(&mut call, true)?;
+params! { struct ShowParams {
+    filter: InstanceFilter,
+    zone: Option<Box<str>> = ZONE,
+    /// Wait until this many instances are healthy. Returns 304 on timeout.
+    min: Option<u64> = number(1, MAX_INSTANCES).when(|input| !input.is_watch).requires("wait=0"),
+    format: Format = PROMETHEUS.when(|input| !input.is_watch && is_for_prometheus(input)),
+    mode: watch::ReadOrAwait,
+}}
+
+async fn show(Path(name): Path<String>, Query(params): Query<ShowParams>, mut call: Call) -> ApiResult<One> {
+    let ShowParams { filter, zone, min, format, mode: watch::ReadOrAwait { mode, wait, .. } } = params;
+    let filter = filter.in_zone(zone);
     let selection = SERVICES.selection(&name)?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, service_scope(selection, name, filter)).await;
+    if let Some(watch) = mode.watch {
+        return watch::open(call, watch, service_scope(selection, name, filter)).await.map(Reply::from);
     }
-    let params =
-        ServiceReadParams { name, filter, for_prometheus: call.query.take_if_equal("format", b"prometheus") };
-    let Some(min) = call.query.number("min", 1..=MAX_INSTANCES)? else {
-        return match call.prepare_read(selection).await? {
-            Some(revision) => Ok(respond::not_modified(revision)),
-            None => service_response(&call.state, params).await,
+    let params = ServiceReadParams { name, filter, for_prometheus: format.0 == "prometheus" };
+    let Some(min) = min else {
+        return match call.prepare_read(selection, mode.read).await? {
+            Some(unchanged) => Ok(unchanged.into()),
+            None => service_response(&call.state, params).await.map(Reply::from),
         };
     };
-    let wait = call.wait()?.ok_or_else(|| bad_query("min", "requires wait"))?;
-    call.format(&[("json", ResponseFormat::Json)])?;
-    call.query.finish()?;
+    let wait = wait.ok_or_else(|| bad_query("min", "requires wait"))?;
     call.await_freshness(&selection, Freshness::default()).await?;
     let (app, end) = (call.state.app.clone(), call.received + wait.as_duration());
     match app::wait(&app, &params.name, &params.filter, min, end).await? {
-        Deferred::Ready(found) => wait_response(&app, params, found).await,
+        Deferred::Ready(found) => wait_response(&app, params, found).await.map(Reply::from),
         Deferred::Pending(found) => {
-            Ok(respond::defer(async move { wait_response(&app, params, found.await?).await }))
+            Ok(respond::defer(async move { wait_response(&app, params, found.await?).await }).into())
         }
     }
 }
@@ -110,33 +187,44 @@ async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult
     if is_crowd { run_blocking(json).await } else { json() }
 }
 
-/// `GET /v1/services/{name}/instances`
-pub async fn instances(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
+params! { struct InstancesParams {
+    page: PageParams = UNLESS_WATCH,
+    mode: ReadOrWatch,
+}}
+
+async fn instances(
+    Path(name): Path<String>,
+    Query(InstancesParams { page, mode }): Query<InstancesParams>,
+    mut call: Call,
+) -> ApiResult<api::Page<api::InstanceInfo>> {
     let selection = SERVICES.selection(&name)?;
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, service_scope(selection, name, Filter::default())).await;
+    if let Some(watch) = mode.watch {
+        return watch::open(call, watch, service_scope(selection, name, Filter::default()))
+            .await
+            .map(Reply::from);
     }
-    let pagination = Pagination::parse(&mut call, &[b"services", name.as_bytes(), b"instances"])?;
-    if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
-        return Ok(unchanged);
+    let pagination = Pagination::new(page, &[b"services", name.as_bytes(), b"instances"])?;
+    if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let instances = app::instances(name, None, |_| true, body::instance);
-    Ok(pagination.page(&call, &instances).await?.into_response())
+    Ok(pagination.page(&call, &instances).await?.into_response().into())
 }
 
-/// `GET /v1/services/{name}/instances/{id}`
-pub async fn instance(mut call: HttpCall) -> HandlerResult {
-    let (name, id) = (call.name(NAME_SEGMENT)?, call.name(ID_SEGMENT)?);
+async fn instance(
+    Path(InstancePath(name, id)): Path<InstancePath>,
+    Query(mode): Query<ReadOrWatch>,
+    mut call: Call,
+) -> ApiResult<api::InstanceInfo> {
     let selection = app::instance_selection(&name, &id);
-    if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, instance_scope(selection, name, id)).await;
+    if let Some(watch) = mode.watch {
+        return watch::open(call, watch, instance_scope(selection, name, id)).await.map(Reply::from);
     }
-    if let Some(revision) = call.prepare_read(selection).await? {
-        return Ok(respond::not_modified(revision));
+    if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
+        return Ok(unchanged.into());
     }
     let (snapshot, revision) = app::instance(&call.state, &name, &id).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::instance_with_validity(&id, &snapshot)))
+    Ok(Reply::read(revision, &body::instance_with_validity(&id, &snapshot)))
 }
 
 /// Builds the watch scope for the instances of a service. An event with a `value` gives the instance's new state. An

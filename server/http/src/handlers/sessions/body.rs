@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::response::Response;
 use coracle_api::{self as api, HoldFrame, SessionState, Span};
 use coracle_app::calendar::instant;
 use coracle_app::error::rejection::key_text;
@@ -15,7 +16,6 @@ use coracle_store::Session;
 use coracle_store::command::OnExpire;
 use http::StatusCode;
 
-use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::{json, respond, wire};
 

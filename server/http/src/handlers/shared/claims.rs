@@ -1,26 +1,25 @@
 //! Parses the parameters that all claims share, makes the claim, and builds the response. Also renews and transfers
 //! holds.
 
-use coracle_api::{self as api, Span};
+use coracle_app::App;
+use coracle_app::auth::AuthRequirement;
 use coracle_app::calendar::instant;
 use coracle_app::claim::{Claim, ClaimResult, WaitOptions, WaitPosition};
 use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
-use coracle_app::stream::hold::HoldOptions;
-use coracle_app::{App, AppReply};
-use coracle_store::{Attach, Revision, SessionId, limits};
-use http::StatusCode;
+use coracle_store::auth::SessionAccess;
+use coracle_store::{Attach, limits};
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::holds;
-use crate::message::Response;
-use crate::request::call::{HttpCall, check_name};
-use crate::request::lifetime::{SessionLifetime, parse_lifetime};
-use crate::request::names::NAME_SEGMENT;
+use crate::request::lifetime::Hold;
 use crate::response::frame::FrameBuffer;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{respond, wire};
+use crate::response::wire;
 
 /// Builds the HTTP responses for one kind of claim.
 pub trait ClaimResponse: Claim {
+    /// The JSON body of [`Self::granted`].
+    type Granted;
+
     /// Builds the response for a claim that was granted, as of `revision`.
     fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response;
 
@@ -47,39 +46,68 @@ fn waiting(wait_position: WaitPosition, valid_for: Span) -> api::Waiting {
     api::Waiting { session: wire::session(session), position, valid_for, blockers, closed_until }
 }
 
-/// The parameters that every claim accepts.
-pub struct ClaimParams {
-    wait_options: WaitOptions,
-    hold: Option<HoldOptions>,
-}
+pub const KEEP: Param = param().description(
+    "If the wait times out, return 202 and keep the position in the wait queue, instead of returning 409.",
+);
+pub const OWNER: Param = text(0, limits::NAME_BYTES)
+    .description("Human-readable name of the client.")
+    .check(|owner| if owner.is_empty() { Ok(()) } else { check_name(owner) });
+pub const NOTE: Param = text(0, limits::NAME_BYTES)
+    .description("Free-form description of this claim, visible to clients that inspect the object.");
+pub const REASON: Param = text(0, limits::NAME_BYTES)
+    .description("Free-form explanation, which is included in the events.")
+    .example("stuck");
+pub const SESSION: Param = param().description("The session that holds the claim.");
+pub const TO: Param = param().description("The session to transfer to.");
+pub const TOKEN: Param = positive().description("Proceed only if the hold has this fencing token.");
 
-impl ClaimParams {
-    /// Parses `wait`, `keep`, `session`, `ttl`, `hold` and `on_disconnect`. One of `session`, `ttl` and `hold=true` is
-    /// required.
-    ///
-    /// # Errors
-    /// Fails if a parameter is invalid, missing, or conflicts with another.
-    pub fn parse(call: &mut HttpCall) -> HandlerResult<Self> {
-        let Self { wait_options, .. } = Self::without_session(call)?;
-        let Some(SessionLifetime { attach, private, hold }) = parse_lifetime(call)? else {
-            return Err(bad_query("session", "one of session, ttl and hold=true is required"));
-        };
-        if wait_options.keep && hold.is_some() {
-            return Err(bad_query(
-                "keep",
-                "cannot be combined with hold, because the connection keeps the position in the wait queue",
-            ));
-        }
-        Ok(Self { wait_options: WaitOptions { attach, private, ..wait_options }, hold })
+params! {
+    struct WaitParams {
+        wait: Option<Span> = WAIT,
+        keep: bool = KEEP.requires("ttl=1m"),
     }
 
-    /// Parses only `wait` and `keep`, for a claim without a session.
-    ///
-    /// # Errors
-    /// Fails if a parameter is invalid.
-    pub fn without_session(call: &mut HttpCall) -> HandlerResult<Self> {
-        let (wait, keep) = (call.wait()?, call.query.flag("keep")?.unwrap_or(false));
-        Ok(Self { wait_options: WaitOptions { attach: Attach::None, private: None, wait, keep }, hold: None })
+    /// Identifies an existing claim.
+    struct ClaimRef {
+        session: SessionId = SESSION,
+        token: Option<Revision> = TOKEN,
+        claim: ClaimName,
+    }
+
+    struct TransferParams {
+        session: SessionId = SESSION,
+        token: Option<Revision> = TOKEN,
+        to: SessionId = TO,
+    }
+}
+
+/// The options that every claim has.
+pub struct ClaimOptions {
+    wait_options: WaitOptions,
+    hold: Option<Hold>,
+    name: ClaimName,
+}
+
+impl ClaimOptions {
+    pub fn new(waiting: &WaitParams, lifetime: Lifetime, name: ClaimName) -> HandlerResult<Self> {
+        if !lifetime.is_given() {
+            return Err(bad_query("session", "one of session, ttl and hold=true is required"));
+        }
+        Self::with_optional_session(waiting, lifetime, name)
+    }
+
+    pub fn with_optional_session(
+        &WaitParams { wait, keep }: &WaitParams,
+        Lifetime { attach, private, hold }: Lifetime,
+        name: ClaimName,
+    ) -> HandlerResult<Self> {
+        if keep && hold.is_some() {
+            let why =
+                "cannot be combined with hold, because the connection keeps the position in the wait queue";
+            return Err(bad_query("keep", why));
+        }
+        name.only_if(private.is_none())?;
+        Ok(Self { wait_options: WaitOptions { attach, private, wait, keep }, hold, name })
     }
 
     /// Returns the session that the claim is attached to.
@@ -95,29 +123,24 @@ impl ClaimParams {
 }
 
 /// Makes a claim. The response is immediate, deferred until the wait ends, or a stream with `hold=true`.
-///
-/// # Errors
-/// Fails if a parameter is invalid, the claim is not granted, or the write fails.
 pub async fn make_claim<C: ClaimResponse>(
-    mut call: HttpCall,
-    params: ClaimParams,
-    body: &[u8],
+    call: Call,
+    caller: Caller,
+    options: ClaimOptions,
     claim: C,
-) -> HandlerResult {
-    let ClaimParams { wait_options, hold } = params;
-    let name = call.claim_name(wait_options.private.is_none())?;
-    let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let caller = call.write_caller(body)?;
+) -> ApiResult<C::Granted> {
+    let ClaimOptions { wait_options, hold, name } = options;
+    let (caller, name, prepared) = (name.add_to(caller), name.recorded(&call), holds::prepare(&call, hold)?);
     let app = call.state.app.clone();
     if let Some(prepared) = prepared {
         let stream = app.hold(caller, prepared.hold, &wait_options, prepared.slot, claim).await?;
         let write_grant = |frames: &mut FrameBuffer, (grant, valid_for): (C::Grant, Span)| {
             C::acquired_frame(frames, &grant, valid_for);
         };
-        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_grant));
+        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_grant).into());
     }
     let deferred = app.claim(caller, wait_options, claim).await?;
-    Ok(respond::from_deferred(deferred, move |done: AppReply<ClaimResult<C>>| {
+    Ok(Reply::deferred(deferred, move |done: AppReply<ClaimResult<C>>| {
         let AppReply { revision, replayed, outcome } = done;
         let (response, valid) = match outcome {
             ClaimResult::Granted(grant, valid) => (C::granted(revision, &grant, valid.valid_for), valid),
@@ -125,61 +148,49 @@ pub async fn make_claim<C: ClaimResponse>(
                 (C::queued(&app, revision, &place, wait_position, valid.valid_for), valid)
             }
         };
-        respond::with_claim_name(respond::waited(respond::replayed(response, replayed), valid.waited), name)
+        Reply::from(respond::replayed(response, replayed)).waited(valid.waited).header(respond::CLAIM, name)
     }))
 }
 
+fn hold_kind(call: &Context) -> HoldKind {
+    match call.endpoint.recipe {
+        coracle_recipes::semaphore::NAME => HoldKind::Semaphore,
+        coracle_recipes::election::NAME => HoldKind::Election,
+        _ => HoldKind::Lock,
+    }
+}
+
 /// Renews the session, if it holds the named resource.
-pub async fn renew(mut call: HttpCall, kind: HoldKind) -> HandlerResult {
-    let (name, session, token) = parse_claim_ref(&mut call)?;
-    let caller = call.renewal_caller(session).await?;
-    Ok(renewed(&holder::renew(&call.state, &caller, &HoldRef { kind, name, session, token }).await?))
+pub async fn renew(
+    Path(name): Path<Box<str>>,
+    Query(params): Query<ClaimRef>,
+    call: Call,
+) -> ApiResult<api::Renewed> {
+    let ClaimRef { session, token, claim } = params;
+    let caller = claim.add_to(call.plain_caller());
+    // Renewals bypass the log, where the session of every other request is checked.
+    call.auth.authorize(&call.state, AuthRequirement::Session(session, SessionAccess::Renew)).await?;
+    Ok(renewed(
+        &holder::renew(&call.state, &caller, &HoldRef { kind: hold_kind(&call), name, session, token })
+            .await?,
+    ))
 }
 
 /// Transfers the session's hold on the named resource to the session in `to=`.
-pub async fn transfer(mut call: HttpCall, kind: HoldKind) -> HandlerResult {
-    let (name, session, token) = parse_claim_ref(&mut call)?;
-    let to = call.session("to")?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(renewed(&holder::transfer(&call.state, caller, HoldRef { kind, name, session, token }, to).await?))
-}
-
-/// Parses what identifies an existing claim: the name in the path, `session=` and the optional `token=`.
-pub fn parse_claim_ref(call: &mut HttpCall) -> HandlerResult<(Box<str>, SessionId, Option<Revision>)> {
-    let (name, session) = (call.name(NAME_SEGMENT)?.into(), call.session("session")?);
-    Ok((name, session, call.query.number("token", 1..=u64::MAX)?.map(Revision)))
-}
-
-/// Parses `owner=`, a human-readable name for the client.
-pub fn owner(call: &mut HttpCall) -> HandlerResult<Box<str>> {
-    let owner = call.query.text("owner")?.unwrap_or_default();
-    if !owner.is_empty() {
-        check_name(&owner).map_err(|detail| bad_query("owner", detail))?;
-    }
-    Ok(owner.into())
-}
-
-/// Parses `note=`, a description that is visible to clients that inspect the object.
-pub fn note(call: &mut HttpCall) -> HandlerResult<Box<str>> {
-    bounded_text(call, "note")
-}
-
-/// Parses `reason=`, which is reported to the clients whose claims are broken.
-pub fn reason(call: &mut HttpCall) -> HandlerResult<Box<str>> {
-    bounded_text(call, "reason")
-}
-
-fn bounded_text(call: &mut HttpCall, name: &'static str) -> HandlerResult<Box<str>> {
-    let text = call.query.text(name)?.unwrap_or_default();
-    if text.len() > limits::NAME_BYTES {
-        return Err(bad_query(name, format!("must be at most {} bytes", limits::NAME_BYTES)));
-    }
-    Ok(text.into())
+pub async fn transfer(
+    Path(name): Path<Box<str>>,
+    Query(params): Query<TransferParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Renewed> {
+    let TransferParams { session, token, to } = params;
+    Ok(renewed(
+        &holder::transfer(&call.state, caller, HoldRef { kind: hold_kind(&call), name, session, token }, to)
+            .await?,
+    ))
 }
 
 /// Builds the response that gives a hold's fencing token and how long its session remains valid.
-pub fn renewed(done: &AppReply<RenewedHold>) -> Response {
+pub fn renewed(done: &AppReply<RenewedHold>) -> Reply<api::Renewed> {
     let RenewedHold { token, valid_for } = done.outcome;
-    let body = api::Renewed { valid_for, token: token.0 };
-    respond::replayed(respond::json(StatusCode::OK, done.revision, &body), done.replayed)
+    Reply::written(done, &api::Renewed { valid_for, token: token.0 })
 }

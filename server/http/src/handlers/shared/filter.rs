@@ -1,39 +1,38 @@
 //! Parses and applies the parameters that filter and count a list: `contains`, `attention` and `count_only`.
 
-use coracle_api as api;
 use coracle_app::request::objects::{ListNames, ObjectLister, ReadObject};
-use coracle_app::request::scan::{self, ObjectFilter, ObjectScan, ScanResult};
+use coracle_app::request::scan::{ObjectFilter, ObjectScan, ScanResult};
 use coracle_app::request::text_filter::TextFilter;
 use coracle_store::{View, limits};
-use http::StatusCode;
 
-use crate::handlers::shared::list::{ListPage, Pagination};
-use crate::message::Response;
-use crate::request::call::HttpCall;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{ListPage, PageParams, Pagination};
 
-/// The parameters that [`ListFilter::parse`] reads.
-pub const FILTER_PARAMS: &[&str] = &["contains", "attention", "count_only"];
+pub const CONTAINS: Param =
+    text(0, limits::NAME_BYTES).example("deploy").not_for_watch().check(|text| match text.len() {
+        0..=limits::NAME_BYTES => Ok(()),
+        length => Err(format!("must be at most {} bytes length={length}", limits::NAME_BYTES)),
+    });
+pub const COUNT_ONLY: Param = param().not_for_watch().description(
+    "Return `count` instead of the items. If there is a `next_cursor`, the count is partial: add the counts of the \
+     following pages. Not for a watch.",
+);
 
-/// Parses `contains`. Empty text is no filter.
-pub fn contains(call: &mut HttpCall) -> HandlerResult<Option<TextFilter>> {
-    let text = call.query.text("contains")?.unwrap_or_default();
-    if text.len() > limits::NAME_BYTES {
-        let detail = format!("must be at most {} bytes length={}", limits::NAME_BYTES, text.len());
-        return Err(bad_query("contains", detail));
+params! {
+    /// An endpoint has `attention` if it describes which objects that selects.
+    struct FilterParams {
+        /// Include only names that contain this text, ignoring case. A filtered page can be short or empty, so follow
+        /// `next_cursor` until it is null. Not for a watch.
+        contains: Option<TextFilter> = CONTAINS,
+        count_only: bool = COUNT_ONLY,
+        attention: bool = param().not_for_watch().when(|input| input.call.endpoint.operation.accepts("attention")),
     }
-    Ok((!text.is_empty()).then(|| TextFilter::new(&text)))
 }
 
-/// Fails if a watch request has one of these parameters, which only a list supports.
-pub fn reject_with_watch(call: &HttpCall, names: &[&str]) -> HandlerResult<()> {
-    match names.iter().find(|name| call.query.has(&[name])) {
-        Some(name) => Err(bad_query(
-            name,
-            "cannot be combined with a watch; watch without it, or repeat the list with wait and after",
-        )),
-        None => Ok(()),
+/// Empty text is no filter.
+impl Field for TextFilter {
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        Ok(String::parse(param, input)?.filter(|text| !text.is_empty()).map(|text| Self::new(&text)))
     }
 }
 
@@ -46,15 +45,13 @@ pub struct ListFilter {
 }
 
 impl ListFilter {
-    /// Parses the filters of a list of sessions or of a recipe's objects, and then its pagination.
-    pub fn parse(
-        call: &mut HttpCall,
+    /// Selects a page of sessions or of a recipe's objects.
+    pub fn new(
         family: &'static str,
         prefix: &str,
+        FilterParams { contains, count_only, attention }: FilterParams,
+        page: PageParams,
     ) -> HandlerResult<(Self, Pagination)> {
-        let contains = contains(call)?;
-        let attention = scan::has_attention_filter(family) && call.query.flag("attention")?.unwrap_or(false);
-        let count_only = call.query.flag("count_only")?.unwrap_or(false);
         let this = Self {
             family,
             prefix: prefix.to_owned(),
@@ -67,7 +64,7 @@ impl ListFilter {
         if this.needs_scan() {
             parts.extend([this.filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes), &flags]);
         }
-        let pagination = Pagination::parse(call, &parts)?;
+        let pagination = Pagination::new(page, &parts)?;
         Ok((this, pagination))
     }
 
@@ -77,13 +74,13 @@ impl ListFilter {
 
     /// Returns the response to `count_only=true`, or `None` if the request is for a page. The node must already be
     /// fresh enough for the read.
-    pub async fn count(&self, call: &HttpCall, pagination: &Pagination) -> HandlerResult<Option<Response>> {
+    pub async fn count(&self, call: &Context, pagination: &Pagination) -> HandlerResult<Option<Response>> {
         if !self.count_only {
             return Ok(None);
         }
         let found = self.scan(call, pagination, usize::MAX).await?;
         let next_cursor = pagination.next_cursor(found.revision, found.resume_after.map(String::into_bytes));
-        let mut page = api::PageV2::<()>::new(Vec::new(), next_cursor, found.revision.0);
+        let mut page = api::ResultPage::<()>::new(Vec::new(), next_cursor, found.revision.0);
         (page.count, page.scanned) = (Some(found.names.len() as u64), Some(found.scanned));
         Ok(Some(respond::json(StatusCode::OK, found.revision, &page)))
     }
@@ -91,7 +88,7 @@ impl ListFilter {
     /// Reads a page of the objects of `all` that pass the filter. `size` estimates an item's bytes.
     pub async fn page<T>(
         &self,
-        call: &HttpCall,
+        call: &Context,
         mut pagination: Pagination,
         all: ObjectLister<impl ListNames, impl ReadObject<T>>,
         size: fn(&T) -> usize,
@@ -119,12 +116,7 @@ impl ListFilter {
         Ok(page)
     }
 
-    async fn scan(
-        &self,
-        call: &HttpCall,
-        pagination: &Pagination,
-        limit: usize,
-    ) -> HandlerResult<ScanResult> {
+    async fn scan(&self, call: &Context, pagination: &Pagination, limit: usize) -> HandlerResult<ScanResult> {
         let read_filter = call.auth.read_filter();
         let scan = ObjectScan {
             family: self.family,

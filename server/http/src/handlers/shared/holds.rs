@@ -4,20 +4,17 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use coracle_api::{self as api, HoldFrame};
+use coracle_api::HoldFrame;
 use coracle_app::AdmissionSlot;
 use coracle_app::auth::{AuthContext, UsageKind};
 use coracle_app::calendar::instant;
 use coracle_app::claim::WaitPosition;
 use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
-use coracle_store::{Revision, SessionId};
 use serde::Serialize;
 
-use crate::message::Response;
-use crate::request::call::HttpCall;
-use crate::request::read::ResponseFormat;
+use crate::handlers::prelude::*;
+use crate::request::lifetime::Hold;
 use crate::response::frame::{self, FrameBuffer};
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
 use crate::response::{json, wire};
 use crate::socket::{ClientPresence, ClientSocket};
 
@@ -36,24 +33,23 @@ pub struct HoldClient {
     idle_timeout: Duration,
 }
 
-/// Parses the format and reserves a stream slot, so that neither can fail after the claim is made.
-pub fn prepare(call: &mut HttpCall, hold: HoldOptions) -> HandlerResult<PreparedHold> {
-    let format = call.format(&[("ndjson", ResponseFormat::Ndjson), ("sse", ResponseFormat::Sse)])?;
+/// Reserves a stream slot if a hold is requested, so that this cannot fail after the claim is made.
+pub fn prepare(call: &Context, hold: Option<Hold>) -> HandlerResult<Option<PreparedHold>> {
+    hold.map(|hold| reserve(call, hold)).transpose()
+}
+
+pub fn reserve(call: &Context, Hold { options, sse }: Hold) -> HandlerResult<PreparedHold> {
     let idle_timeout = call.state.config.idle_timeout.as_duration();
-    let client = HoldClient {
-        sse: format == Some(ResponseFormat::Sse),
-        socket: call.client.socket.clone(),
-        auth: call.auth.clone(),
-        idle_timeout,
-    };
+    let client =
+        HoldClient { sse, socket: call.client.socket.clone(), auth: call.auth.clone(), idle_timeout };
     call.auth.count_usage(&call.state, UsageKind::Stream)?;
-    Ok(PreparedHold { hold, client, slot: call.state.admit_stream()? })
+    Ok(PreparedHold { hold: options, client, slot: call.state.admit_stream()? })
 }
 
 /// Like [`prepare`], for a stream of message deliveries. Returns `None` without a `hold`.
 pub fn prepare_deliveries(
-    call: &mut HttpCall,
-    hold: Option<HoldOptions>,
+    call: &Context,
+    hold: Option<Hold>,
     raw: bool,
     acks: bool,
 ) -> HandlerResult<Option<PreparedHold>> {
@@ -62,12 +58,10 @@ pub fn prepare_deliveries(
         return Err(bad_query("format", "raw cannot be combined with hold"));
     }
     if acks {
-        return Err(bad_query(
-            "acks",
-            "cannot be combined with hold; acknowledge messages in separate requests",
-        ));
+        let detail = "cannot be combined with hold; acknowledge messages in separate requests";
+        return Err(bad_query("acks", detail));
     }
-    prepare(call, hold).map(Some)
+    reserve(call, hold).map(Some)
 }
 
 /// Turns a hold stream into a response. `own` writes the frames that are specific to the resource type.

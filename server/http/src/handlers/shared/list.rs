@@ -2,25 +2,30 @@
 //!
 //! A list is read as of a given revision, so later pages need only the history and no server-side state.
 
-use coracle_api as api;
 use coracle_app::request::objects::{self, ObjectBatch, ObjectLister};
-use coracle_app::request::read::Freshness;
-use coracle_store::{HistoryError, Revision, Selection};
-use http::StatusCode;
+use coracle_store::{HistoryError, Selection};
 use serde::Serialize;
 
-use crate::message::Response;
-use crate::request::call::HttpCall;
-use crate::request::read::ResponseFormat;
+use crate::handlers::prelude::*;
 use crate::response::cursor::{self, ListCursor};
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::response::{json, respond};
+use crate::response::json;
 
 /// The default and the maximum number of items in a page.
 pub const ITEMS_DEFAULT: u64 = 100;
 pub const ITEMS_MAX: u64 = 1000;
 /// A page ends with the item that takes it past this size, and its cursor leads to the rest.
 pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
+
+pub const LIMIT: Param =
+    number(1, ITEMS_MAX).or(ITEMS_DEFAULT).description("Maximum number of items in a page. Defaults to 100.");
+pub const CURSOR: Param = param().description("The `next_cursor` of the previous page.");
+pub const REVISION: Param = param().description("Read the state as of this revision.");
+
+params! { struct PageParams {
+    limit: usize = LIMIT,
+    cursor: Option<String> = CURSOR.problems(&[ErrorCode::Compacted, ErrorCode::CursorExpired]),
+    revision: Option<Revision> = REVISION,
+}}
 
 /// The page of a list that `limit`, `cursor` and `revision` select.
 pub struct Pagination {
@@ -41,52 +46,42 @@ pub struct ListPage<T> {
 }
 
 impl Pagination {
-    /// Parses the pagination parameters. `parts` must include the resource type and every filter, so that a cursor
-    /// works only for the list it came from.
-    ///
-    /// A watch has its own `limit`, so call [`super::watch::parse_if_requested`] first.
-    pub fn parse(call: &mut HttpCall, parts: &[&[u8]]) -> HandlerResult<Self> {
-        let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
+    /// `parts` must include the resource type and every filter, so that a cursor works only for the list it came from.
+    pub fn new(
+        PageParams { limit, cursor, revision: at }: PageParams,
+        parts: &[&[u8]],
+    ) -> HandlerResult<Self> {
         let hash = cursor::list_hash(parts);
-        let cursor = call.query.text("cursor")?.map(|text| ListCursor::decode(&text, hash)).transpose()?;
-        let at = call.query.number("revision", 0..=u64::MAX)?.map(Revision);
+        let cursor = cursor.map(|text| ListCursor::decode(&text, hash)).transpose()?;
         if cursor.is_some() && at.is_some() {
-            return Err(bad_query(
-                "cursor",
-                "cannot be combined with revision, because a cursor includes its revision",
-            ));
+            let detail = "cannot be combined with revision, because a cursor includes its revision";
+            return Err(bad_query("cursor", detail));
         }
-        Ok(Self { limit: usize::try_from(limit).unwrap_or(usize::MAX), cursor, at, hash })
+        Ok(Self { limit, cursor, at, hash })
     }
 
-    /// Parses the remaining parameters and waits until the list can be read. Returns the 304 response if a long poll
-    /// saw no change.
+    /// Waits until the list can be read. Returns the 304 response if a long poll saw no change.
     pub async fn prepare_read(
         &self,
-        call: &mut HttpCall,
+        call: &mut Context,
         selection: Selection,
+        read: ReadOptions,
     ) -> HandlerResult<Option<Response>> {
         if self.cursor.is_none() && self.at.is_none() {
-            return Ok(call.prepare_read(selection).await?.map(respond::not_modified));
+            return call.prepare_read(selection, read).await;
         }
-        let freshness = call.freshness()?;
-        let poll = call.long_poll()?;
-        call.format(&[("json", ResponseFormat::Json)])?;
-        call.query.finish()?;
-        if poll.is_some() {
-            return Err(bad_query(
-                "wait",
-                "cannot be combined with cursor or revision, because a past revision never changes",
-            ));
+        if read.poll.is_some() {
+            let detail = "cannot be combined with cursor or revision, because a past revision never changes";
+            return Err(bad_query("wait", detail));
         }
-        self.await_freshness(call, &selection, freshness).await?;
+        self.await_freshness(call, &selection, read.freshness).await?;
         Ok(None)
     }
 
     /// Waits until this node can read the page. A later page needs only the revision of the first one.
     pub async fn await_freshness(
         &self,
-        call: &HttpCall,
+        call: &Context,
         what: &Selection,
         freshness: Freshness,
     ) -> HandlerResult<()> {
@@ -101,7 +96,7 @@ impl Pagination {
     /// Reads the page in slices at a single revision, yielding between slices.
     pub async fn page<T: Serialize, N, S>(
         &self,
-        call: &HttpCall,
+        call: &Context,
         many: &ObjectLister<N, S>,
     ) -> HandlerResult<ListPage<T>>
     where
@@ -114,7 +109,7 @@ impl Pagination {
     /// Like [`Self::page`], for items that are converted before they are serialized. `size` estimates an item's bytes.
     pub async fn page_sized<T, N, S>(
         &self,
-        call: &HttpCall,
+        call: &Context,
         many: &ObjectLister<N, S>,
         size: fn(&T) -> usize,
     ) -> HandlerResult<ListPage<T>>
@@ -193,7 +188,7 @@ impl<T> ListPage<T> {
 
 impl<T: Serialize> ListPage<T> {
     pub fn into_response(self) -> Response {
-        let mut page = api::PageV2::new(self.items, self.next_cursor, self.revision.0);
+        let mut page = api::ResultPage::new(self.items, self.next_cursor, self.revision.0);
         page.scanned = self.scanned;
         respond::json(StatusCode::OK, self.revision, &page)
     }

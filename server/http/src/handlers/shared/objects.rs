@@ -1,18 +1,46 @@
 //! Generic handlers that read, list and watch the objects of a recipe, given a description of its resource type.
 
-use coracle_api::{SessionId as Id, Span};
-use coracle_app::ApiError;
-use coracle_app::request::objects::{self, ObjectAtRevision, ObjectReader};
-use coracle_store::SessionId;
-use http::StatusCode;
+use std::any::Any;
+
+use coracle_app::request::objects::{self, ObjectAtRevision, ObjectLister, ObjectReader};
+use coracle_store::{Selection, View};
+use futures::future::BoxFuture;
 use serde::Serialize;
 
-use crate::handlers::shared::filter::{self, FILTER_PARAMS, ListFilter};
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{json, respond, values};
+use super::list::{ListPage, PageParams, Pagination};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::filter::{FilterParams, ListFilter};
+use crate::response::{json, values};
+
+pub const PREFIX: Param =
+    param().description("Include only names that start with this prefix.").example("app/");
+
+params! {
+    struct ListParams {
+        prefix: Box<str> = PREFIX,
+        filter: FilterParams,
+        page: PageParams = UNLESS_WATCH,
+        mode: ReadOrWatch,
+    }
+
+    /// The parameters of a read that offers `format=raw`.
+    struct RawReadParams {
+        format: Format = JSON_OR_RAW.when(|input| !input.is_watch),
+        mode: ReadOrWatch,
+    }
+
+    struct MergeParams {
+        /// Keep the values that omitted settings had when the request arrived. Otherwise they are reset to their
+        /// defaults.
+        merge: bool,
+    }
+
+    struct DeletePrefixParams {
+        prefix: Option<String> = PREFIX,
+        /// Confirms that an empty prefix should delete all objects.
+        all: bool,
+    }
+}
 
 /// Describes how to read the objects of one resource type and convert them from `T` to the JSON body `B`.
 pub struct ResourceReader<T: 'static, B> {
@@ -24,22 +52,23 @@ pub struct ResourceReader<T: 'static, B> {
 }
 
 /// A session ID, and the response field that gives its remaining validity.
-pub type SessionValidityField<'a> = (Id, &'a mut Option<Span>);
+pub type SessionValidityField<'a> = (api::SessionId, &'a mut Option<Span>);
 
 impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
-    /// `GET /v1/{family}/{name}`: reads or watches one object. `absent` builds the error if it does not exist.
-    pub async fn get_one(
+    /// Reads or watches one object. `absent` builds the error if it does not exist.
+    pub async fn show(
         &'static self,
-        mut call: HttpCall,
-        absent: impl FnOnce(&str) -> ApiError,
-    ) -> HandlerResult {
-        let name = call.name(NAME_SEGMENT)?;
+        Path(name): Path<String>,
+        Query(mode): Query<ReadOrWatch>,
+        mut call: Call,
+        absent: fn(&str) -> ApiError,
+    ) -> ApiResult<B> {
         let selection = self.resource.selection(&name)?;
-        if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-            return watch::open(call, watch_params, self.watch_scope(Some(name), String::new())?).await;
+        if let Some(watch) = mode.watch {
+            return self.watch(call, watch, Some(name), String::new()).await;
         }
-        if let Some(revision) = call.prepare_read(selection).await? {
-            return Ok(respond::not_modified(revision));
+        if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
+            return Ok(unchanged.into());
         }
         self.object_response(&call, &name, absent).await
     }
@@ -47,59 +76,70 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     /// Builds the response for one object. The node must already be fresh enough for the read.
     pub async fn object_response(
         &'static self,
-        call: &HttpCall,
+        call: &Context,
         name: &str,
-        absent: impl FnOnce(&str) -> ApiError,
-    ) -> HandlerResult {
+        absent: fn(&str) -> ApiError,
+    ) -> ApiResult<B> {
         let ObjectAtRevision { value: shown, revision, is_large: is_crowd } =
             call.state.read_object(self.resource, name).await?;
         let Some(shown) = shown else { return Err(absent(name).at_revision(revision).into()) };
         let mut bodies = [(self.to_json)(name, shown)];
         self.fill_in_validity(call, &mut bodies).await;
-        let json = move || respond::json(StatusCode::OK, revision, &bodies[0]);
+        let json = move || Reply::read(revision, &bodies[0]);
         // Serialize a large object off the async runtime.
         Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
     }
 
-    /// `GET /v1/{family}`
-    pub async fn list(&'static self, mut call: HttpCall) -> HandlerResult {
-        let prefix = call.prefix()?.unwrap_or_default();
-        if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-            filter::reject_with_watch(&call, FILTER_PARAMS)?;
-            return watch::open(call, watch_params, self.watch_scope(None, prefix)?).await;
+    /// The handler that lists, counts or watches objects.
+    pub async fn list(
+        &'static self,
+        Query(params): Query<ListParams>,
+        mut call: Call,
+    ) -> ApiResult<api::ResultPage<B>> {
+        let ListParams { prefix, filter, page, mode } = params;
+        let prefix = call.name_prefix(&prefix);
+        if let Some(watch) = mode.watch {
+            return Ok(self.watch(call, watch, None, prefix).await?.0.into());
         }
-        let (filter, pagination) = ListFilter::parse(&mut call, self.resource.recipe, &prefix)?;
+        let (filter, pagination) = ListFilter::new(self.resource.recipe, &prefix, filter, page)?;
         if let Some(unchanged) =
-            pagination.prepare_read(&mut call, self.resource.selection_under(&prefix)?).await?
+            pagination.prepare_read(&mut call, self.resource.selection_under(&prefix)?, mode.read).await?
         {
-            return Ok(unchanged);
+            return Ok(unchanged.into());
         }
         if let Some(count) = filter.count(&call, &pagination).await? {
-            return Ok(count);
+            return Ok(count.into());
         }
-        let all = self.resource.lister(None, prefix, self.to_json);
-        let mut page = filter.page(&call, pagination, all, json::size).await?;
-        self.fill_in_validity(&call, &mut page.items).await;
-        Ok(page.into_response())
+        // The items have no type while they are read, so that this is compiled once and not for each resource type.
+        let ObjectLister { names, read, scanned_recipe } = self.resource.lister(None, prefix, self.to_json);
+        let read = move |view: View<'_>, name: &str| Some(Box::new(read(view, name)?) as Untyped);
+        let all = ObjectLister { names: Box::new(names) as _, read: Box::new(read) as _, scanned_recipe };
+        let size = |item: &Untyped| item.downcast_ref::<B>().map_or(0, json::size);
+        let mut page = untyped_page(&filter, &call, pagination, all, size).await?;
+        let mut items: Vec<B> =
+            page.items.drain(..).filter_map(|item| Some(*item.downcast().ok()?)).collect();
+        self.fill_in_validity(&call, &mut items).await;
+        Ok(page.with_items(items).into_response().into())
     }
 
-    /// Builds the watch scope for one object, or for all objects whose names start with `prefix`.
-    pub fn watch_scope(
+    /// Watches one object, or all objects whose names start with `prefix`.
+    pub async fn watch(
         &'static self,
+        call: Call,
+        params: watch::WatchParams,
         name: Option<String>,
         prefix: String,
-    ) -> HandlerResult<watch::HttpWatchScope> {
+    ) -> ApiResult<B> {
         let selection = self.resource.selection(name.as_deref().unwrap_or_default())?;
         let write_event = watch::object_event_writer(name.clone(), prefix.clone());
-        Ok(watch::HttpWatchScope::objects(
-            selection,
-            self.resource.lister(name, prefix, self.to_json),
-            write_event,
-        ))
+        let objects = self.resource.lister(name, prefix, self.to_json);
+        Ok(watch::open(call, params, watch::HttpWatchScope::objects(selection, objects, write_event))
+            .await?
+            .into())
     }
 
     /// Fills in the `valid_for` of every session in the bodies.
-    async fn fill_in_validity(&self, call: &HttpCall, bodies: &mut [B]) {
+    async fn fill_in_validity(&self, call: &Context, bodies: &mut [B]) {
         let Some(sessions) = self.sessions else { return };
         let mut sessions: Vec<_> = bodies.iter_mut().flat_map(sessions).collect();
         let ids: Vec<_> = sessions.iter().map(|(id, _)| SessionId(id.value())).collect();
@@ -110,13 +150,43 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     }
 }
 
-/// Parses the `prefix=` of a bulk delete. An empty prefix requires `all=true`.
-pub fn prefix_to_delete(call: &mut HttpCall) -> HandlerResult<String> {
-    let all = call.query.flag("all")?.unwrap_or(false);
-    match call.prefix()? {
-        Some(prefix) if !prefix.is_empty() || all => Ok(prefix),
-        None if all => Ok(String::new()),
-        Some(_) => Err(bad_query("all", "an empty prefix deletes everything; add all=true to confirm")),
-        None => Err(bad_query("prefix", "required")),
+type Untyped = Box<dyn Any + Send>;
+
+fn untyped_page<'a>(
+    filter: &'a ListFilter,
+    call: &'a Context,
+    pagination: Pagination,
+    all: ObjectLister<Box<dyn objects::ListNames>, Box<dyn objects::ReadObject<Untyped>>>,
+    size: fn(&Untyped) -> usize,
+) -> BoxFuture<'a, HandlerResult<ListPage<Untyped>>> {
+    Box::pin(filter.page(call, pagination, all, size))
+}
+
+/// The prefix of a bulk delete. An empty one requires `all=true`.
+pub struct DeletePrefix(pub String);
+
+impl FromParams for DeletePrefix {
+    type Params = DeletePrefixParams;
+
+    fn from_params(
+        DeletePrefixParams { prefix, all }: Self::Params,
+        input: &Input<'_>,
+    ) -> HandlerResult<Self> {
+        match prefix {
+            Some(prefix) if !prefix.is_empty() => Ok(Self(input.call.name_prefix(&prefix))),
+            _ if all => Ok(Self(String::new())),
+            Some(_) => Err(bad_query("all", "an empty prefix deletes everything; add all=true to confirm")),
+            None => Err(bad_query("prefix", "required")),
+        }
+    }
+}
+
+impl MergeParams {
+    /// Whether the current settings are kept. If so, also waits until this node can read them.
+    pub async fn prepare(&self, call: &Context, what: &Selection) -> HandlerResult<bool> {
+        if self.merge {
+            call.await_freshness(what, Freshness::default()).await?;
+        }
+        Ok(self.merge)
     }
 }

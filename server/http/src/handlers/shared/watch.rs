@@ -5,99 +5,118 @@ mod feed;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::Span;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::request::objects::{self, ObjectLister};
-use coracle_app::request::read::Freshness;
 use coracle_app::stream::watch::{self, OnGap, SerializeFn, ServiceProtection, WatchStart};
-use coracle_store::{Event, Revision, Selection, View};
+use coracle_store::{Event, Selection, View};
 use serde::Serialize;
 
 use self::feed::WatchFeed;
-use crate::request::call::{HttpCall, LAST_EVENT_ID};
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, bad_query};
+use crate::handlers::prelude::*;
+use crate::request::headers::last_event_id;
+use crate::request::query;
+use crate::request::read::{STREAM_FORMAT, WAIT_MAX};
 use crate::response::{frame, json, values};
 
-pub const HEARTBEAT: Span = match Span::from_secs(15) {
-    Some(span) => span,
-    None => panic!("fifteen seconds is a valid duration"),
-};
+const HEARTBEAT: Span = Span::from_millis_saturating(15_000);
 
-/// The parameters of a `watch=true` request.
-pub struct WatchParams {
-    begin: WatchStart,
-    stream: StreamParams,
+/// The parameter `watch` itself. Conditions read it as [`Input::is_watch`].
+pub const WATCH: Param = param().named("watch").description(
+    "Respond with a stream of frames. The header `Accept: text/event-stream` has the same effect.",
+);
+pub const IF_WATCH: Param = param().when(|input| input.is_watch).requires("watch=true");
+pub const UNLESS_WATCH: Param = param().when(|input| !input.is_watch);
+pub const AFTER: Param =
+    param().description("The last revision seen. The stream starts after it.").header("Last-Event-ID", "41");
+
+params! {
+    /// The parameters of a JSON read that can be a long poll or a watch.
+    struct ReadOrWatch {
+        read: ReadOptions = UNLESS_WATCH,
+        _watch: bool = WATCH,
+        watch: Option<WatchParams> = WATCH_PARAMS,
+    }
+
+    /// Like [`ReadOrWatch`], for a read that waits for a number of members if it has `min`.
+    struct ReadOrAwait {
+        mode: ReadOrWatch = param().when(|input| !awaits_min(input)),
+        wait: Option<Span> = WAIT.when(awaits_min),
+        _watch: bool = WATCH,
+        _format: Format = JSON,
+    }
+
+    struct WatchParams {
+        after: Option<After> = AFTER,
+        /// `false` omits the initial snapshot.
+        initial: Option<bool>,
+        /// What to do if `after` is compacted. `error` returns 410. `snapshot` sends a `gap` frame and a snapshot, even
+        /// if `after` is from before a restore.
+        on_gap: Option<OnGap>,
+        stream: StreamParams,
+    }
+
+    /// The parameters that every stream of changes accepts.
+    struct StreamParams {
+        /// The longest silence before the server sends a `progress` frame.
+        heartbeat: Option<Span> = duration(Span::from_millis_saturating(1000), WAIT_MAX),
+        /// End the stream after this many frames.
+        limit: Option<u64> = positive(),
+        format: Format = STREAM_FORMAT,
+        freshness: Freshness,
+    }
 }
 
-/// The parameters that every stream of changes accepts.
-pub struct StreamParams {
-    /// The longest silence before a `progress` frame is sent.
-    pub heartbeat: Duration,
-    /// The number of frames after which the stream ends.
-    pub limit: Option<u64>,
-    pub sse: bool,
-    pub freshness: Freshness,
+/// The definition of an optional [`WatchParams`].
+pub const WATCH_PARAMS: Param =
+    IF_WATCH.documents(&["after", "initial", "heartbeat", "on_gap", "limit", "format"]);
+
+words!(OnGap { "snapshot" => Report, "error" => Fail });
+
+fn awaits_min(input: &Input<'_>) -> bool {
+    !input.is_watch && input.query.has(&["min"])
 }
 
-/// Parses the watch parameters, or returns `None` if the request is not a watch.
-pub fn parse_if_requested(call: &mut HttpCall) -> HandlerResult<Option<WatchParams>> {
-    if is_requested(call)? { parse(call).map(Some) } else { Ok(None) }
+/// The revision after which a stream starts.
+pub struct After {
+    pub revision: Revision,
+    /// Whether it comes from a browser that has lost its stream.
+    is_reconnect: bool,
 }
 
-/// Whether the client requests a stream, with `watch=true` or with `Accept: text/event-stream`.
-pub fn is_requested(call: &mut HttpCall) -> HandlerResult<bool> {
-    let watch = call.query.flag("watch")?;
-    let accept = call.headers.get(http::header::ACCEPT);
-    let accepts_events = accept.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
-    Ok(watch.unwrap_or(accepts_events))
+impl Field for After {
+    const KIND: Kind = u64::KIND;
+
+    fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        let (seen, given) = (last_event_id(input.headers)?, input.query.text(param.name)?);
+        let Some(text) = seen.or(given.as_deref()) else { return Ok(None) };
+        let revision = query::number(text.as_bytes(), &(0..=u64::MAX)).map(Revision);
+        let revision = revision.ok_or_else(|| bad_query(param.name, "must be a revision number"))?;
+        Ok(Some(Self { revision, is_reconnect: seen.is_some() }))
+    }
 }
 
-/// Returns the position at which an `EventSource` lost its stream. It reconnects with its original URL, so this header
-/// overrides the query.
-pub fn last_event_id(call: &HttpCall) -> HandlerResult<Option<String>> {
-    Ok(call.header(&LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned))
-}
-
-/// Parses the revision after which a stream starts.
-pub fn parse_after(call: &mut HttpCall) -> HandlerResult<Option<Revision>> {
-    let after = last_event_id(call)?.or(call.query.text("after")?);
-    let after = after.map(|text| {
-        crate::request::query::number(text.as_bytes(), &(0..=u64::MAX))
-            .ok_or_else(|| bad_query("after", "must be a revision number"))
-    });
-    Ok(after.transpose()?.map(Revision))
-}
-
-/// Parses the watch parameters of an endpoint that always streams.
-pub fn parse(call: &mut HttpCall) -> HandlerResult<WatchParams> {
-    let is_back = last_event_id(call)?.is_some();
-    let (after, snapshot) = (parse_after(call)?, call.query.flag("initial")?.unwrap_or(true));
-    // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
-    let unsaid = if is_back { OnGap::Report } else { OnGap::ReportWithinEpoch };
-    let begin = WatchStart {
-        after,
-        snapshot,
-        // `Last-Event-ID` is a revision that the browser has seen, never a future one.
-        ahead: !snapshot && !is_back,
-        on_gap: call
-            .query
-            .one_of("on_gap", &[("snapshot", OnGap::Report), ("error", OnGap::Fail)])?
-            .unwrap_or(unsaid),
-    };
-    Ok(WatchParams { begin, stream: StreamParams::parse(call)? })
+impl WatchParams {
+    fn start(&self) -> WatchStart {
+        let is_reconnect = self.after.as_ref().is_some_and(|after| after.is_reconnect);
+        let snapshot = self.initial.unwrap_or(true);
+        WatchStart {
+            after: self.after.as_ref().map(|after| after.revision),
+            snapshot,
+            // `Last-Event-ID` is a revision that the browser has seen, never a future one.
+            ahead: !snapshot && !is_reconnect,
+            // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
+            on_gap: self.on_gap.unwrap_or(if is_reconnect {
+                OnGap::Report
+            } else {
+                OnGap::ReportWithinEpoch
+            }),
+        }
+    }
 }
 
 impl StreamParams {
-    pub fn parse(call: &mut HttpCall) -> HandlerResult<Self> {
-        let range = Span::from_millis_saturating(1000)..=Span::from_millis_saturating(600_000);
-        Ok(Self {
-            heartbeat: call.query.span("heartbeat", range)?.unwrap_or(HEARTBEAT).as_duration(),
-            limit: call.query.number("limit", 1..=u64::MAX)?,
-            sse: call.format(&[("ndjson", ResponseFormat::Ndjson), ("sse", ResponseFormat::Sse)])?
-                == Some(ResponseFormat::Sse),
-            freshness: call.freshness()?,
-        })
+    pub fn heartbeat(&self) -> Duration {
+        self.heartbeat.unwrap_or(HEARTBEAT).as_duration()
     }
 }
 
@@ -166,9 +185,8 @@ pub fn object_event_writer(name: Option<String>, prefix: String) -> EventWriter 
 }
 
 /// Opens the watch. Any error that prevents it from starting is returned before the first byte of the stream.
-pub async fn open(call: HttpCall, watch_params: WatchParams, scope: HttpWatchScope) -> HandlerResult {
-    call.query.finish()?;
-    let WatchParams { begin, stream: params } = watch_params;
+pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> HandlerResult {
+    let (begin, params) = (watch.start(), watch.stream);
     let HttpWatchScope { keys, write_event, service } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, watch::WatchSnapshotKind::Records);
@@ -177,7 +195,7 @@ pub async fn open(call: HttpCall, watch_params: WatchParams, scope: HttpWatchSco
     if let Some(service) = service {
         stream.track_service(service);
     }
-    let sse = params.sse;
+    let sse = params.format.is_sse();
     let feed = WatchFeed::new(call.state.clone(), stream, &params, write_event, shares);
     let pieces =
         futures::stream::unfold(feed, |mut feed| async move { feed.next().await.map(|bytes| (bytes, feed)) });

@@ -1,5 +1,6 @@
 //! Serializes topics, messages and subscriptions as JSON, and single messages as raw bodies.
 
+use axum::response::Response;
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -11,7 +12,6 @@ use coracle_store::{Record, Revision};
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use super::receipts;
-use crate::message::Response;
 use crate::response::{json, respond, wire};
 
 const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
@@ -133,9 +133,9 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::Subscription {
 }
 
 /// Converts deliveries, each with the time until its visibility timeout ends.
-pub fn deliveries(deliveries: &[Delivery], visibility_left: &[Option<Span>]) -> Vec<api::TopicDeliveryV2> {
+pub fn deliveries(deliveries: &[Delivery], visibility_left: &[Option<Span>]) -> Vec<api::TopicDeliveryInfo> {
     let convert = |(delivery, valid_for): (&Delivery, &Option<Span>)| {
-        let mut item = api::TopicDeliveryV2::from(api::TopicDelivery {
+        let mut item = api::TopicDeliveryInfo::from(api::TopicDelivery {
             receipt: receipts::encode(delivery.receipt),
             deliveries: delivery.deliveries,
             until: delivery.until.map(instant),
@@ -157,9 +157,9 @@ fn found(delivery: &Delivery) -> LocatedMessage {
 }
 
 /// Builds the body of a receive response, including the results for the receipts that the request acknowledged.
-pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api::TopicReceivedV2 {
+pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api::TopicBatch {
     let SubscriptionReceived { received, visibility_left, acks: settled, session, .. } = &done.outcome;
-    let mut body = api::TopicReceivedV2::default();
+    let mut body = api::TopicBatch::default();
     body.items = deliveries(&received.deliveries, visibility_left);
     body.acks = wire::settled(acks, settled, &[]);
     body.gap = gap(received.gap);

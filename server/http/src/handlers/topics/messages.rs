@@ -1,32 +1,63 @@
 //! Handlers that read a topic's messages: a single one, or a page from a position, with an optional wait.
 
-use coracle_api::{self as api, Problem};
 use coracle_app::calendar::log_time;
-use coracle_app::resources::topic::TOPICS;
-use coracle_app::resources::topic::{self as app, TopicReadRequest, TopicStart};
+use coracle_app::resources::topic::{self as app, TOPICS, TopicReadRequest, TopicStart};
 use coracle_recipes::topic;
-use http::StatusCode;
 
 use super::{body, stream};
-use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::handlers::shared::watch;
-use crate::request::call::HttpCall;
-use crate::request::names::NAME_SEGMENT;
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::LIMIT;
+use crate::request::headers::last_event_id;
 use crate::request::query;
-use crate::request::read::ResponseFormat;
-use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::response::respond;
 
-/// Parses the subject in the path, which is a topic name or a pattern.
-pub fn subject(call: &HttpCall) -> HandlerResult<String> {
-    let subject = call.name(NAME_SEGMENT)?;
-    if !topic::is_subject(&subject) {
-        let detail = format!(
-            "must be dot-separated parts, where * and > are wildcards for whole parts actual={subject:?}"
-        );
-        return Err(Problem::invalid("path", "name", detail).into());
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/topics/{topic}/messages", list, Object(Verb::Read))
+            .summary("Read or watch messages.")
+            .description(
+                "A position is a `seq` for a topic, and a revision for a pattern. Revisions order the \
+                 messages of all topics.",
+            )
+            .with_values()
+            .responds(304, Content::None)
+            .streams::<api::TopicFrame>("watch=true")
+            .problems(&[ErrorCode::TooManyWaiters]),
+        Endpoint::get("/v1/topics/{topic}/messages/{seq}", show, Object(Verb::Read))
+            .summary("Get one message.")
+            .with_values()
+            .responds(200, Content::Value)
+            .problems(&[ErrorCode::MessageNotFound]),
+    ]
+}
+
+/// A topic name or a pattern.
+pub struct Subject(pub String);
+
+impl FromPath for Subject {
+    const PARAMS: &[Param] = &[super::SUBJECT];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let subject = call.name(0)?;
+        if !topic::is_subject(&subject) {
+            let detail = format!(
+                "must be dot-separated parts, where * and > are wildcards for whole parts actual={subject:?}"
+            );
+            return Err(Problem::invalid("path", "name", detail).into());
+        }
+        Ok(Self(subject))
     }
-    Ok(subject)
+}
+
+/// A topic, and the sequence number of a message.
+impl FromPath for (String, u64) {
+    const PARAMS: &[Param] =
+        &[super::TOPIC, positive().named("seq").description("The message's sequence number.")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let (Subject(topic), seq) =
+            (Subject::from_path(call)?, query::number(call.path_param(1).as_bytes(), &(1..=u64::MAX)));
+        Ok((topic, seq.ok_or_else(|| Problem::invalid("path", "seq", "must be a positive integer"))?))
+    }
 }
 
 /// Parses a position: `new`, `first`, `last`, a `seq` or a timestamp. Error messages start with `name`.
@@ -54,11 +85,26 @@ pub fn parse_position(name: &str, text: &str, subject: &str) -> Result<TopicStar
     })
 }
 
-/// Parses the start position from `Last-Event-ID`, or else from `after` or `from`. Returns `None` if none is given.
-fn start_position(call: &mut HttpCall, subject: &str) -> HandlerResult<Option<TopicStart>> {
-    let after = call.query.text("after")?;
-    let from = call.query.text("from")?;
-    match watch::last_event_id(call)?.map_or((after, from), |seen| (Some(seen), None)) {
+/// Where reading starts. `Last-Event-ID` overrides both parameters.
+pub struct Start {
+    after: Option<String>,
+    from: Option<String>,
+}
+
+impl FromParams for Start {
+    type Params = StartParams;
+
+    fn from_params(StartParams { after, from }: StartParams, input: &Input<'_>) -> HandlerResult<Self> {
+        Ok(match last_event_id(input.headers)? {
+            Some(seen) => Self { after: Some(seen.to_owned()), from: None },
+            None => Self { after: after.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()), from },
+        })
+    }
+}
+
+/// Parses the start position. Returns `None` if none is given.
+fn start_position(Start { after, from }: Start, subject: &str) -> HandlerResult<Option<TopicStart>> {
+    match (after, from) {
         (Some(_), Some(_)) => Err(bad_query("from", "cannot be combined with after")),
         (Some(text), None) => {
             let position = query::number(text.as_bytes(), &(0..=u64::MAX));
@@ -73,45 +119,60 @@ fn start_position(call: &mut HttpCall, subject: &str) -> HandlerResult<Option<To
     }
 }
 
-/// `GET /v1/topics/{t}/messages`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let subject = subject(&call)?;
-    let is_stream = watch::is_requested(&mut call)?;
-    let begin = start_position(&mut call, &subject)?;
-    if is_stream {
-        let params = watch::StreamParams::parse(&mut call)?;
-        return stream::open(call, subject, begin, params).await;
+params! {
+    struct MessagesParams {
+        freshness: Freshness = UNLESS_WATCH,
+        start: Start,
+        limit: usize = LIMIT.when(|input| !input.is_watch),
+        _format: Format = JSON.when(|input| !input.is_watch),
+        _watch: bool = watch::WATCH,
+        stream: Option<watch::StreamParams> = watch::IF_WATCH,
+        wait: Option<Span> = WAIT.when(|input| !input.is_watch),
     }
-    let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
-    let freshness = call.freshness()?;
-    let wait = call.wait()?;
-    call.format(&[("json", ResponseFormat::Json)])?;
-    call.query.finish()?;
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
+    struct StartParams {
+        /// The last position seen: a `seq` for a topic, or a revision for a pattern. Reading continues after it.
+        after: Option<Vec<u8>> = number(0, u64::MAX).header("Last-Event-ID", "41"),
+        /// Where to start: `new`, `first`, `last`, a `seq` or a timestamp. Without `from` and `after`, a page starts at
+        /// `first`, and a wait or stream at `new`.
+        from: Option<String> = super::POSITION,
+    }
+}
+
+async fn list(
+    Path(Subject(subject)): Path<Subject>,
+    Query(params): Query<MessagesParams>,
+    call: Call,
+) -> ApiResult<api::TopicMessages> {
+    let MessagesParams { freshness, start, limit, stream, wait, .. } = params;
+    let begin = start_position(start, &subject)?;
+    if let Some(params) = stream {
+        return stream::open(call, subject, begin, params).await.map(Reply::from);
+    }
     let wanted = TopicReadRequest { subject: subject.clone(), begin, limit, wait };
     let page = app::read(&call.state, &call.plain_caller(), wanted, freshness).await?;
-    Ok(respond::from_deferred(page, move |page| {
+    Ok(Reply::deferred(page, move |page| {
         if wait.is_some() && page.is_empty() {
-            return respond::not_modified(page.revision);
+            return respond::not_modified(page.revision).into();
         }
-        respond::json(StatusCode::OK, page.revision, &body::page(&subject, &page))
+        Reply::read(page.revision, &body::page(&subject, &page))
     }))
 }
 
-/// `GET /v1/topics/{t}/messages/{seq}`: returns the message as JSON, or as a raw body with `format=raw`.
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let topic = subject(&call)?;
-    let seq = call.uri.path().rsplit('/').next().unwrap_or_default();
-    let seq = query::number(seq.as_bytes(), &(1..=u64::MAX))
-        .ok_or_else(|| HttpError::from(Problem::invalid("path", "seq", "must be a positive integer")))?;
-    let freshness = call.freshness()?;
-    let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
-        == Some(ResponseFormat::Raw);
-    call.query.finish()?;
-    call.await_freshness(&TOPICS.selection(&topic)?, freshness).await?;
+params! { struct MessageParams {
+    freshness: Freshness,
+    format: Format = JSON_OR_RAW,
+}}
+
+async fn show(
+    Path((topic, seq)): Path<(String, u64)>,
+    Query(params): Query<MessageParams>,
+    call: Call,
+) -> ApiResult<api::TopicMessage> {
+    call.await_freshness(&TOPICS.selection(&topic)?, params.freshness).await?;
     let (found, revision) = app::message(&call.state, &topic, seq)?;
-    if raw {
-        return Ok(body::raw_message(revision, &found));
+    if params.format.is_raw() {
+        return Ok(body::raw_message(revision, &found).into());
     }
-    Ok(respond::json(StatusCode::OK, revision, &body::message(&found)))
+    Ok(Reply::read(revision, &body::message(&found)))
 }

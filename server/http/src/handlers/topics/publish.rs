@@ -2,67 +2,67 @@
 
 use std::collections::BTreeMap;
 
-use coracle_api::{self as api, Problem, Span};
 use coracle_app::resources::topic as app;
 use coracle_recipes::topic::{NewTopicMessage, Publish};
-use coracle_store::{ContentType, Millis, Value, limits};
-use http::{HeaderMap, StatusCode};
+use coracle_store::{ContentType, Value, limits};
+use http::HeaderMap;
 
+use crate::handlers::prelude::*;
+use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
 use crate::request::body;
-use crate::request::call::{HttpCall, check_name, header_text};
-use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_body, bad_query, too_large};
-use crate::response::respond;
+use crate::request::headers::header_text;
+use crate::response::problem::too_large;
+
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::post("/v1/topics/{topic}/messages", publish, Permission::Send)
+            .summary("Publish a message, or a batch.")
+            .description("The body is the message. `Coracle-Meta-*` headers are stored with it.")
+            .path_param(&super::TOPIC)
+            .example_body(r#"{"items":[{"value":"first"}]}"#)
+            .statuses(&[201])
+            .problems(&[ErrorCode::TopicFull, ErrorCode::SeqMismatch]),
+    ]
+}
 
 /// The minimum and maximum TTL of a message.
 pub const TTL_MIN: Span = Span::from_millis_saturating(1_000);
 pub const TTL_MAX: Span = Span::from_millis_saturating(366 * 86_400_000);
-/// Prefix of the HTTP headers that carry a message's headers.
-const META: &str = "coracle-meta-";
 
-/// `POST /v1/topics/{t}/messages`
-pub async fn publish(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let batch = call.query.flag("batch")?.unwrap_or(false);
-    let expect_last_seq = call.query.number("expect_last_seq", 0..=u64::MAX)?;
-    let (messages, bytes) =
-        if batch { parse_batch(&mut call).await? } else { parse_single(&mut call).await? };
+params! { struct PublishParams {
+    /// The message's key, which `max_per_key` and filters use.
+    key: Option<String> = name().when(is_single),
+    /// The message expires after this time.
+    ttl: Option<Span> = duration(TTL_MIN, TTL_MAX).when(is_single),
+    /// Publish only if this is the topic's last `seq`. 0 means that nothing has been published since the topic was
+    /// created.
+    expect_last_seq: Option<u64>,
+    /// The body is a batch, `{"items":[..]}`, which is published atomically and in order.
+    batch: bool,
+}}
+
+async fn publish(
+    Path(name): Path<String>,
+    Query(PublishParams { key, ttl, expect_last_seq, batch }): Query<PublishParams>,
+    Write(call, caller, body): Write<Messages<api::PublishBatch>>,
+) -> ApiResult<api::Published> {
+    let max = usize::try_from(call.state.config.max_value.0).unwrap_or(usize::MAX);
+    let messages = match body {
+        Messages::One(RawValue(value, content_type), headers) => {
+            vec![draft(key, ttl, headers, content_type, &value)]
+        }
+        Messages::Batch(batch) => {
+            batch.items.into_iter().map(|item| parse_item(item, max)).collect::<HandlerResult<_>>()?
+        }
+    };
     if messages.is_empty() {
         return Err(bad_body("items: must not be empty"));
     }
-    let caller = call.write_caller(&bytes)?;
     let publish = Publish { topic: name.into(), messages, expect_last_seq };
     let done = app::publish(&call.state, caller, publish).await?;
     let app::PublishedRange { first, last } = done.outcome;
     let body = api::Published { first_seq: batch.then_some(first), seq: last, revision: done.revision.0 };
-    Ok(respond::write_result(&done, StatusCode::CREATED, &body))
-}
-
-/// Parses a request whose body is the message. Also returns the body and headers as bytes, for the idempotency
-/// fingerprint.
-async fn parse_single(call: &mut HttpCall) -> HandlerResult<(Vec<NewTopicMessage>, Vec<u8>)> {
-    let key = call.query.text("key")?;
-    let ttl = call.query.span("ttl", TTL_MIN..=TTL_MAX)?;
-    let headers = meta(&call.headers)?;
-    let value = call.read_value().await?;
-    let content_type = body::content_type(&call.headers, &value)?;
-    let mut bytes = value.to_vec();
-    for (name, value) in &headers {
-        bytes.extend(format!("\n{name}: {value}").into_bytes());
-    }
-    if let Some(key) = &key {
-        check_name(key).map_err(|detail| bad_query("key", detail))?;
-    }
-    Ok((vec![draft(key, ttl, headers, content_type, &value)], bytes))
-}
-
-/// Parses a request whose body is a JSON batch.
-async fn parse_batch(call: &mut HttpCall) -> HandlerResult<(Vec<NewTopicMessage>, Vec<u8>)> {
-    let (batch, bytes) = call.json::<api::PublishBatch>().await?;
-    let max = usize::try_from(call.state.config.max_value.0).unwrap_or(usize::MAX);
-    let messages =
-        batch.items.into_iter().map(|item| parse_item(item, max)).collect::<HandlerResult<Vec<_>>>()?;
-    Ok((messages, bytes.to_vec()))
+    Ok(Reply::written(&done, &body).status(StatusCode::CREATED))
 }
 
 fn parse_item(item: api::PublishItem, value_max: usize) -> HandlerResult<NewTopicMessage> {
@@ -113,21 +113,26 @@ pub fn draft(
     }
 }
 
-/// Collects the `Coracle-Meta-*` headers, with that prefix removed.
-fn meta(headers: &HeaderMap) -> HandlerResult<BTreeMap<String, String>> {
-    let mut found = BTreeMap::new();
-    for (name, value) in headers {
-        let Some(word) = name.as_str().strip_prefix(META) else { continue };
-        let value = header_text(name, value)?;
-        if !is_header(word, value) {
-            return Err(Problem::invalid("header", name.as_str(), "the name must consist of letters, digits and dashes, and the value must not contain control characters").into());
+impl Batch for api::PublishBatch {
+    const FINGERPRINTS_HEADERS: bool = true;
+
+    fn message_headers(headers: &HeaderMap) -> HandlerResult<BTreeMap<String, String>> {
+        let mut found = BTreeMap::new();
+        for (name, value) in headers {
+            let Some(word) = name.as_str().strip_prefix(META) else { continue };
+            let value = header_text(name, value)?;
+            if !is_header(word, value) {
+                let why = "the name must consist of letters, digits and dashes, and the value must not contain control \
+                    characters";
+                return Err(Problem::invalid("header", name.as_str(), why).into());
+            }
+            if found.insert(word.to_owned(), value.to_owned()).is_some() {
+                return Err(Problem::invalid("header", name.as_str(), "must not be repeated").into());
+            }
         }
-        if found.insert(word.to_owned(), value.to_owned()).is_some() {
-            return Err(Problem::invalid("header", name.as_str(), "must not be repeated").into());
-        }
+        check_meta(&found)?;
+        Ok(found)
     }
-    check_meta(&found)?;
-    Ok(found)
 }
 
 fn is_header(name: &str, value: &str) -> bool {

@@ -6,14 +6,12 @@ use bytes::Bytes;
 use coracle_app::resources::topic::{self as app, TopicSource, TopicStart};
 use coracle_app::stream::watch::{WatchFrame, WatchStream};
 use coracle_recipes::topic::LocatedMessage;
-use coracle_store::Revision;
 use tokio::time::Instant;
 
 use super::body;
+use crate::handlers::prelude::*;
 use crate::handlers::shared::watch::StreamParams;
-use crate::request::call::HttpCall;
 use crate::response::frame::{self, FrameBuffer};
-use crate::response::problem::HandlerResult;
 use crate::response::{json, wire};
 use crate::state::HttpState;
 
@@ -22,13 +20,13 @@ const YIELD_EVERY: usize = 64;
 
 /// Opens the stream. Any error that prevents it from starting is returned before its first byte.
 pub async fn open(
-    call: HttpCall,
+    call: Call,
     subject: String,
     begin: Option<TopicStart>,
     params: StreamParams,
 ) -> HandlerResult {
-    call.query.finish()?;
-    let StreamParams { heartbeat, limit, sse, freshness } = params;
+    let (heartbeat, sse, StreamParams { limit, freshness, .. }) =
+        (params.heartbeat(), params.format.is_sse(), params);
     let (revision, stream) =
         app::watch_messages(&call.state, &call.plain_caller(), subject.clone(), begin, freshness).await?;
     let feed = TopicFeed {

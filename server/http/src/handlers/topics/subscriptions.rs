@@ -1,45 +1,83 @@
-//! Handlers for durable subscriptions: create, inspect, seek and delete them, and settle their deliveries by receipt.
+//! Handlers that create, inspect, seek and delete durable subscriptions.
 
-use coracle_api::{self as api, CodeV2 as Code, Problem, Span};
-use coracle_app::resources::topic as app;
-use coracle_app::resources::topic::TOPICS;
-use coracle_recipes as recipes;
-use coracle_recipes::topic::{self, Mode, Nack, Settings, Settle, SubscriptionName};
-use coracle_store::{Millis, limits};
-use http::StatusCode;
+use coracle_api::ErrorCode::{SubscriptionNotFound, TooLarge};
+use coracle_app::resources::topic::{self as app, TOPICS};
+use coracle_recipes::topic::{self, Mode, Settings, SubscriptionName};
+use coracle_recipes::{self as recipes};
 
-use super::messages::{parse_position, subject};
-use super::{body, receipts};
-use crate::handlers::shared::list::Pagination;
-use crate::request::call::{HttpCall, check_name};
-use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::{respond, wire};
+use super::body;
+use super::messages::{Subject, parse_position};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::list::{PageParams, Pagination};
+use crate::handlers::shared::objects::MergeParams;
 
-/// Index of the name segment in `/v1/topics/{topic}/subscriptions/{name}`.
-const SUBSCRIPTION_SEGMENT: usize = 4;
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::get("/v1/topics/{topic}/subscriptions", list, Object(Verb::Read))
+            .summary("List the subscriptions of a topic or pattern."),
+        Endpoint::get("/v1/topics/{topic}/subscriptions/{name}", show, Object(Verb::Read))
+            .summary("Get a subscription with its position and lag.")
+            .problems(&[SubscriptionNotFound]),
+        Endpoint::put("/v1/topics/{topic}/subscriptions/{name}", subscribe, Permission::Subscription(None))
+            .summary("Create a durable subscription, or change its settings.")
+            .description("A new subscription starts at `from`. An existing one keeps its position.")
+            .audited(Audit::InFile)
+            .example_body(r#"{"from":"first"}"#)
+            .statuses(&[200, 201])
+            .problems(&[SubscriptionNotFound]),
+        Endpoint::delete(
+            "/v1/topics/{topic}/subscriptions/{name}",
+            unsubscribe,
+            Permission::Subscription(Some(Verb::Purge)),
+        )
+        .summary("Delete a subscription.")
+        .audited(Audit::InFile)
+        .problems(&[SubscriptionNotFound]),
+        Endpoint::post(
+            "/v1/topics/{topic}/subscriptions/{name}/seek",
+            seek,
+            Permission::Subscription(Some(Verb::Configure)),
+        )
+        .summary("Move a subscription to another position and discard its outstanding deliveries.")
+        .audited(Audit::InFile)
+        .problems(&[SubscriptionNotFound, TooLarge]),
+    ]
+}
 
 /// The minimum and maximum visibility timeout. The maximum also limits a redelivery delay.
 pub const VISIBILITY_MIN: Span = Span::from_millis_saturating(*topic::VISIBILITY_MS.start());
 pub const VISIBILITY_MAX: Span = Span::from_millis_saturating(*topic::VISIBILITY_MS.end());
 
-/// Parses the subject and the subscription name in the path.
-pub fn name(call: &HttpCall) -> HandlerResult<SubscriptionName> {
-    let subject = subject(call)?;
-    let name = call.name(SUBSCRIPTION_SEGMENT)?;
-    if !topic::is_topic(&name) {
-        return Err(Problem::invalid("path", "name", "must be dot-separated parts, without * and >").into());
+impl FromPath for SubscriptionName {
+    const PARAMS: &[Param] =
+        &[super::SUBJECT, name().named("name").description("The subscription's name.").example("mailer")];
+
+    fn from_path(call: &Context) -> HandlerResult<Self> {
+        let (Subject(subject), name) = (Subject::from_path(call)?, call.name(1)?);
+        if !topic::is_topic(&name) {
+            return Err(
+                Problem::invalid("path", "name", "must be dot-separated parts, without * and >").into()
+            );
+        }
+        Ok(Self { subject: subject.into(), name: name.into() })
     }
-    Ok(SubscriptionName { subject: subject.into(), name: name.into() })
 }
 
-/// `GET /v1/topics/{t}/subscriptions`
-pub async fn list(mut call: HttpCall) -> HandlerResult {
-    let subject = subject(&call)?;
-    let pagination = Pagination::parse(&mut call, &[b"subscriptions", subject.as_bytes()])?;
+params! { struct SubscriptionsParams {
+    page: PageParams,
+    read: ReadOptions,
+}}
+
+async fn list(
+    Path(Subject(subject)): Path<Subject>,
+    Query(SubscriptionsParams { page, read }): Query<SubscriptionsParams>,
+    mut call: Call,
+) -> ApiResult<api::Page<api::Subscription>> {
+    let pagination = Pagination::new(page, &[b"subscriptions", subject.as_bytes()])?;
     let selection = recipes::selection(topic::NAME, &subject)
-        .ok_or_else(|| Problem::new_v2(Code::Internal, "the topic recipe is not registered"))?;
-    if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
-        return Ok(unchanged);
+        .ok_or_else(|| Problem::from_code(ErrorCode::Internal, "the topic recipe is not registered"))?;
+    if let Some(unchanged) = pagination.prepare_read(&mut call, selection, read).await? {
+        return Ok(unchanged.into());
     }
     // A subscription has no field that can be large.
     let mut page = pagination.page_sized(&call, &app::list(&subject), |_| 0).await?;
@@ -48,42 +86,42 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
         app::count_lag(&call.state, &subject, page.revision, pagination.pinned_revision(), listed).await;
     let items: Vec<_> =
         read.map_err(|error| pagination.history_error(error))?.iter().map(body::subscription).collect();
-    Ok(page.with_items(items).into_response())
+    Ok(page.with_items(items).into_response().into())
 }
 
-/// `GET /v1/topics/{t}/subscriptions/{s}`
-pub async fn show(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let freshness = call.freshness()?;
-    call.query.finish()?;
+async fn show(
+    Path(name): Path<SubscriptionName>,
+    Query(freshness): Query<Freshness>,
+    call: Call,
+) -> ApiResult<api::Subscription> {
     call.await_freshness(&TOPICS.selection(&name.subject)?, freshness).await?;
     let (read, revision) = app::read_subscription(&call.state, &name).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::subscription(&read)))
+    Ok(Reply::read(revision, &body::subscription(&read)))
 }
 
-/// `PUT /v1/topics/{t}/subscriptions/{s}`
-pub async fn subscribe(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let (mut config, bytes) = call
-        .settings_json::<api::SubscriptionConfig>(|view| {
+async fn subscribe(
+    Path(name): Path<SubscriptionName>,
+    Query(merge): Query<MergeParams>,
+    Write(call, caller, body): Write<OptionalJson<api::SubscriptionConfig>>,
+) -> ApiResult<api::Subscription> {
+    let mut config = body
+        .settings(&call, |view| {
             topic::subscription(view, &name).is_some_and(|it| it.settings != Settings::default())
         })
         .await?;
     let from = config.from.take();
     config.dead_letter = config.dead_letter.map(|dead| call.state.object_name(topic::NAME, &dead));
     let mut base = Settings::default();
-    if call.prepare_merge(&TOPICS.selection(&name.subject)?).await? {
+    if merge.prepare(&call, &TOPICS.selection(&name.subject)?).await? {
         match app::read_subscription(&call.state, &name).await {
-            Err(error) if error.code == Code::SubscriptionNotFound => {}
+            Err(error) if error.code == ErrorCode::SubscriptionNotFound => {}
             read => base = read?.0.subscription.settings,
         }
     }
     let settings = settings(config, base)?;
     let from = parse_position("from", from.as_deref().unwrap_or("new"), &name.subject).map_err(bad_body)?;
-    let caller = call.write_caller(&bytes)?;
     let done = app::subscribe(&call.state, caller, name, settings, from).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::write_result(&done, status, &body::subscription(&done.outcome.subscription)))
+    Ok(Reply::written(&done, &body::subscription(&done.outcome.subscription)).created_if(done.outcome.is_new))
 }
 
 /// Validates the settings in `config`, taking omitted ones from `base`.
@@ -120,93 +158,26 @@ fn settings(config: api::SubscriptionConfig, base: Settings) -> HandlerResult<Se
     })
 }
 
-/// `DELETE /v1/topics/{t}/subscriptions/{s}`
-pub async fn unsubscribe(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let caller = call.write_caller_no_body().await?;
+async fn unsubscribe(
+    Path(name): Path<SubscriptionName>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     let done = app::unsubscribe(&call.state, caller, name).await?;
     let body = api::Deleted { deleted: 1, revision: done.revision.0, previous: None };
-    Ok(respond::write_result(&done, StatusCode::OK, &body))
+    Ok(Reply::written(&done, &body))
 }
 
-/// `POST /v1/topics/{t}/subscriptions/{s}/seek`
-pub async fn seek(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let to = call.query.text("to")?.ok_or_else(|| bad_query("to", "required"))?;
-    let to = parse_position("to", &to, &name.subject).map_err(|detail| bad_query("to", detail))?;
-    let caller = call.write_caller_no_body().await?;
+params! { struct SeekParams {
+    /// The new position: `new`, `first`, `last`, a `seq` or a timestamp.
+    to: String = super::POSITION,
+}}
+
+async fn seek(
+    Path(name): Path<SubscriptionName>,
+    Query(params): Query<SeekParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Subscription> {
+    let to = parse_position("to", &params.to, &name.subject).map_err(|detail| bad_query("to", detail))?;
     let done = app::seek(&call.state, caller, name, to).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::subscription(&done.outcome)))
-}
-
-/// `POST /v1/topics/{t}/subscriptions/{s}/ack`
-pub async fn ack(call: HttpCall) -> HandlerResult {
-    settle(call, |_| Ok(Settle::Ack)).await
-}
-
-/// `POST /v1/topics/{t}/subscriptions/{s}/nack`
-pub async fn nack(call: HttpCall) -> HandlerResult {
-    settle(call, |call| {
-        let delay = call.query.span("delay", Span::ZERO..=VISIBILITY_MAX)?.unwrap_or_default();
-        let count = call.query.flag("count")?.unwrap_or(true);
-        let fatal = call.query.flag("fatal")?.unwrap_or(false);
-        let reason = call.query.text("reason")?.unwrap_or_default();
-        if reason.len() > limits::NAME_BYTES {
-            return Err(bad_query("reason", format!("must be at most {} bytes", limits::NAME_BYTES)));
-        }
-        let delay = Millis(delay.as_millis());
-        Ok(Settle::Nack(Nack { delay, uncounted: !count, fatal, reason: reason.into() }))
-    })
-    .await
-}
-
-/// `POST /v1/topics/{t}/subscriptions/{s}/renew`
-pub async fn renew(call: HttpCall) -> HandlerResult {
-    settle(call, |call| {
-        let visibility = call.query.span("visibility", VISIBILITY_MIN..=VISIBILITY_MAX)?;
-        Ok(Settle::Renew(visibility.map(|span| Millis(span.as_millis()))))
-    })
-    .await
-}
-
-/// `GET /v1/topics/{t}/subscriptions/{s}/receipts`
-pub async fn session_receipts(mut call: HttpCall) -> HandlerResult {
-    let name = name(&call)?;
-    let session = call.receipts_session(&TOPICS.selection(&name.subject)?).await?;
-    let (found, revision) = app::receipts(&call.state, &name, session)?;
-    let body = api::Receipts { receipts: found.into_iter().map(receipts::encode).collect() };
-    Ok(respond::json(StatusCode::OK, revision, &body))
-}
-
-async fn settle(
-    mut call: HttpCall,
-    how: impl FnOnce(&mut HttpCall) -> HandlerResult<Settle>,
-) -> HandlerResult {
-    let name = name(&call)?;
-    let mut texts = call.query.texts("receipt")?;
-    let how = how(&mut call)?;
-    let (more, bytes) = call.json::<api::Receipts>().await?;
-    texts.extend(more.receipts);
-    if texts.is_empty() {
-        return Err(bad_query("receipt", "required, either in the query or as receipts in the body"));
-    }
-    if texts.len() > topic::MAX_RECEIPTS {
-        return Err(bad_body(format!(
-            "receipts: must have at most {} items actual={}",
-            topic::MAX_RECEIPTS,
-            texts.len()
-        )));
-    }
-    let receipts = receipts::parse_all(&texts)?;
-    let caller = call.write_caller(&bytes)?;
-    let done = app::settle(&call.state, caller, name, receipts, how).await?;
-    let app::SubscriptionSettled { settled, visibility, visibility_left } = &done.outcome;
-    let (revision, items) = (done.revision.0, wire::settled(texts, settled, visibility_left));
-    if settled.contains(&true) {
-        let body = wire::settled_many(items, *visibility, done.revision);
-        return Ok(respond::write_result(&done, StatusCode::OK, &body));
-    }
-    let detail =
-        format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
-    Err(Problem::new_v2(Code::ReceiptStale, detail).with("items", items).at_revision(revision).into())
+    Ok(Reply::written(&done, &body::subscription(&done.outcome)))
 }

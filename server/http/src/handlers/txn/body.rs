@@ -1,5 +1,6 @@
 //! Serializes the results of a transaction.
 
+use axum::response::Response;
 use coracle_app::AppReply;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::txn::recipe_outcome;
@@ -8,7 +9,6 @@ use coracle_store::Outcome;
 use coracle_store::command::reply::TransactionOutcome;
 use http::StatusCode;
 
-use crate::message::Response;
 use crate::response::{json, respond};
 
 /// Builds the response. `words` holds the `op` name for each result.

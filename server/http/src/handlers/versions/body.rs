@@ -1,5 +1,6 @@
 //! Serializes versions and differences. They contain stored values, so they use the [`json`] writers.
 
+use axum::response::Response;
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -9,7 +10,6 @@ use coracle_store::{Key, Record, Revision};
 use http::StatusCode;
 
 use crate::handlers::shared::list::PAGE_BYTES;
-use crate::message::Response;
 use crate::response::{json, respond, wire};
 
 pub fn policy(prefix: &Key, policy: &VersionPolicy) -> api::VersionPolicy {

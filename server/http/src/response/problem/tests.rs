@@ -14,7 +14,7 @@ fn summary(error: &HttpError) -> String {
     format!(
         "{} {} {retry} {effect} [{}] {}",
         problem.status,
-        problem.code_v2(),
+        problem.error_code(),
         extra.join(","),
         problem.detail
     )
@@ -177,17 +177,17 @@ fn expired_replies_and_oversized_deletes_become_problems() {
 fn unavailable_errors_report_their_effect() {
     let stopped = Unavailable::Stopped(Arc::from("disk"));
     for (circumstance, status, code, effect) in [
-        (Unavailable::NoLeader, 503, Code::NoLeader, coracle_api::Effect::None),
-        (Unavailable::Overloaded, 503, Code::Overloaded, coracle_api::Effect::None),
-        (Unavailable::CommitTimeout, 504, Code::CommitTimeout, coracle_api::Effect::Unknown),
-        (Unavailable::Lost, 504, Code::CommitTimeout, coracle_api::Effect::Unknown),
-        (Unavailable::Behind, 504, Code::CommitTimeout, coracle_api::Effect::Unknown),
-        (Unavailable::Full, 507, Code::DiskFull, coracle_api::Effect::None),
-        (Unavailable::ShuttingDown, 503, Code::ShuttingDown, coracle_api::Effect::None),
-        (stopped, 503, Code::NotReady, coracle_api::Effect::None),
+        (Unavailable::NoLeader, 503, ErrorCode::NoLeader, coracle_api::Effect::None),
+        (Unavailable::Overloaded, 503, ErrorCode::Overloaded, coracle_api::Effect::None),
+        (Unavailable::CommitTimeout, 504, ErrorCode::CommitTimeout, coracle_api::Effect::Unknown),
+        (Unavailable::Lost, 504, ErrorCode::CommitTimeout, coracle_api::Effect::Unknown),
+        (Unavailable::Behind, 504, ErrorCode::CommitTimeout, coracle_api::Effect::Unknown),
+        (Unavailable::Full, 507, ErrorCode::DiskFull, coracle_api::Effect::None),
+        (Unavailable::ShuttingDown, 503, ErrorCode::ShuttingDown, coracle_api::Effect::None),
+        (stopped, 503, ErrorCode::NotReady, coracle_api::Effect::None),
     ] {
         let problem = HttpError::from(circumstance).0;
-        assert_eq!((problem.status, problem.code_v2(), problem.effect), (status, code, effect));
+        assert_eq!((problem.status, problem.error_code(), problem.effect), (status, code, effect));
     }
 }
 
@@ -235,8 +235,9 @@ fn membership_and_history_errors_become_problems() {
 
 #[test]
 fn throttling_codes_have_retry_after() {
-    for code in Code::ALL {
-        let later = matches!(code.status(), 429) || matches!(code, Code::Overloaded | Code::NotReady);
+    for code in ErrorCode::ALL {
+        let later =
+            matches!(code.status(), 429) || matches!(code, ErrorCode::Overloaded | ErrorCode::NotReady);
         assert_eq!(retry_after(*code).is_some(), later, "{code}");
     }
 }

@@ -164,3 +164,17 @@ async fn rejected_deletes_are_counted_once() {
         eventually(line, async || who.call(line, "").await.status == 429).await;
     }
 }
+
+#[tokio::test]
+async fn a_forbidden_key_is_denied_before_its_value_is_uploaded() {
+    let (running, admin) = start_with_auth().await;
+    let token = admin.token_with_rules("reader", &["read kv/*"]).await.authorization.unwrap();
+    for line in ["PUT /v1/kv/a", "PUT /v1/kv?key=a", "POST /v1/kv/a/", "POST /v1/kv?key=a/"] {
+        let mut client = crate::support::client::Client::connect(running.address).await;
+        let headers = "Host: localhost\r\nContent-Length: 1000\r\nExpect: 100-continue";
+        client
+            .send(format!("{line} HTTP/1.1\r\nAuthorization: {token}\r\n{headers}\r\n\r\n").as_bytes())
+            .await;
+        assert_eq!(client.head().await.unwrap().status, 403, "{line}");
+    }
+}

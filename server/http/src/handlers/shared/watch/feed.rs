@@ -74,7 +74,7 @@ impl WatchFeed {
         write_event: EventWriter,
         shares: bool,
     ) -> Self {
-        let StreamParams { heartbeat, limit, sse, .. } = *params;
+        let (heartbeat, limit, sse) = (params.heartbeat(), params.limit, params.format.is_sse());
         let (quiet, at) = (
             Instant::now() + heartbeat,
             FeedProgress { left: limit, after: Revision(stream.resume_position()) },

@@ -1,0 +1,146 @@
+//! Handlers that settle the deliveries of a subscription by their receipts.
+
+use coracle_api::ErrorCode::{ReceiptStale, SessionExpired, SubscriptionNotFound};
+use coracle_app::resources::topic::{self as app, TOPICS};
+use coracle_recipes::topic::{self, Nack, Settle, SubscriptionName};
+
+use super::receipts;
+use super::subscriptions::{VISIBILITY_MAX, VISIBILITY_MIN};
+use crate::handlers::prelude::*;
+use crate::handlers::shared::claims::REASON;
+use crate::handlers::shared::messages::{COUNT, ReceiverParams};
+use crate::response::wire;
+
+pub fn routes() -> Routes {
+    vec![
+        Endpoint::post(
+            "/v1/topics/{topic}/subscriptions/{name}/ack",
+            ack,
+            Permission::Subscription(Some(Verb::Write)),
+        )
+        .summary("Acknowledge deliveries.")
+        .example_query("receipt=r1:goMYKQEBGCo")
+        .limit_exempt()
+        .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::post(
+            "/v1/topics/{topic}/subscriptions/{name}/nack",
+            nack,
+            Permission::Subscription(Some(Verb::Write)),
+        )
+        .summary("Requeue deliveries.")
+        .example_query("receipt=r1:goMYKQEBGCo")
+        .limit_exempt()
+        .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::post(
+            "/v1/topics/{topic}/subscriptions/{name}/renew",
+            renew,
+            Permission::Subscription(Some(Verb::Write)),
+        )
+        .summary("Extend the visibility timeout of deliveries.")
+        .example_query("receipt=r1:goMYKQEBGCo")
+        .limit_exempt()
+        .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::get(
+            "/v1/topics/{topic}/subscriptions/{name}/receipts",
+            session_receipts,
+            Object(Verb::Read),
+        )
+        .summary("Get the receipts of the deliveries that are attached to a session.")
+        .description(
+            "Use this to recover deliveries whose response was lost: `nack` the receipts that the \
+                 session's owner does not know.",
+        )
+        .problems(&[SessionExpired, SubscriptionNotFound]),
+    ]
+}
+
+pub(super) const VISIBILITY: Param = duration(VISIBILITY_MIN, VISIBILITY_MAX)
+    .description("The visibility timeout, after which a message that was not settled is delivered again.");
+pub(super) const RECEIPT: Param = param()
+    .description("The receipt of a delivery. Can be repeated, and more receipts can be sent in the body.")
+    .example("r1:goMYKQEBGCo");
+
+params! { struct AckParams {
+    receipt: Vec<String> = RECEIPT,
+}}
+
+async fn ack(
+    Path(name): Path<SubscriptionName>,
+    Query(params): Query<AckParams>,
+    write: Write<Json<api::Receipts>>,
+) -> ApiResult<api::ReceiptResults> {
+    settle(write, name, params.receipt, Settle::Ack).await
+}
+
+params! { struct NackParams {
+    receipt: Vec<String> = RECEIPT,
+    /// Delay before redelivery. By default, the message is available again immediately.
+    delay: Option<Millis> = duration(Span::ZERO, VISIBILITY_MAX),
+    count: Option<bool> = COUNT,
+    /// Move the message to the dead-letter topic immediately.
+    fatal: bool,
+    reason: Box<str> = REASON,
+}}
+
+async fn nack(
+    Path(name): Path<SubscriptionName>,
+    Query(NackParams { receipt, delay, count, fatal, reason }): Query<NackParams>,
+    write: Write<Json<api::Receipts>>,
+) -> ApiResult<api::ReceiptResults> {
+    let nack = Nack { delay: delay.unwrap_or_default(), uncounted: count == Some(false), fatal, reason };
+    settle(write, name, receipt, Settle::Nack(nack)).await
+}
+
+params! { struct RenewParams {
+    receipt: Vec<String> = RECEIPT,
+    visibility: Option<Millis> = VISIBILITY,
+}}
+
+async fn renew(
+    Path(name): Path<SubscriptionName>,
+    Query(params): Query<RenewParams>,
+    write: Write<Json<api::Receipts>>,
+) -> ApiResult<api::ReceiptResults> {
+    settle(write, name, params.receipt, Settle::Renew(params.visibility)).await
+}
+
+async fn session_receipts(
+    Path(name): Path<SubscriptionName>,
+    Query(params): Query<ReceiverParams>,
+    call: Call,
+) -> ApiResult<api::Receipts> {
+    let session = params.authorize(&call, &TOPICS.selection(&name.subject)?).await?;
+    let (found, revision) = app::receipts(&call.state, &name, session)?;
+    let body = api::Receipts { receipts: found.into_iter().map(receipts::encode).collect() };
+    Ok(Reply::read(revision, &body))
+}
+
+async fn settle(
+    Write(call, caller, Json(more)): Write<Json<api::Receipts>>,
+    name: SubscriptionName,
+    mut texts: Vec<String>,
+    how: Settle,
+) -> ApiResult<api::ReceiptResults> {
+    texts.extend(more.receipts);
+    if texts.is_empty() {
+        return Err(bad_query("receipt", "required, either in the query or as receipts in the body"));
+    }
+    if texts.len() > topic::MAX_RECEIPTS {
+        return Err(bad_body(format!(
+            "receipts: must have at most {} items actual={}",
+            topic::MAX_RECEIPTS,
+            texts.len()
+        )));
+    }
+    let receipts = receipts::parse_all(&texts)?;
+    let done = app::settle(&call.state, caller, name, receipts, how).await?;
+    let app::SubscriptionSettled { settled, visibility, visibility_left } = &done.outcome;
+    let (revision, items) = (done.revision.0, wire::settled(texts, settled, visibility_left));
+    if settled.contains(&true) {
+        let body = wire::settled_many(items, *visibility, done.revision);
+        return Ok(Reply::written(&done, &body));
+    }
+    let detail =
+        format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
+    Err(Problem::from_code(ErrorCode::ReceiptStale, detail).with("items", items).at_revision(revision).into())
+}

@@ -1,0 +1,19 @@
+//! Limits the number of requests in progress.
+
+use axum::extract::Request;
+
+use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::request::call::Context;
+
+/// Rejects before any parsing, because under overload that is the most common path.
+pub fn admit(mut request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+    pass_if(take_slot(Context::of(request.extensions_mut())), request, next)
+}
+
+fn take_slot(call: &mut Context) -> Result<(), Refusal> {
+    if call.endpoint.acquires && call.client.socket.upgrade().is_none_or(|socket| socket.was_closed()) {
+        return Err(Refusal::ClientGone);
+    }
+    call.admitted = Some(call.state.admit(|| call.endpoint.is_limit_exempt).ok_or(Refusal::Overloaded)?);
+    Ok(())
+}

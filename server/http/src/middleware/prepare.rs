@@ -1,0 +1,57 @@
+//! Prepares a request for its handler's extractors, and for the versions of the client and the cluster.
+
+use axum::extract::Request;
+use axum::response::IntoResponse;
+use coracle_api::{Problem, ValueEncoding};
+use futures::future::Either;
+use http::HeaderMap;
+
+use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::request::call::Context;
+use crate::request::query::{self, RawQuery};
+use crate::response::problem::HttpError;
+use crate::response::{legacy, values};
+
+/// Rejects a malformed path or query, and splits the query into its parameters.
+pub fn parse_target(request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+    let (mut parts, body) = request.into_parts();
+    pass_if(parse(Context::of(&mut parts.extensions), &parts.headers), Request::from_parts(parts, body), next)
+}
+
+fn parse(call: &mut Context, headers: &HeaderMap) -> Result<(), Refusal> {
+    query::check_escapes(call.uri.path()).map_err(|detail| Problem::invalid("path", "path", detail))?;
+    call.query = RawQuery::parse(&call.uri)?;
+    call.values = values::requested(headers, &mut call.query, call.endpoint.has_values)?;
+    call.is_legacy_client = legacy::is_legacy_client(headers);
+    Ok(())
+}
+
+/// Requires the endpoint's feature rule, and encodes the stored values in the response as the client can read them.
+pub fn adapt_to_versions(request: Request, mut next: impl Next) -> impl Future<Output = LayerResult> {
+    let call = Context::of_request(&request);
+    let Context { endpoint, values, is_legacy_client, deadline, .. } = *call;
+    // A freshly started node may not know yet whether the cluster normalizes names.
+    let writes_unusual_name = !endpoint.method.is_safe()
+        && !endpoint.recipe.is_empty()
+        && call.uri.path().bytes().any(|byte| byte == b'%' || !byte.is_ascii());
+    if endpoint.rule.is_none() && !writes_unusual_name && values == ValueEncoding::Inline && !is_legacy_client
+    {
+        return Either::Left(next.call(request));
+    }
+    let state = call.state.clone();
+    Either::Right(Box::pin(async move {
+        let mut checked = Ok(());
+        if let Some(rule) = endpoint.rule {
+            checked = state.require_rule(rule, deadline).await;
+        }
+        if writes_unusual_name && checked.is_ok() {
+            checked = state.sync_normalization_level(deadline).await;
+        }
+        if let Err(error) = checked {
+            // The request is authorized, so its failure is audited like that of a handler.
+            return Ok(HttpError::from(error).into_response());
+        }
+        let response = values::with_encoding(values, Box::pin(next.call(request))).await?;
+        Ok(if is_legacy_client { legacy::adapt_response(response) } else { response })
+    }))
+}

@@ -1,0 +1,137 @@
+//! The extractors that handlers take. They replace axum's own, in order to reject with a problem and to describe
+//! themselves for the OpenAPI document.
+//!
+//! A handler's last argument is [`Call`], [`WithBody`] or [`Write`]. It rejects the query parameters that no earlier
+//! extractor has consumed, so a handler never runs with a parameter that it ignores.
+
+use std::future::ready;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use coracle_app::Caller;
+use http::HeaderMap;
+use http::request::Parts;
+
+use crate::endpoint::operation::{Describe, LastExtractor, Operation};
+use crate::request::body::{self, Payload};
+use crate::request::call::{Call, Context};
+use crate::request::field::{Field, Input, Parsed};
+use crate::request::param::{Param, param};
+use crate::request::write::WriteParams;
+use crate::response::problem::{HandlerResult, HttpError};
+
+/// Extracts the parameters of the path.
+pub struct Path<T>(pub T);
+
+/// A value in the path.
+pub trait FromPath: Sized {
+    /// The definitions of the parameters that are not plain names.
+    const PARAMS: &[Param] = &[];
+
+    fn from_path(call: &Context) -> HandlerResult<Self>;
+}
+
+impl<T: FromPath + Send> FromRequestParts<()> for Path<T> {
+    type Rejection = HttpError;
+
+    fn from_request_parts(parts: &mut Parts, (): &()) -> impl Future<Output = HandlerResult<Self>> {
+        ready(T::from_path(Context::of(&mut parts.extensions)).map(Self))
+    }
+}
+
+impl<T: FromPath> Describe for Path<T> {
+    fn describe(operation: &mut Operation) {
+        operation.path.extend_from_slice(T::PARAMS);
+    }
+}
+
+/// Extracts query parameters and their equivalent headers, into a struct that `params!` declares.
+pub struct Query<T>(pub T);
+
+impl<T: Field + Send> FromRequestParts<()> for Query<T> {
+    type Rejection = HttpError;
+
+    fn from_request_parts(parts: &mut Parts, (): &()) -> impl Future<Output = HandlerResult<Self>> {
+        ready(Context::of(&mut parts.extensions).parse(&parts.headers).map(Self))
+    }
+}
+
+impl<T: Field> Describe for Query<T> {
+    fn describe(operation: &mut Operation) {
+        T::describe(&const { param() }, operation);
+    }
+}
+
+/// Accepts and ignores any query.
+pub struct AnyParams;
+
+impl Field for AnyParams {
+    fn parse(_: &Param, input: &mut Input<'_>) -> Parsed<Self> {
+        std::mem::take(input.query);
+        Ok(Some(Self))
+    }
+
+    fn describe(_: &Param, _: &mut Operation) {}
+}
+
+impl Describe for HeaderMap {}
+
+impl FromRequest<()> for Call {
+    type Rejection = HttpError;
+
+    async fn from_request(mut request: Request, (): &()) -> HandlerResult<Self> {
+        if !request.method().is_safe() {
+            return Ok(Box::pin(WithBody::<()>::from_request(request, &())).await?.0);
+        }
+        let call = Context::take(request.extensions_mut());
+        call.query.finish()?;
+        Ok(call)
+    }
+}
+
+impl Describe for Call {}
+impl LastExtractor for Call {}
+
+/// Extracts the body of a request that has no guards and no idempotency key.
+pub struct WithBody<B>(pub Call, pub B);
+
+impl<B: Payload> FromRequest<()> for WithBody<B> {
+    type Rejection = HttpError;
+
+    async fn from_request(request: Request, (): &()) -> HandlerResult<Self> {
+        let (call, headers, bytes) = body::read(request, B::KIND).await?;
+        let body = B::parse(&bytes, &headers, &call)?;
+        call.query.finish()?;
+        Ok(Self(call, body))
+    }
+}
+
+impl<B: Payload> Describe for WithBody<B> {
+    fn describe(operation: &mut Operation) {
+        (operation.body, operation.body_schema) = (B::KIND, B::SCHEMA);
+    }
+}
+
+impl<B: Payload> LastExtractor for WithBody<B> {}
+
+/// Extracts a write: its [`Caller`], with the guards and the idempotency key, and its body.
+pub struct Write<B = ()>(pub Call, pub Caller, pub B);
+
+impl<B: Payload> FromRequest<()> for Write<B> {
+    type Rejection = HttpError;
+
+    async fn from_request(request: Request, (): &()) -> HandlerResult<Self> {
+        let (mut call, headers, bytes) = body::read(request, B::KIND).await?;
+        let body = B::parse(&bytes, &headers, &call)?;
+        let caller = call.write_caller(&headers, &body.fingerprinted(&bytes))?;
+        Ok(Self(call, caller, body))
+    }
+}
+
+impl<B: Payload> Describe for Write<B> {
+    fn describe(operation: &mut Operation) {
+        WithBody::<B>::describe(operation);
+        Query::<WriteParams>::describe(operation);
+    }
+}
+
+impl<B: Payload> LastExtractor for Write<B> {}

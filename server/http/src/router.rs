@@ -1,0 +1,98 @@
+//! Builds the axum router of the native API from the endpoints of `handlers`, and wraps each in the `middleware`.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::ready;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::{MethodFilter, MethodRouter, any_service};
+use coracle_api::{ErrorCode, Problem};
+use futures::FutureExt;
+use http::Method;
+use tower::layer::layer_fn;
+use tower::{Layer, ServiceBuilder, service_fn};
+
+use crate::endpoint::Endpoint;
+use crate::handlers::{self, keys};
+use crate::middleware::{Next, admission, auth, browser, event_source, origin, prepare, report};
+use crate::response::problem::HttpError;
+
+/// Turns a function of a request and the next service into a layer. Unlike `axum::middleware::from_fn`, it allocates
+/// nothing per request.
+fn from_fn<F, S, R, E>(function: F) -> impl Layer<S, Service: Next<E>>
+where
+    F: Fn(Request, S) -> R + Copy + Send + Sync + 'static,
+    S: Copy + Send + Sync + 'static,
+    R: Future<Output = Result<Response, E>> + Send + 'static,
+{
+    layer_fn(move |next| service_fn(move |request| function(request, next)))
+}
+
+pub fn router() -> Router {
+    let mut paths: BTreeMap<&str, Vec<&Endpoint>> = BTreeMap::new();
+    for endpoint in handlers::endpoints() {
+        paths.entry(endpoint.path).or_default().push(endpoint);
+    }
+    // A wildcard does not match an empty key.
+    paths.insert("/v1/kv/", paths[keys::PATH].clone());
+    // Only a method router turns the response to HEAD into one without a body.
+    let mut router = Router::new().fallback_service(any_service(rejecting("other", route_not_found)));
+    for (path, endpoints) in paths {
+        let mut methods = MethodRouter::new().fallback_service(rejecting(endpoints[0].label, wrong_method));
+        for endpoint in endpoints {
+            let method = MethodFilter::try_from(endpoint.method.clone()).expect("a standard method");
+            methods = methods.on_service(method, serving(endpoint));
+        }
+        router = router.route(path, methods);
+    }
+    router
+}
+
+/// Wraps a service in the layers that every request passes through, from the outside in.
+fn with_common_layers<S: Next>(
+    endpoint: &'static Endpoint,
+    label: &'static str,
+    inner: S,
+) -> impl Next<Infallible> {
+    ServiceBuilder::new()
+        .layer(from_fn(browser::protect))
+        .layer(from_fn(event_source::make_retryable))
+        .layer(from_fn(move |request, next| report::respond(endpoint, label, request, next)))
+        .layer(from_fn(admission::admit))
+        .layer(from_fn(origin::check_destination))
+        .service(inner)
+}
+
+fn serving(endpoint: &'static Endpoint) -> impl Next<Infallible> {
+    let inner = ServiceBuilder::new()
+        .layer(from_fn(prepare::parse_target))
+        .layer(from_fn(auth::authorize))
+        .layer(from_fn(prepare::adapt_to_versions))
+        .service_fn(move |request| (endpoint.handler)(request).map(Ok));
+    with_common_layers(endpoint, endpoint.label, inner)
+}
+
+/// Rejects every request without authenticating it, with the problem that `reject` builds from the route's label.
+fn rejecting(label: &'static str, reject: fn(&Request, &str) -> Problem) -> impl Next<Infallible> {
+    let inner = service_fn(move |request| ready(Err(HttpError::from(reject(&request, label)).into())));
+    with_common_layers(Endpoint::none(), label, inner)
+}
+
+fn route_not_found(request: &Request, _: &str) -> Problem {
+    let path = request.uri().path();
+    let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
+    Problem::from_code(ErrorCode::RouteNotFound, detail)
+}
+
+fn wrong_method(request: &Request, path: &str) -> Problem {
+    if path == keys::PATH {
+        return keys::wrong_method(request.uri());
+    }
+    let endpoints = handlers::endpoints().filter(|it| it.path == path);
+    let allowed = endpoints.map(|it| if it.method == Method::GET { "GET, HEAD" } else { it.method.as_str() });
+    let detail = format!("this path does not support the method method={} path={path}", request.method());
+    Problem::from_code(ErrorCode::MethodNotAllowed, detail)
+        .with("allowed", allowed.collect::<Vec<_>>().join(", "))
+}
