@@ -2,5 +2,6 @@
 //! restarts.
 
 pub(crate) mod data_dir;
+pub(crate) mod empty_node;
 mod integrity;
 mod new_cluster;

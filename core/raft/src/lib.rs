@@ -35,6 +35,7 @@ pub mod transport;
 pub mod types;
 
 pub use bootstrap::data_dir::discard_unused_bootstrap;
+pub use bootstrap::empty_node::EmptyNode;
 pub use node::{
     MemberError, Node, NodeStatus, Options, RenewError, StartError, StartMode, Unavailable, Watch,
 };

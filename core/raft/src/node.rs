@@ -277,12 +277,32 @@ impl Node {
         self.0.host.record_rejection(code, crate::runtime::wall_clock());
     }
 
+    /// Whether a leader has contacted this process.
+    #[must_use]
+    pub fn has_had_leader(&self) -> bool {
+        self.0.peer_tracker.leader_silence() < std::time::Duration::MAX
+    }
+
     /// Adds a member as a learner and returns its new ID. Can be called on any node.
     ///
     /// # Errors
     /// See [`MemberError`].
     pub async fn add_learner(&self, member: Member, deadline: Instant) -> Result<NodeId, MemberError> {
         self.0.change_members(PeerQuery::AddLearner(member), deadline).await
+    }
+
+    /// Like [`Self::add_learner`]. If the new node [asks for it](crate::EmptyNode::new), the member with its name and peer
+    /// address is removed first, and `on_removal` gets that member's ID.
+    ///
+    /// # Errors
+    /// See [`MemberError`].
+    pub async fn add_or_replace(
+        &self,
+        member: Member,
+        on_removal: impl FnOnce(NodeId),
+        deadline: Instant,
+    ) -> Result<NodeId, MemberError> {
+        self.0.add_or_replace(member, on_removal, deadline).await
     }
 
     /// Promotes a learner to a voter.

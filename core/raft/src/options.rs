@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 
 use crate::timing::Timing;
 use crate::transport::tls::Keyring;
-use crate::types::{Member, NodeId};
+use crate::types::{Fingerprint, Member, NodeId};
 
 /// The configuration with which a node starts.
 #[derive(Debug, Clone)]
@@ -27,6 +27,10 @@ pub struct Options {
     pub keyring: Keyring,
     /// Whether to bootstrap or join a cluster if the data directory is empty.
     pub start: StartMode,
+    /// Whether the members that `start` lists also join a cluster that exists. The list then need not match the data.
+    pub may_join: bool,
+    /// The data directories of the initial members, if they were all seen empty at once. Only these may bootstrap late.
+    pub initial_directories: Vec<Fingerprint>,
     /// The cluster settings given by this node's flags. A setting takes effect when all voters have the same value.
     pub settings_flags: PartialSettings,
     /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
@@ -62,6 +66,8 @@ impl Options {
             peer_listen,
             keyring: Keyring::default(),
             start,
+            may_join: false,
+            initial_directories: Vec::new(),
             settings_flags: PartialSettings::default(),
             bootstrap_quota: Settings::default().quota_bytes,
             checkpoint_bytes: 64 << 20,

@@ -145,3 +145,14 @@ pub type WriteResult = ClientWriteResult<RaftTypes>;
 
 /// An Ed25519 public key.
 pub type PublicKey = ByteArray<32>;
+
+/// Identifies a data directory by the first bytes of its public key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[cbor(transparent)]
+pub struct Fingerprint(#[n(0)] pub u64);
+
+impl From<&PublicKey> for Fingerprint {
+    fn from(key: &PublicKey) -> Self {
+        Self(key[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
+    }
+}

@@ -191,10 +191,11 @@ settings! {
         trusted_proxy_header: proxies::ProxyHeader = "x-forwarded-for" "HEADER" "Header in which the proxies in --trusted-proxy report the client's address: x-forwarded-for or forwarded. The other one is ignored, because clients can forge it";
     }
     "Cluster bootstrap and joining" {
-        initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => LegacySettings::initial_members;
+        initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them. With --join, they bootstrap only if all of them respond and are empty, and otherwise join [default: a single-node cluster]" => LegacySettings::initial_members;
         cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
         join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => validation::urls;
         join_peer: Vec<String> = "" "HOST:PORT,..." "Peer addresses of members of an existing cluster. A node with an empty data directory joins that cluster in the place that `etcdctl member add` has reserved for its peer address, and needs no access token [default: none]" => validation::peers;
+        auto_replace: bool = "false" "" "With an empty data directory, replace the member that has this node's name and peer address. If this member is removed, join as a new one at the next start. Requires --join";
         learner: bool = "false" "" "Join as a permanent learner, which replicates the log but never votes. Requires --join";
         join_token_file: Option<PathBuf> = "" "FILE" "File with the access token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if that file exists]";
         join_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the servers in --join when it uses HTTPS [default: the system's CAs and those in this node's other TLS files]";
@@ -362,10 +363,22 @@ impl Config {
         self.values().into_iter().any(given)
     }
 
-    /// Whether a node with an empty data directory joins a cluster instead of bootstrapping one.
+    /// Whether a node with an empty data directory tries to join a cluster.
     #[must_use]
     pub fn joins(&self) -> bool {
         !self.join.is_empty() || !self.join_peer.is_empty()
+    }
+
+    /// Whether `--initial-cluster` lists this node.
+    #[must_use]
+    pub fn is_initial_member(&self) -> bool {
+        self.initial_cluster.0.iter().any(|member| member.name == self.name)
+    }
+
+    /// Whether a node with an empty data directory tells its peers so while it tries to join (ADR 0059).
+    #[must_use]
+    pub fn waits_on_peer_port(&self) -> bool {
+        self.auto_replace || (!self.join.is_empty() && !self.initial_cluster.0.is_empty())
     }
 
     /// The first address that overlaps with an earlier port, with its setting.
@@ -407,9 +420,8 @@ impl Config {
                 .to_owned()
         } else if self.peer_tls_crl.is_some() && self.peer_tls_ca.is_none() {
             "peer_tls_crl needs peer_tls_cert, peer_tls_key and peer_tls_ca".to_owned()
-        } else if !self.join.is_empty() && !initial_members.is_empty() {
-            "join and initial_cluster are mutually exclusive: a node either joins a cluster or bootstraps one"
-                .to_owned()
+        } else if self.auto_replace && self.join.is_empty() {
+            "--auto-replace requires --join, with the URLs of the other members".to_owned()
         } else if let Some(url) =
             self.join.iter().find(|url| !matches!(url.split_once("://"), None | Some(("http" | "https", _))))
         {
@@ -433,10 +445,12 @@ impl Config {
             format!("console_dir must be a directory that contains index.html path={}", folder.display())
         } else if self.learner && !self.joins() {
             "--learner requires --join: the initial members of a cluster are always voters".to_owned()
-        } else if !initial_members.is_empty()
-            && !knows_itself
-            && !initial_members.iter().any(|f| f.name == self.name)
-        {
+        } else if self.learner && self.is_initial_member() {
+            "--learner cannot be set for a node in --initial-cluster: initial members are always voters"
+                .to_owned()
+        } else if self.waits_on_peer_port() && !self.is_given("name") && !knows_itself {
+            "--name is required with --auto-replace, and with both --initial-cluster and --join".to_owned()
+        } else if !initial_members.is_empty() && !knows_itself && !self.is_initial_member() && !self.joins() {
             format!("initial_cluster does not list this node name={}", self.name)
         } else if self.max_value.0 > coracle_store::limits::VALUE_BYTES as u64 {
             format!(

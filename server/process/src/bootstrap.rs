@@ -4,4 +4,5 @@
 pub(crate) mod data_dir;
 pub(crate) mod file_modes;
 mod join;
+pub(crate) mod removed;
 pub(crate) mod restore;

@@ -30,6 +30,8 @@ pub enum RunError {
     EtcdData(std::path::PathBuf),
     #[error("cannot join the cluster: {0}")]
     Join(String),
+    #[error("cannot move the files of this removed member aside: {0}")]
+    Rejoin(std::io::Error),
     #[error("cannot bootstrap a cluster with authentication: {0}")]
     AuthBootstrap(String),
     #[error("refusing to open the peer port: {0}")]

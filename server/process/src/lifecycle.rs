@@ -20,12 +20,12 @@ use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
 use coracle_store::Millis;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth;
-use crate::bootstrap::data_dir::{DataDirState, reject_etcd_data};
+use crate::bootstrap::data_dir::{DataDirState, initial_members, reject_etcd_data, warn_of_bootstrap};
+use crate::bootstrap::removed;
 use crate::error::RunError;
 use crate::ports;
 use crate::signals::Signals;
@@ -43,6 +43,7 @@ const PROCESS_EXIT_RESERVE: Duration = Duration::from_millis(600);
 
 /// Part of the stop reason that peers send to a removed member.
 const REMOVED: &str = "removed from the cluster";
+const REJOINS: &str = "this member was removed, and joins as a new one at its next start";
 
 /// Runs a server until `shutdown` resolves or SIGTERM or SIGINT arrives, then drains and stops it.
 ///
@@ -77,15 +78,28 @@ pub(crate) async fn run_with(
     started(&server);
     let node = server.node.clone();
     tokio::select! {
-        () = shutdown => {}
+        () = &mut shutdown => {}
         () = signals.stop(|| server.reload_credentials()) => {}
         never = systemd.running(&node) => match never {},
         reason = node.stopped() => {
             systemd.ended(&reason);
             tracing::error!(%reason, "the node stopped by itself");
+            let (rejoins, data) = (server.edge.config.auto_replace, server.edge.config.data.clone());
             server.drain_after_stop().await;
+            if !reason.contains(REMOVED) {
+                return Err(RunError::Stopped(reason));
+            }
+            if rejoins {
+                removed::mark(&data).map_err(RunError::Rejoin)?;
+                if !node.has_had_leader() {
+                    return Err(RunError::Stopped(REJOINS.into()));
+                }
+                // Kubernetes and Compose restart a node whatever its exit code, which would undo the removal.
+                tracing::warn!("{REJOINS}; it is idle until it is stopped");
+                tokio::select! { () = shutdown => {}, () = signals.stop(|| {}) => {} }
+            }
             // Removal was intentional, so exit successfully: a supervisor must not restart this node.
-            return if reason.contains(REMOVED) { Ok(()) } else { Err(RunError::Stopped(reason)) };
+            return Ok(());
         }
     }
     drop(node);
@@ -129,6 +143,9 @@ impl Server {
     pub async fn start(mut config: Config) -> Result<Self, RunError> {
         config.check()?;
         reject_etcd_data(&config.data)?;
+        if config.auto_replace {
+            removed::move_files_aside(&config.data).map_err(RunError::Rejoin)?;
+        }
         let data_dir = DataDirState::inspect(&config);
         auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
         auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
@@ -145,30 +162,34 @@ impl Server {
             .map(|path| audit::AuditFile::open(&path).map_err(|reason| RunError::Audit { path, reason }))
             .transpose()?;
         let own = data_dir.resolve_identity(&mut config).await;
-        let listener = TcpListener::bind(config.listen)
-            .await
-            .map_err(|reason| RunError::Listen { address: config.listen, reason })?;
-        let address =
-            listener.local_addr().map_err(|reason| RunError::Listen { address: config.listen, reason })?;
-        config.listen = address;
-        let listeners = [(listener, acceptor.clone())]
-            .into_iter()
-            .chain(ports::further_clients(&config, &acceptor).await?)
-            .collect();
+        let mut listeners = ports::clients(&mut config, &acceptor).await?;
+        let _peer_port = ports::choose_peer_port(&mut config)?;
+        let address = config.listen;
         let advertised_addresses = AdvertisedAddresses::new(&config, Some(own));
         let (peer, client) =
             (advertised_addresses.peer.unwrap_or_default(), advertised_addresses.client.unwrap_or_default());
-        let (peer, is_advertised) = (data_dir.peer_address(&config, peer), config.advertise_peer.is_some());
-        let start = data_dir.bootstrap_or_join(&mut config, &peer, &client, &peers.keyring).await?;
-        let member = Member::new(config.name.clone(), peer, client.clone());
-        let options =
-            Options { is_advertised, keyring: peers.keyring.clone(), ..options(&config, member, start) };
-        auth::write_bootstrap_request(&data_dir, &config).map_err(RunError::AuthBootstrap)?;
+        let member = Member::new(config.name.clone(), data_dir.peer_address(&config, peer), client.clone());
+        let mut options = Options { keyring: peers.keyring.clone(), ..options(&config, member) };
+        let is_new = matches!(data_dir, DataDirState::New);
+        if is_new && config.waits_on_peer_port() {
+            // The wait may be long. A client whose connection is refused tries the next node at once.
+            listeners.clear();
+        }
+        data_dir.bootstrap_or_join(&config, &mut options).await?;
+        config.name.clone_from(&options.member.name);
+        if listeners.is_empty() {
+            listeners = ports::clients(&mut config, &acceptor).await?;
+        }
+        let is_bootstrapping = is_new && matches!(options.start, StartMode::Bootstrap { .. });
+        auth::write_bootstrap_request(&data_dir, &config, is_bootstrapping)
+            .map_err(RunError::AuthBootstrap)?;
         let node = Node::start(options, || Box::new(Recipes)).await?;
         if let Some(warning) = crate::bootstrap::file_modes::restrict_to_owner(&config.data) {
             tracing::warn!("{warning}");
         }
-        data_dir.warn_if_bootstrapped(&config);
+        if is_bootstrapping {
+            warn_of_bootstrap(&config.data);
+        }
         check_quota(&config, &node);
         let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
         let advertised = [host_of_url(&client), config.advertise_peer.clone(), own];
@@ -322,8 +343,12 @@ fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
     })
 }
 
-fn options(config: &Config, member: Member, start: StartMode) -> Options {
+fn options(config: &Config, member: Member) -> Options {
+    let start =
+        StartMode::Bootstrap { members: initial_members(config), token: config.cluster_token.clone() };
     let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
+    options.is_advertised = config.advertise_peer.is_some();
+    options.may_join = config.joins();
     options.bootstrap_quota = memory::default_quota(memory::available());
     options.settings_flags = PartialSettings {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),

@@ -1,10 +1,11 @@
-//! Opens a node's optional ports: those for metrics, further client ports, and the DNS port.
+//! Opens a node's ports for clients, metrics and DNS, and chooses its peer port.
 
 use coracle_dns::DnsListener;
 use coracle_host::config::{ClientPort, Config};
 use coracle_http::ProbeListener;
+use coracle_raft::StartError;
 use coracle_raft::transport::tls::Acceptor;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::error::RunError;
 
@@ -26,12 +27,30 @@ pub async fn probes(config: &Config, main: &Acceptor) -> Result<Vec<ProbeListene
     Ok(ports)
 }
 
-/// Opens the ports of `--etcd-listen`. `main` is the acceptor of the first client port.
-pub async fn further_clients(
-    config: &Config,
-    main: &Acceptor,
-) -> Result<Vec<(TcpListener, Acceptor)>, RunError> {
-    let mut ports = Vec::new();
+/// Replaces port 0 in `--peer-listen` with a free port. The returned socket reserves it until the node listens there.
+pub fn choose_peer_port(config: &mut Config) -> Result<Option<TcpSocket>, StartError> {
+    let address = config.peer_listen;
+    if address.port() != 0 {
+        return Ok(None);
+    }
+    let mut bind = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        config.peer_listen = socket.local_addr()?;
+        // Only Linux lets a listener share its address with such a socket.
+        Ok(cfg!(target_os = "linux").then_some(socket))
+    };
+    bind().map_err(|reason| StartError::Listen { address, reason })
+}
+
+/// Opens the ports of `--listen` and `--etcd-listen`, and replaces port 0 in the former. `main` is its acceptor.
+pub async fn clients(config: &mut Config, main: &Acceptor) -> Result<Vec<(TcpListener, Acceptor)>, RunError> {
+    let address = config.listen;
+    let failed = |reason| RunError::Listen { address, reason };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    config.listen = listener.local_addr().map_err(failed)?;
+    let mut ports = vec![(listener, main.clone())];
     for &ClientPort { address, is_tls } in &config.etcd_listen {
         let failed = |reason| RunError::EtcdListen { address, reason };
         let listener = TcpListener::bind(address).await.map_err(failed)?;

@@ -32,6 +32,8 @@ const STATUS_BYTES: usize = 2048;
 pub struct Systemd {
     socket: Option<(UnixDatagram, SocketAddr)>,
     is_bootstrapping: bool,
+    /// Whether an initial member cannot start before the others do.
+    waits_for_others: bool,
     stop_within: Duration,
 }
 
@@ -46,9 +48,11 @@ impl Systemd {
                 )
                 .ok()
         });
-        let is_one_of_several = socket.is_some() && config.initial_cluster.0.len() > 1;
+        let is_one_of_several =
+            socket.is_some() && config.initial_cluster.0.len() > 1 && config.is_initial_member();
         Self {
             socket,
+            waits_for_others: config.joins(),
             is_bootstrapping: is_one_of_several && matches!(DataDirState::inspect(config), DataDirState::New),
             stop_within: config.shutdown_delay.as_duration() + config.shutdown_grace.as_duration(),
         }
@@ -56,7 +60,7 @@ impl Systemd {
 
     /// Sends no notifications, whatever the environment says.
     pub fn absent() -> Self {
-        Self { socket: None, is_bootstrapping: false, stop_within: Duration::ZERO }
+        Self { socket: None, is_bootstrapping: false, waits_for_others: false, stop_within: Duration::ZERO }
     }
 
     /// Keeps extending the start timeout while the node loads its data or waits to join.
@@ -64,6 +68,12 @@ impl Systemd {
         while self.socket.is_some() {
             self.notify(&extend_timeout(TIMEOUT_EXTENSION), "starting");
             sleep(POLL_INTERVAL).await;
+            if self.is_bootstrapping
+                && self.waits_for_others
+                && self.notify("READY=1\n", "waiting to bootstrap or join")
+            {
+                break;
+            }
         }
         std::future::pending().await
     }

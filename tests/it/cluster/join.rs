@@ -8,9 +8,11 @@ use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::{ports, program, wait};
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 /// Waits until the node's log contains `words`.
-async fn wait_for_log(node: &mut Node, words: &str) {
+pub async fn wait_for_log(node: &mut Node, words: &str) {
     wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
         anyhow::ensure!(node.log().contains(words), "{}", node.log());
         anyhow::Ok(())
@@ -73,6 +75,48 @@ async fn wrong_join_url_is_explained() {
     assert!(node.expect_start_failure().await.contains("holds its own cluster"));
     fs::remove_dir_all(node.data()).expect("ours");
     node.restart().await;
+}
+
+/// The proxy first has no backend, and then routes only by host name.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_joins_through_a_sidecar_proxy() {
+    let cluster = Cluster::start_stable(1).await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, backend) =
+        (format!("http://localhost:{}", proxy.local_addr().unwrap().port()), cluster.nodes[0].address());
+    tokio::spawn(async move {
+        for connection in 0_u32.. {
+            let (mut near, mut head) = (proxy.accept().await.unwrap().0, Vec::with_capacity(4096));
+            near.read_buf(&mut head).await.unwrap();
+            if connection < 3 {
+                continue;
+            }
+            if String::from_utf8_lossy(&head).contains("host: localhost") {
+                let mut far = TcpStream::connect(&backend).await.unwrap();
+                far.write_all(&head).await.unwrap();
+                drop(tokio::io::copy_bidirectional(&mut near, &mut far).await);
+            } else {
+                near.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            }
+        }
+    });
+    Node::new("n2", cluster.folder()).with_args(&["--join", &url]).with_args(STABLE_TIMEOUTS).restart().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_with_peer_port_zero_advertise_the_ports_that_they_get() {
+    let mut cluster = Cluster::prepare(1);
+    let joining = Node::new("n2", cluster.folder()).with_args(&["--join", &cluster.nodes[0].url()]);
+    cluster.nodes.push(joining);
+    // Each node gets another port when it restarts.
+    for _ in 0..2 {
+        for node in &mut cluster.nodes {
+            node.peer = 0;
+            node.kill9();
+            node.restart().await;
+        }
+    }
+    assert!(members(&cluster).await.iter().all(|it| !it["peer"].as_str().unwrap().ends_with(":0")));
 }
 
 /// A child process that is killed on drop.

@@ -5,6 +5,7 @@ mod foreign_nodes;
 mod identity;
 mod join;
 mod membership;
+mod one_configuration;
 mod scenarios;
 mod settings;
 mod timeouts;

@@ -4,6 +4,7 @@ mod clocks;
 pub mod directory;
 mod disk;
 mod election;
+mod lost_disk;
 mod members;
 mod network;
 mod process;
@@ -72,6 +73,8 @@ pub const ALL: &[FaultKind] = kinds! {
     directory::empty_directory,
     directory::older_directory,
     directory::copied_directory,
+    lost_disk::lost_disk,
+    lost_disk::unmounted_disks,
     recovery::recovery,
     members::join,
     members::leave,

@@ -44,6 +44,8 @@ pub struct Plan {
     /// The seed for latencies, task order and the nodes' own random numbers.
     pub(crate) timing_seed: u64,
     pub(crate) initial_members: usize,
+    /// Whether the initial members also have `--join`.
+    pub(crate) may_join: bool,
     /// The highest feature level that the initial members' build supports.
     pub(crate) build: FeatureLevel,
     pub(crate) setup: Setup,
@@ -130,6 +132,7 @@ impl Plan {
             seed,
             timing_seed: rng.any(),
             initial_members: rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
+            may_join: faults.iter().any(|fault| matches!(fault.kind.name, "lost_disk" | "unmounted_disks")),
             build,
             setup: Setup {
                 network_millis: rng.pick(&[0, 1, 3, 15]),

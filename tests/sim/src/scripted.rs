@@ -28,6 +28,7 @@ use crate::world::Impairment;
 pub fn script(member_count: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
     let plan = Plan {
         initial_members: member_count,
+        may_join: false,
         build: FeatureLevel::NEWEST,
         ..Plan::generate(0, &PlanOverrides::default())
     };

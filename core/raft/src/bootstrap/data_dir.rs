@@ -19,6 +19,7 @@ use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::member_key::{self, MemberKey};
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::{self, Wal};
+use crate::transport::inquiry::DirectoryReport;
 use crate::types::{LogId, MAX_INITIAL_MEMBERS, Member, Membership, NodeId};
 
 /// Returns the identity of the data directory. An empty directory gets a new identity from the options.
@@ -58,11 +59,30 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             ..NodeIdentity::default()
         },
     };
+    identity.initial_directories.clone_from(&options.initial_directories);
     identity.requires_peer_auth = Some(!options.keyring.current().allows_plain);
     identity
         .write(data)
         .map_err(|error| StartError::Data(format!("cannot write to {}: {error}", data.display())))?;
     Ok(identity)
+}
+
+pub fn read_or_create_key(data: &Path) -> Result<MemberKey, StartError> {
+    MemberKey::read_or_generate(data).map_err(|error| {
+        StartError::Data(format!("cannot read or create the member key in {}: {error}", data.display()))
+    })
+}
+
+/// The part of a member's response to inquiries that never changes.
+pub fn report(identity: &NodeIdentity, options: &Options, key: &MemberKey) -> DirectoryReport {
+    DirectoryReport {
+        name: options.member.name.clone(),
+        directory: (&key.public()).into(),
+        cluster: identity.cluster.to_be_bytes(),
+        knows_of_data: !identity.is_initial_member,
+        initial_directories: identity.initial_directories.clone(),
+        replaces: false,
+    }
 }
 
 /// Records whether this start requires peers to authenticate. The directory must be locked.
@@ -94,6 +114,7 @@ fn check_identity_matches(identity: &NodeIdentity, options: &Options) -> Result<
         && members.len() > 1
         && identity.is_initial_member
         && identity.members.len() > 1
+        && (!options.may_join || members.iter().any(|member| member.name == options.member.name))
     {
         let wanted = bootstrap_identity(members, token, &options.member)?;
         // The same token with different addresses means that members have moved. `moved_members` finds out which.
@@ -113,7 +134,9 @@ fn check_identity_matches(identity: &NodeIdentity, options: &Options) -> Result<
 /// members rejected its bootstrap, so that it can join under a new id. Any other directory stays as it is. Blocks.
 pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) {
     let Ok(Some(identity)) = NodeIdentity::read(data) else { return };
-    if !identity.is_initial_member || identity.members.len() == 1 || identity.origin != 0 {
+    // A bootstrap that all initial members have agreed to will complete.
+    let is_agreed = !identity.initial_directories.is_empty();
+    if !identity.is_initial_member || identity.members.len() == 1 || identity.origin != 0 || is_agreed {
         return;
     }
     // The first entry is the one that each initial member writes for itself.
@@ -127,6 +150,8 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     disk.close();
     if is_unused(position.applied) {
         tracing::info!("discarding a bootstrap that never received data, to join instead");
+        // The node forgets its vote, so it must not be recognized as the same directory.
+        let _ = files::current().remove(&data.join(member_key::FILE));
         remove_node_files(data);
     }
 }
@@ -135,8 +160,7 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
 /// Once a cluster has data, the flag has no other effect.
 pub fn moved_members(
     identity: &NodeIdentity,
-    start: &StartMode,
-    own: &Member,
+    Options { start, member: own, may_join, .. }: &Options,
     membership: &Membership,
 ) -> Result<Vec<(NodeId, String)>, StartError> {
     let known: Vec<(NodeId, &Member)> = membership.nodes().map(|(id, member)| (*id, member)).collect();
@@ -150,7 +174,7 @@ pub fn moved_members(
         match known.iter().find(|(_, member)| member.name == listed.name) {
             Some((id, member)) if member.peer != listed.peer => moved.push((*id, listed.peer.clone())),
             Some(_) => {}
-            None if known.len() == 1 && !was_member(&listed.name) => {
+            None if known.len() == 1 && !was_member(&listed.name) && !may_join => {
                 return Err(StartError::Refused(format!(
                     "this node is a single-node cluster that already has data, and --initial-cluster cannot add members to it: start it without --initial-cluster, and start each new member with --join {}",
                     own.client

@@ -29,7 +29,7 @@ impl NodeInner {
         identity: &NodeIdentity,
         options: &Options,
     ) -> Result<(), StartError> {
-        let Options { start, member: own, is_advertised, .. } = options;
+        let Options { member: own, is_advertised, .. } = options;
         let membership = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
         let membership = membership.map_err(|error| StartError::Data(error.to_string()))?;
         // So far, the transport has the identity file's members and addresses. It would ignore a listed address that
@@ -37,7 +37,7 @@ impl NodeInner {
         for (id, member) in membership.membership().nodes().filter(|(id, _)| **id != self.id) {
             self.peers.set_member(*id, member);
         }
-        for (id, address) in data_dir::moved_members(identity, start, own, membership.membership())? {
+        for (id, address) in data_dir::moved_members(identity, options, membership.membership())? {
             tracing::info!(
                 member = id,
                 address,

@@ -8,6 +8,7 @@ pub mod hints;
 pub mod no_leader;
 mod promotion;
 pub mod rejoin;
+mod replacement;
 mod reserved;
 pub(crate) mod round_trip;
 

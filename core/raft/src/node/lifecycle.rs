@@ -35,12 +35,6 @@ use crate::storage::state_storage::RaftSnapshotData;
 use crate::timing::Timing;
 use crate::transport::{PeerClient, PeerServer, PeerServerLimits, RaftClientFactory};
 
-fn read_or_create_key(data: &std::path::Path) -> Result<MemberKey, StartError> {
-    MemberKey::read_or_generate(data).map_err(|error| {
-        StartError::Data(format!("cannot read or create the member key in {}: {error}", data.display()))
-    })
-}
-
 impl NodeInner {
     pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
         let timing = options.timing;
@@ -52,7 +46,7 @@ impl NodeInner {
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
         let identity = data_dir::read_or_create_identity(&options)?;
         let has_tried = MemberKey::exists_in(&options.data);
-        let key = read_or_create_key(&options.data)?;
+        let key = data_dir::read_or_create_key(&options.data)?;
         let (wal, disk, applied, archive) = data_dir::open(&options, &identity, &key, program).await?;
         data_dir::record_peer_auth(&identity, &options);
         let shared = Arc::new(NodeShared::new(applied, archive));
@@ -89,6 +83,7 @@ impl NodeInner {
             disk,
             peers,
             peer_tracker,
+            directory: data_dir::report(&identity, &options, &key),
             key,
             notices: AddressNotices::default(),
             rejoin: RejoinState::default(),

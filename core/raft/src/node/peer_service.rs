@@ -19,6 +19,7 @@ use crate::state::committed_log::CommittedLog;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
+use crate::transport::inquiry::DirectoryReport;
 use crate::transport::join::JoinResponse;
 use crate::transport::{AppendResponse, BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
 use crate::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
@@ -148,6 +149,12 @@ impl PeerService for PeerHandler {
     fn incoming(&self, _meta: &SnapshotMeta, bytes: u64) -> std::io::Result<SnapshotReceiver> {
         let node = self.node.upgrade().ok_or_else(|| std::io::Error::other("the node has shut down"))?;
         node.disk.incoming(bytes)
+    }
+
+    fn directory(&self) -> Option<DirectoryReport> {
+        let mut report = self.node.upgrade()?.directory.clone();
+        report.knows_of_data |= self.raft.seen.has_data();
+        Some(report)
     }
 
     fn join(&self, member: Member) -> BoxFuture<JoinResponse> {

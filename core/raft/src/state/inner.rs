@@ -30,6 +30,7 @@ use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::Wal;
 use crate::telemetry::metrics::CheckpointMetrics;
 use crate::timing::Timing;
+use crate::transport::inquiry::DirectoryReport;
 use crate::transport::{PeerClient, PeerServer};
 use crate::types::{NodeId, RaftTypes};
 
@@ -47,6 +48,8 @@ pub struct NodeInner {
     pub peers: PeerClient,
     pub peer_tracker: Arc<PeerTracker>,
     pub key: MemberKey,
+    /// What the data directory held when it was created.
+    pub directory: DirectoryReport,
     /// The addresses that members have announced.
     pub notices: AddressNotices,
     pub rejoin: RejoinState,

@@ -110,7 +110,8 @@ impl PeerTracker {
         self.leader_silence() < self.timing.leader_silence()
     }
 
-    fn leader_silence(&self) -> Duration {
+    /// The time since a leader has contacted this node, or `Duration::MAX` if none has.
+    pub fn leader_silence(&self) -> Duration {
         match self.heard.load(Ordering::Acquire) {
             0 => Duration::MAX,
             heard => self.started.elapsed().saturating_sub(Duration::from_millis(heard)),
@@ -205,7 +206,7 @@ impl PeerTracker {
     }
 
     /// Whether this node has more than the first entry, which each initial member writes for itself.
-    fn has_data(&self) -> bool {
+    pub fn has_data(&self) -> bool {
         [self.wal.stamp().last, self.shared.read().position].iter().flatten().any(|last| last.index > 0)
     }
 

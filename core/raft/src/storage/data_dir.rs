@@ -18,14 +18,19 @@ pub const REPLACED: &str = "REPLACED";
 /// The ids of the undeclared successors that were met while this cluster served, one per line.
 pub const TRIALS: &str = "TRIALS";
 
+/// Marks the directory of a removed member that joins again at its next start.
+pub const REJOIN: &str = "REJOIN";
+/// The folder to which that member's files are moved.
+pub const REMOVED: &str = "removed";
 /// Marks a directory that a restore or recovery has not finished writing.
 pub const RESTORING: &str = "RESTORING";
 /// The files that a node keeps in its data directory, except for its key.
-const NODE_FILES: [&str; 8] =
-    ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", ADDRESSES, "ADDRESSES.new", REPLACED, TRIALS];
+const NODE_FILES: [&str; 9] =
+    ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", ADDRESSES, "ADDRESSES.new", REPLACED, TRIALS, REJOIN];
 const NODE_FOLDERS: [&str; 4] = [LOG, STATE, "snapshots", super::archive::FOLDER];
 
 /// Returns whether [`remove_node_files`] removes the file or folder with this name.
+#[must_use]
 pub fn is_node_file(name: &str) -> bool {
     NODE_FILES.contains(&name) || NODE_FOLDERS.contains(&name)
 }

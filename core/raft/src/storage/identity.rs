@@ -9,7 +9,7 @@ use coracle_store::{Epoch, FeatureLevel, Incarnation};
 
 use crate::runtime::files;
 use crate::storage::data_dir;
-use crate::types::{Member, NodeId};
+use crate::types::{Fingerprint, Member, NodeId};
 
 /// The newest data directory format that this build can open. Format 2 means that the log has reached feature level 2.
 pub const FORMAT: u32 = 2;
@@ -72,6 +72,8 @@ pub struct NodeIdentity {
     /// Whether the node required its peers to authenticate when it last ran. `None` before its first start, and if a
     /// release up to 0.1.3 has written the file.
     pub requires_peer_auth: Option<bool>,
+    /// See [`crate::Options::initial_directories`].
+    pub initial_directories: Vec<Fingerprint>,
 }
 
 impl NodeIdentity {
@@ -120,6 +122,9 @@ impl NodeIdentity {
         if let Some(incarnation) = self.incarnation {
             let _ = writeln!(text, "incarnation {:016x}", incarnation.0);
         }
+        for directory in &self.initial_directories {
+            let _ = writeln!(text, "initial-directory {}", directory.0);
+        }
         for (id, member) in &self.members {
             let _ = writeln!(text, "member {id}\t{}\t{}\t{}", member.name, member.peer, member.client);
         }
@@ -142,6 +147,9 @@ impl NodeIdentity {
                         Some(Incarnation(u64::from_str_radix(rest, 16).map_err(|_| damaged())?));
                 }
                 "directory" => identity.directory_id = rest.parse().map_err(|_| damaged())?,
+                "initial-directory" => {
+                    identity.initial_directories.push(Fingerprint(rest.parse().map_err(|_| damaged())?));
+                }
                 "peer-auth" => identity.requires_peer_auth = Some(rest.parse().map_err(|_| damaged())?),
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.is_initial_member = rest.parse().map_err(|_| damaged())?,
@@ -186,6 +194,7 @@ mod tests {
             incarnation: Some(Incarnation(0xab)),
             directory_id: 3,
             requires_peer_auth: Some(true),
+            initial_directories: vec![Fingerprint(4), Fingerprint(u64::MAX)],
         }
     }
 

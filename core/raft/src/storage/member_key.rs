@@ -10,7 +10,7 @@ use minicbor::bytes::ByteArray;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use crate::runtime::{self, files};
-use crate::storage::data_dir::{create_private, is_node_file, write_atomically};
+use crate::storage::data_dir::{REMOVED, create_private, is_node_file, write_atomically};
 use crate::types::PublicKey;
 
 /// The name of the key file in the data directory. It holds 32 secret bytes, and only the owner can read it.
@@ -77,13 +77,13 @@ pub fn verify_signature(by: &PublicKey, text: &[u8], signature: &Signature) -> b
 }
 
 /// Returns whether a directory still counts as empty if it has this entry. That is true of the files of a start that
-/// was interrupted before the identity was written, and of the files of a fresh volume.
+/// was interrupted before the identity was written, of a removed member's old files, and of those of a fresh volume.
 #[must_use]
 pub fn is_ignorable_file(name: &std::ffi::OsStr) -> bool {
     // These enable authentication for a new cluster, so they exist before it is bootstrapped.
     let bootstrap_files = ["ADMIN", "admin.token", "peer.secret"];
     let whole = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
-    ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace)
+    ["LOCK", "IDENTITY.new", FILE, "KEY.new", REMOVED].iter().any(|trace| name == *trace)
         || whole.is_some_and(|name| bootstrap_files.contains(&name))
         || is_volume_metadata(name)
 }

@@ -312,6 +312,10 @@ impl PeerClient {
         Ok((reached.reader, counters))
     }
 
+    pub(crate) fn keyring(&self) -> &Keyring {
+        &self.dial().keyring
+    }
+
     pub(super) fn dial(&self) -> &PeerDialer {
         &self.0.dial
     }

@@ -22,7 +22,7 @@ use crate::transport::tls::Keyring;
 use crate::types::{Member, NodeId};
 
 /// The timeout for connecting, and for sending a frame.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the response, which waits for a membership change.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -51,6 +51,17 @@ pub enum JoinResponse {
 /// Asks the member at `peer` (`host:port`), which resolves to `address`, to admit `own`. A connection error is returned
 /// as [`JoinResponse::Unavailable`].
 pub async fn request(keyring: &Keyring, peer: &str, address: SocketAddr, own: &Member) -> JoinResponse {
+    exchange(keyring, peer, address, FrameKind::Join, own).await.unwrap_or_else(JoinResponse::Unavailable)
+}
+
+/// Sends one frame on a new connection, and returns the response or a message for operators.
+pub(super) async fn exchange<T: for<'a> Decode<'a, ()>>(
+    keyring: &Keyring,
+    peer: &str,
+    address: SocketAddr,
+    kind: FrameKind,
+    body: &impl Encode<()>,
+) -> Result<T, String> {
     let credentials = keyring.current();
     let plain = credentials.allows_plain.then_some(Connector::Plain);
     let mut failures = Vec::new();
@@ -61,29 +72,34 @@ pub async fn request(keyring: &Keyring, peer: &str, address: SocketAddr, own: &M
         };
         let exchange = async {
             let mut reader = FrameReader::new(timeout(STEP_TIMEOUT, connect).await??);
-            send(&mut reader, FrameKind::Join, own).await?;
+            send(&mut reader, kind, body).await?;
             reader.allow_large_frames();
             let closed =
                 || io::Error::other("no response: it is an etcd or an older Coracle, or it requires TLS");
             let frame = timeout(RESPONSE_TIMEOUT, reader.next()).await??.ok_or_else(closed)?;
-            io::Result::Ok(minicbor::decode(&frame.body).map_err(|_| Malformed("response to a join"))?)
+            io::Result::Ok(minicbor::decode(&frame.body).map_err(|_| Malformed("response"))?)
         };
         match exchange.await {
-            Ok(response) => return response,
+            Ok(response) => return Ok(response),
             Err(error) => failures.push(describe_error(&error)),
         }
     }
-    JoinResponse::Unavailable(failures.join("; "))
+    Err(failures.join("; "))
 }
 
 /// Responds to the join request in `frame`.
 pub(super) async fn serve(
-    mut reader: FrameReader<Connection>,
+    reader: FrameReader<Connection>,
     frame: &PeerFrame,
     service: &impl PeerService,
 ) -> io::Result<()> {
     let member = minicbor::decode(&frame.body).map_err(|_| Malformed("join request"))?;
-    send(&mut reader, FrameKind::Reply, &service.join(member).await).await?;
+    respond(reader, &service.join(member).await).await
+}
+
+/// Sends the response to an [`exchange`], and closes the connection.
+pub(super) async fn respond(mut reader: FrameReader<Connection>, body: &impl Encode<()>) -> io::Result<()> {
+    send(&mut reader, FrameKind::Reply, body).await?;
     timeout(STEP_TIMEOUT, reader.get_mut().shutdown()).await?
 }
 

@@ -6,7 +6,7 @@
 //!   delays a heartbeat. [`RaftClientFactory`] adapts it to openraft.
 //! - [`PeerServer`] listens, and passes requests to a [`PeerService`], in order of arrival where that matters.
 //! - Every connection starts with a [`Hello`] from both sides. A [`RejectReason`] goes to [`LocalNode::on_rejected`].
-//!   The only exception is the single request of a node that [joins](join).
+//!   The exceptions are the single request of a node that [joins](join), and an [`inquiry`].
 //!
 //! Invariants: lengths are checked before anything is allocated; no task is spawned per request; every request has a
 //! deadline; a request that was certainly not sent fails with an error that says so ([`CallError::effect_unknown`]).
@@ -19,6 +19,7 @@ mod client;
 mod counters;
 mod dial;
 mod handshake;
+pub mod inquiry;
 pub mod join;
 mod link;
 mod link_state;
@@ -32,6 +33,7 @@ pub mod tls;
 mod wire;
 mod write_buffer;
 
+pub(crate) use address::PeerAddress;
 pub use client::{CallError, PeerClient, ResponseFuture};
 pub use counters::PeerTraffic;
 pub use handshake::hello::{ConnectionClass, Hello, LocalInfo, PROTOCOL, version};

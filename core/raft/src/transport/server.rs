@@ -86,7 +86,7 @@ impl PeerServer {
         peers: PeerClient,
         service: Arc<S>,
     ) -> Self {
-        let acceptor = Acceptor::new(peers.dial().keyring.clone()).for_peers(peers.clone());
+        let acceptor = Acceptor::new(peers.dial().keyring.clone()).for_peers(Some(peers.clone()));
         let listener = listener.into();
         let address = listener.address().expect("a listener is bound");
         let counters = Arc::<ConnectionCounters>::default();
@@ -176,6 +176,11 @@ impl<S: PeerService> PeerServerShared<S> {
         let Some((reader, first)) = opened.map_err(late)?? else { return Ok(()) };
         if first.kind == FrameKind::Join {
             return join::serve(reader, &first, &*self.service).await;
+        }
+        if first.kind == FrameKind::Inquiry
+            && let Some(report) = self.service.directory()
+        {
+            return join::respond(reader, &report).await;
         }
         let greeted = timeout_at(deadline, self.handshake.accept(reader, first, address)).await;
         let Some((reader, hello)) = greeted.map_err(late)?? else { return Ok(()) };

@@ -13,6 +13,7 @@ use openraft::raft::{
 use super::handshake::hello::{Hello, LocalInfo};
 use super::handshake::reject::RejectReason;
 use super::handshake::restored::RestoredCluster;
+use super::inquiry::DirectoryReport;
 use super::join::JoinResponse;
 use super::raft::messages::AppendResponse;
 use super::raft::snapshot::SnapshotSink;
@@ -123,6 +124,11 @@ pub trait PeerService: Send + Sync + 'static {
     /// Handles a request that another node has forwarded, which is opaque to the transport. Called on the connection's
     /// task in order of arrival, so it must not block. `reply` may be used from any thread, at any time.
     fn forward(&self, from: NodeId, request: Bytes, reply: ReplySender);
+
+    /// The response to an inquiry, if there is one.
+    fn directory(&self) -> Option<DirectoryReport> {
+        None
+    }
 
     /// Handles the request of a node to take the place that is reserved for its address.
     fn join(&self, _member: Member) -> BoxFuture<JoinResponse> {

@@ -48,9 +48,11 @@ pub enum FrameKind {
     Failed,
     /// Sent instead of a hello, by a node that is not a member yet.
     Join,
+    /// Sent instead of a hello, to ask what the data directory holds.
+    Inquiry,
 }
 
-const KINDS: [(u8, FrameKind); 17] = [
+const KINDS: [(u8, FrameKind); 18] = [
     (1, FrameKind::Hello),
     (2, FrameKind::Reject),
     (3, FrameKind::RepeatHello),
@@ -68,6 +70,7 @@ const KINDS: [(u8, FrameKind); 17] = [
     (32, FrameKind::Reply),
     (33, FrameKind::Failed),
     (6, FrameKind::Join),
+    (7, FrameKind::Inquiry),
 ];
 
 impl FrameKind {

@@ -33,6 +33,12 @@ injected_bugs! {
     ChangeLeftHalfWay,
     /// A member that has lost entries it acknowledged is admitted and votes.
     EmptiedMemberVotes,
+    /// A node bootstraps although an initial member has not responded.
+    SilentMemberCountsAsEmpty,
+    /// An initial member that has lost its disk is mistaken for one that starts late.
+    LostDiskBootstrapsLate,
+    /// An empty node replaces a member without having asked to.
+    ReplacedWithoutOption,
     /// A node follows a leader whose log contradicts its own committed entries.
     ForkedLogIgnored,
     /// The newest rules are applied regardless of the feature level.

@@ -11,6 +11,7 @@ use coracle_raft::types::Member;
 use coracle_store::Action;
 use tokio::time::Instant;
 
+use crate::auth::AuditOutcome;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -88,12 +89,18 @@ pub async fn admit(
     if !is_admin {
         member.client.clear();
     }
+    let principal = caller.principal.clone();
     let again = record_request(app, caller).await?;
     ensure_own_address(app, reached, deadline).await;
     let is_match = |known: &MemberStatus, id| {
         known.id == id && known.member.name == member.name && known.member.peer == member.peer
     };
-    let id = match app.node.add_learner(member.clone(), Instant::now() + CHANGE_TIMEOUT).await {
+    let audit = |old| {
+        let (detail, outcome) =
+            (format!("removed member {old} ({})", member.name), AuditOutcome::Succeeded(app.revision()));
+        app.audit(None, &principal.0, "serve --auto-replace", &detail, outcome);
+    };
+    let id = match app.node.add_or_replace(member.clone(), audit, Instant::now() + CHANGE_TIMEOUT).await {
         // This is a retry, and the member that the first attempt added has started since.
         Err(MemberError::Exists(id) | MemberError::Replaced(id))
             if again && app.node.members().iter().any(|known| is_match(known, id)) =>

@@ -19,10 +19,6 @@ fn token_generator(config: &Config) -> &str {
     config.initial_cluster.0.iter().map(|member| member.name.as_str()).min().unwrap_or(&config.name)
 }
 
-fn is_bootstrapping(data_dir: &DataDirState, config: &Config) -> bool {
-    matches!(data_dir, DataDirState::New) && !config.joins()
-}
-
 /// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new or
 /// restored single-node cluster. An existing cluster without the file is not changed.
 pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Result<(), String> {
@@ -32,7 +28,9 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
         // A backup does not record whether its cluster had a secret. A node creates its key at its first start.
         let is_restored = matches!(data_dir, DataDirState::Initialized(it) if it.origin != 0 && it.requires_peer_auth.is_none())
             && !config.data.join(member_key::FILE).exists();
-        if !(is_bootstrapping(data_dir, config) || (is_restored && !config.peer_allow_plain)) {
+        let may_bootstrap = matches!(data_dir, DataDirState::New)
+            && (!config.joins() || (config.is_initial_member() && !config.peer_allow_plain));
+        if !(may_bootstrap || (is_restored && !config.peer_allow_plain)) {
             return Ok(());
         }
         let has_peers = matches!(data_dir, DataDirState::Initialized(it) if it.members.len() > 1);
@@ -55,9 +53,13 @@ pub fn resolve_peer_secret(data_dir: &DataDirState, config: &mut Config) -> Resu
 
 /// Writes the request for the first admin token. This is the last step before a new data directory is initialized, and
 /// it can be repeated, even with different settings.
-pub fn write_bootstrap_request(data_dir: &DataDirState, config: &Config) -> Result<(), String> {
+pub fn write_bootstrap_request(
+    data_dir: &DataDirState,
+    config: &Config,
+    is_bootstrapping: bool,
+) -> Result<(), String> {
     let data = &config.data;
-    let Some(file) = config.admin_token_file.as_deref().filter(|_| is_bootstrapping(data_dir, config)) else {
+    let Some(file) = config.admin_token_file.as_deref().filter(|_| is_bootstrapping) else {
         if matches!(data_dir, DataDirState::New) {
             drop(fs::remove_file(data.join(admin_token_request::FILE)));
         }

@@ -7,11 +7,10 @@ use std::path::Path;
 
 use coracle_host::addresses;
 use coracle_host::config::{self, Config};
-use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::prevents_first_start;
-use coracle_raft::transport::tls::Keyring;
 use coracle_raft::types::Member;
+use coracle_raft::{EmptyNode, Options};
 use coracle_recipes::Recipes;
 
 use crate::bootstrap::join;
@@ -63,7 +62,8 @@ impl DataDirState {
             }
             _ => alone,
         };
-        if !matches!(self, Self::Initialized(identity) if identity.is_initial_member) {
+        let may_have_joined = config.joins() && !config.initial_cluster.0.is_empty();
+        if may_have_joined || !matches!(self, Self::Initialized(identity) if identity.is_initial_member) {
             addresses::default_listen_addresses(config, own);
         }
         own
@@ -80,57 +80,43 @@ impl DataDirState {
         }
     }
 
-    /// Warns that a cluster was bootstrapped. An unmounted volume looks like a first start, and only an operator can
-    /// tell.
-    pub fn warn_if_bootstrapped(&self, config: &Config) {
-        if matches!(self, Self::New) && !config.joins() {
-            let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
-            tracing::warn!(
-                "a new cluster was bootstrapped in {}, which held no data. If this is not the first start, stop the node, and check --data and that its volume is mounted",
-                data.display()
-            );
-        }
-    }
-
-    /// Joins a cluster or prepares to bootstrap one. The result is ignored if the data directory already has an
-    /// identity.
-    pub async fn bootstrap_or_join(
-        &self,
-        config: &mut Config,
-        peer: &str,
-        client: &str,
-        peer_keyring: &Keyring,
-    ) -> Result<StartMode, RunError> {
-        if matches!(self, Self::New) && !config.join_peer.is_empty() {
-            let own = Member::new(config.name.clone(), peer, client);
-            return join::reserved::join(config, own, peer_keyring).await.map_err(RunError::Join);
-        }
-        if !config.join.is_empty() {
-            match self {
-                Self::New => {
-                    let (peer, client) = (peer.to_owned(), client.to_owned());
-                    let joining = join::JoiningNode { config, peer, client };
-                    let (name, start) = joining.join().await.map_err(RunError::Join)?;
-                    config.name = name;
-                    return Ok(start);
-                }
-                // The directory may be left over from an earlier trial as a single-node cluster.
-                Self::Initialized(identity) if identity.is_initial_member && identity.members.len() == 1 => {
-                    if let Some(conflict) = join::data_dir_conflict(config, identity).await {
-                        return Err(RunError::Join(format!(
-                            "{} {conflict}: join with an empty directory (--data), or start without --join",
-                            config.data.display()
-                        )));
-                    }
-                }
-                _ => {}
+    /// Joins a cluster, or leaves `options` to bootstrap one. They are ignored if the data directory already has an identity.
+    pub async fn bootstrap_or_join(&self, config: &Config, options: &mut Options) -> Result<(), RunError> {
+        let own = options.member.clone();
+        match self {
+            Self::New if !config.join_peer.is_empty() => {
+                options.start =
+                    join::reserved::join(config, own, &options.keyring).await.map_err(RunError::Join)?;
             }
+            Self::New if config.joins() => {
+                let empty = EmptyNode::new(options.clone(), config.auto_replace)?;
+                let joining = join::JoiningNode { config, own, empty: &empty };
+                tokio::select! {
+                    directories = empty.wait_to_bootstrap(), if config.waits_on_peer_port() => options.initial_directories = directories?,
+                    admitted = joining.join() => (options.member.name, options.start) = admitted.map_err(RunError::Join)?,
+                }
+            }
+            // The directory may be left over from an earlier trial as a single-node cluster.
+            Self::Initialized(identity) if identity.is_initial_member && identity.members.len() == 1 => {
+                if let Some(conflict) = join::data_dir_conflict(config, identity).await {
+                    return Err(RunError::Join(format!(
+                        "{} {conflict}: join with an empty directory (--data), or start without --join",
+                        config.data.display()
+                    )));
+                }
+            }
+            _ => {}
         }
-        let members = initial_members(config);
-        let members =
-            if members.is_empty() { vec![Member::new(config.name.clone(), peer, client)] } else { members };
-        Ok(StartMode::Bootstrap { members, token: config.cluster_token.clone() })
+        Ok(())
     }
+}
+
+/// Warns that a cluster was bootstrapped. An unmounted volume looks like a first start, and only an operator can tell.
+pub fn warn_of_bootstrap(data: &Path) {
+    tracing::warn!(
+        "a new cluster was bootstrapped in {}, which held no data. If this is not the first start, stop the node, and check --data and that its volume is mounted",
+        std::path::absolute(data).as_deref().unwrap_or(data).display()
+    );
 }
 
 /// Fails if `data` is a data directory of etcd. Call it before anything is written there.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::{ClusterInfo, MemberAdded, ResultPage};
+use coracle_raft::EmptyNode;
 use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::MemberKey;
@@ -19,6 +20,7 @@ use serde::Serialize;
 
 use coracle_host::Config;
 use coracle_host::addresses;
+use coracle_host::config::InitialMember;
 use coracle_host::log_throttle::LogReminder;
 use request::{JoinClient, JoinFailure};
 
@@ -28,9 +30,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with an empty data directory that requests membership.
 pub struct JoiningNode<'a> {
     pub config: &'a Config,
-    /// The advertised peer address.
-    pub peer: String,
-    pub client: String,
+    /// The configured name and the advertised addresses.
+    pub own: Member,
+    pub empty: &'a EmptyNode,
 }
 
 /// The body of a join request: the API's `MemberAdd` and the node's public key.
@@ -52,8 +54,13 @@ async fn warn_and_pause(cause: &str, reminder: &LogReminder) {
 
 /// The local address from which this machine reaches the cluster to join. Retries until there is a route.
 pub async fn own_address(config: &Config) -> IpAddr {
+    // A name in `--join` may not resolve until a member is ready. This node's own name may resolve to loopback.
+    let (own, others): (Vec<_>, Vec<_>) =
+        config.initial_cluster.0.iter().partition(|it| it.name == config.name);
+    let peer = |member: &InitialMember| member.peer.clone();
+    let joined = config.join.iter().map(|url| request::address(url)).chain(config.join_peer.clone());
     let nodes: Vec<String> =
-        config.join.iter().map(|url| request::address(url)).chain(config.join_peer.clone()).collect();
+        others.into_iter().map(peer).chain(joined).chain(own.into_iter().map(peer)).collect();
     let reminder = LogReminder::default();
     loop {
         match addresses::local_address_towards(&nodes).await {
@@ -74,49 +81,52 @@ impl JoiningNode<'_> {
     pub async fn join(&self) -> Result<(String, StartMode), String> {
         let key = MemberKey::read_or_generate(&self.config.data).map_err(|error| error.to_string())?.public();
         let reminder = LogReminder::default();
-        let mut closed_connections = 0;
         loop {
-            let (mut temporary, mut permanent) = (Vec::new(), Vec::new());
-            for url in &self.config.join {
-                match self.join_via(url, &key).await {
+            // A node that may bootstrap must stay available to the others, whatever responds at these URLs.
+            let (mut causes, mut may_succeed) = (Vec::new(), !self.config.initial_cluster.0.is_empty());
+            for (url, member) in JoinClient::all(self.config).await {
+                match async { self.join_via(&member?, &key).await }.await {
                     Ok(admitted) => return Ok(admitted),
-                    Err(JoinFailure::Temporary(cause) | JoinFailure::AlreadyExists(cause)) => temporary.push(format!("{url}: {cause}")),
-                    Err(JoinFailure::Permanent(cause) | JoinFailure::CertificateRejected(cause)) => permanent.push(format!("{url}: {cause}")),
-                    // A node that crashes closes the connection only once. If it keeps happening, the port is wrong.
-                    Err(JoinFailure::ConnectionClosed) if closed_connections < self.config.join.len() => {
-                        closed_connections += 1;
-                        temporary.push(format!("{url}: the node closed the connection"));
+                    Err(JoinFailure::Temporary(cause) | JoinFailure::AlreadyExists(cause)) => {
+                        may_succeed = true;
+                        causes.push(format!("{url}: {cause}"));
                     }
-                    Err(JoinFailure::ConnectionClosed) => permanent.push(format!(
-                        "{url}: this is a peer port or not a Coracle node; use the client port, which is 7070 by default"
-                    )),
+                    Err(JoinFailure::Permanent(cause) | JoinFailure::CertificateRejected(cause)) => {
+                        causes.push(format!("{url}: {cause}"))
+                    }
                 }
             }
-            if temporary.is_empty() {
-                return Err(permanent.join("; "));
+            if causes.is_empty() {
+                causes.push("--join points to the joining node itself: give the URL of an existing member, with an address of that member's machine".to_owned());
             }
-            warn_and_pause(&temporary.join("; "), &reminder).await;
+            if !may_succeed {
+                return Err(causes.join("; "));
+            }
+            // DNS servers rotate their answers.
+            causes.sort();
+            causes.dedup();
+            warn_and_pause(&causes.join("; "), &reminder).await;
         }
     }
 
-    async fn join_via(&self, url: &str, key: &PublicKey) -> Result<(String, StartMode), JoinFailure> {
-        let mut name = self.choose_name(url).await?;
+    async fn join_via(
+        &self,
+        client: &JoinClient<'_>,
+        key: &PublicKey,
+    ) -> Result<(String, StartMode), JoinFailure> {
+        let mut name = self.choose_name(client).await?;
         loop {
-            match self.request_membership(&name, url, key).await {
+            match self.request_membership(&name, client, key).await {
                 Ok(response) => return self.start(name, response).map_err(JoinFailure::Permanent),
                 Err(JoinFailure::AlreadyExists(cause)) => {
                     // Another node may have taken the name first, and the contacted member may learn of that a moment
                     // later.
                     tokio::time::sleep(RETRY_INTERVAL).await;
-                    let next = self.choose_name(url).await?;
+                    let next = self.choose_name(client).await?;
                     if next == name {
                         return Err(JoinFailure::AlreadyExists(cause));
                     }
                     name = next;
-                }
-                // The member has already responded to the name lookup, so this is not a wrong port.
-                Err(JoinFailure::ConnectionClosed) => {
-                    return Err(JoinFailure::Temporary("the node closed the connection".to_owned()));
                 }
                 Err(failure) => return Err(failure),
             }
@@ -125,12 +135,15 @@ impl JoiningNode<'_> {
 
     /// The configured name, or else the first name that no member has. Fails if the members would reject this node as a
     /// peer for lack of credentials.
-    async fn choose_name(&self, url: &str) -> Result<String, JoinFailure> {
-        let members =
-            JoinClient(self.config).request(url, &Method::GET, "/v1/members", &Bytes::new()).await?;
+    async fn choose_name(&self, client: &JoinClient<'_>) -> Result<String, JoinFailure> {
+        let members = client.request(&Method::GET, "/v1/members", &Bytes::new()).await?;
         let members: ResultPage<coracle_api::Member> = parse_response(&members)?;
         if members.items.is_empty() {
             return Err(JoinFailure::Temporary("that node has only just started".to_owned()));
+        }
+        let is_initial = |name: &str| self.config.initial_cluster.0.iter().any(|it| it.name == name);
+        if !members.items.iter().all(|member| is_initial(&member.name)) {
+            self.empty.note_existing_cluster();
         }
         let peers: Vec<&str> = members.items.iter().map(|member| &*member.peer).collect();
         crate::auth::peer_port::check_members(self.config, &peers).await.map_err(JoinFailure::Permanent)?;
@@ -141,20 +154,20 @@ impl JoiningNode<'_> {
     async fn request_membership(
         &self,
         name: &str,
-        url: &str,
+        client: &JoinClient<'_>,
         key: &PublicKey,
     ) -> Result<MemberAdded, JoinFailure> {
-        let client = JoinClient(self.config);
         let key = key.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
-        let mut add = JoinRequestBody { name, peer: &self.peer, client_url: &self.client, key: Some(key) };
+        let mut add =
+            JoinRequestBody { name, peer: &self.own.peer, client_url: &self.own.client, key: Some(key) };
         let body = |add: &JoinRequestBody| {
             serde_json::to_vec(add).map(Bytes::from).map_err(|e| JoinFailure::Permanent(e.to_string()))
         };
-        let response = match client.request(url, &Method::POST, "/v1/members", &body(&add)?).await {
+        let response = match client.request(&Method::POST, "/v1/members", &body(&add)?).await {
             // Earlier versions reject the `key` field.
             Err(JoinFailure::Permanent(cause)) if cause.contains("unknown field `key`") => {
                 add.key = None;
-                client.request(url, &Method::POST, "/v1/members", &body(&add)?).await?
+                client.request(&Method::POST, "/v1/members", &body(&add)?).await?
             }
             response => response?,
         };
@@ -175,7 +188,7 @@ impl JoiningNode<'_> {
         // A node that was admitted by an earlier attempt keeps the name that it got then.
         let known = members.iter().find(|(other, _)| *other == id).map(|(_, own)| own.name.clone());
         if known.is_none() {
-            members.push((id, Member::new(&name, &self.peer, &self.client)));
+            members.push((id, Member::new(&name, &self.own.peer, &self.own.client)));
         }
         let name = known.unwrap_or(name);
         tracing::info!(id, name, "admitted to the cluster");
@@ -202,9 +215,11 @@ fn parse_response<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Join
 
 /// Why a data directory with a single-node cluster conflicts with the cluster to join. `None` unless that is certain.
 pub async fn data_dir_conflict(config: &Config, data_dir: &NodeIdentity) -> Option<String> {
-    let (client, nothing) = (JoinClient(config), Bytes::new());
-    for url in &config.join {
-        let query = client.request(url, &Method::GET, "/v1/cluster", &nothing);
+    let nothing = Bytes::new();
+    let clients = tokio::time::timeout(Duration::from_secs(3), JoinClient::all(config)).await.ok()?;
+    for (url, client) in clients {
+        let Ok(client) = client else { continue };
+        let query = client.request(&Method::GET, "/v1/cluster", &nothing);
         let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), query).await else { continue };
         let Ok(cluster) = parse_response::<ClusterInfo>(&response) else { continue };
         return if cluster.cluster_id != coracle_http::cluster_id(data_dir.cluster) {

@@ -17,7 +17,7 @@ use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::MemberKey;
 use coracle_raft::types::Member;
-use coracle_raft::{Node, NodeStatus, Options, StartMode, Timing};
+use coracle_raft::{EmptyNode, Node, NodeStatus, Options, StartMode, Timing};
 use coracle_recipes::Recipes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,6 +42,8 @@ pub struct Machine {
     pub loss: Cell<DataLoss>,
     /// `--hold-level`, from its next start on.
     pub holds_level: Cell<bool>,
+    /// `--auto-replace`, from its next start on.
+    pub replaces: Cell<bool>,
     /// `--heartbeat-interval` and `--election-timeout`, from its next start on.
     pub timing: Cell<Timing>,
     pub allowed_holes: AllowedHoles,
@@ -74,6 +76,7 @@ impl Machine {
             start,
             loss,
             holds_level,
+            replaces: Cell::new(false),
             timing: Cell::default(),
             allowed_holes: AllowedHoles::default(),
             excuses,
@@ -232,15 +235,26 @@ impl Machine {
     }
 
     async fn start_node(&self, cluster: &Cluster) -> Result<Node, String> {
-        let start = match &self.start {
-            Some(start) => start.clone(),
-            None if NodeIdentity::read(Path::new(DATA))?.is_none() => self.admitted(cluster).await?,
-            None => StartMode::Bootstrap { members: vec![self.member()], token: String::new() },
-        };
+        let start =
+            self.start.clone().unwrap_or(StartMode::Bootstrap { members: Vec::new(), token: String::new() });
         let listen = SocketAddr::new(self.host.address.get(), PEER_PORT);
         let options = cluster.plan.setup.of(Options::new(DATA.into(), self.member(), listen, start));
-        let options =
-            Options { holds_feature_level: self.holds_level.get(), timing: self.timing.get(), ..options };
+        let may_join = cluster.plan.may_join;
+        let mut options = Options {
+            holds_feature_level: self.holds_level.get(),
+            timing: self.timing.get(),
+            may_join,
+            ..options
+        };
+        if (may_join || self.start.is_none()) && NodeIdentity::read(Path::new(DATA))?.is_none() {
+            let empty =
+                EmptyNode::new(options.clone(), self.replaces.get()).map_err(|error| error.to_string())?;
+            tokio::select! {
+                biased;
+                agreed = empty.wait_to_bootstrap(), if may_join => options.initial_directories = agreed.map_err(|error| error.to_string())?,
+                start = self.admitted(cluster) => options.start = start?,
+            }
+        }
         Node::start(options, || Box::new(Recipes)).await.map_err(|error| error.to_string())
     }
 
@@ -251,7 +265,7 @@ impl Machine {
         loop {
             let member = Member { key: Some(key), ..self.member() };
             let admit = async move |node: Node, _| {
-                let id = node.add_learner(member, Instant::now() + time_limit).await.ok()?;
+                let id = node.add_or_replace(member, drop, Instant::now() + time_limit).await.ok()?;
                 let members: Vec<_> = node.members().into_iter().map(|it| (it.id, it.member)).collect();
                 let knows_it = members.iter().any(|(known, _)| *known == id);
                 knows_it.then(|| StartMode::Join { id, cluster: node.status().cluster, members, votes: true })

@@ -82,7 +82,7 @@ impl FaultContext {
 
     /// Runs a membership change, and half of the time kills the leader between its two steps. The steps are
     /// milliseconds apart, so random timing would rarely hit that window.
-    async fn interrupted(&self, change: impl Future<Output = ()>) {
+    pub(super) async fn interrupted(&self, change: impl Future<Output = ()>) {
         let mut change = std::pin::pin!(change);
         let is_half_way = |node: &Node| node.members().iter().any(|member| member.change.is_some());
         let half_way = async {

@@ -24,6 +24,7 @@ pub(super) fn run<const NODES: usize>(
     steps: impl AsyncFnOnce(Rc<Cluster>) + 'static,
 ) {
     let mut plan = Plan {
+        may_join: false,
         initial_members: NODES,
         build: FeatureLevel::NEWEST,
         ..Plan::generate(0, &PlanOverrides::default())

@@ -29,7 +29,8 @@ const TLS_PORT_ADVICE: &str = "this port requires TLS: use https://";
 #[derive(Clone, Default)]
 pub struct Acceptor {
     keyring: Keyring,
-    /// The other members, if this is the peer port.
+    is_for_peers: bool,
+    /// The other members, if this is the peer port of a member.
     peers: Option<PeerClient>,
     is_for_metrics: bool,
     checks_address: bool,
@@ -53,8 +54,8 @@ impl Acceptor {
         Self { is_for_metrics: true, checks_address, ..self }
     }
 
-    pub(crate) fn for_peers(self, peers: PeerClient) -> Self {
-        Self { peers: Some(peers), ..self }
+    pub(crate) fn for_peers(self, peers: Option<PeerClient>) -> Self {
+        Self { is_for_peers: true, peers, ..self }
     }
 
     #[must_use]
@@ -74,7 +75,7 @@ impl Acceptor {
     /// If the client uses another protocol, or its certificate is missing or not accepted.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<Stream> {
         tcp.set_nodelay(true)?;
-        if !self.is_tls() && self.peers.is_none() {
+        if !self.is_tls() && !self.is_for_peers {
             return Ok(Stream::Plain(tcp));
         }
         // Boxed, because otherwise the future of every plain connection would be this large.
@@ -86,13 +87,13 @@ impl Acceptor {
         // The third byte of a hello frame is 0, so a hello is not mistaken for TLS.
         let mut first = [0; 3];
         tcp.peek(&mut first).await?;
-        let advice = Some(if self.peers.is_some() { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
+        let advice = Some(if self.is_for_peers { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
         let (credentials, speaks_tls) = (self.keyring.current(), matches!(first, [0x16, 3, 1..=4]));
         let (tcp, reason, advice) = match &credentials.servers[..] {
             _ if first.iter().all(u8::is_ascii_uppercase) => {
                 (tcp, "the client sent plain HTTP".to_owned(), advice)
             }
-            [] if speaks_tls && self.peers.is_some() => (
+            [] if speaks_tls && self.is_for_peers => (
                 tcp,
                 "the other node uses TLS with a peer secret or certificates, and this node has neither"
                     .to_owned(),
@@ -127,7 +128,7 @@ impl Acceptor {
     fn reject(&self, from: IpAddr, reason: &str) -> io::Error {
         // The remote side controls the dates and numbers in a reason, so they must not defeat the throttling.
         if self.refused.should_log((from, reason.replace(char::is_numeric, ""))) {
-            let port = if self.peers.is_some() {
+            let port = if self.is_for_peers {
                 "peer"
             } else if self.is_for_metrics {
                 "metrics"

@@ -39,12 +39,14 @@ pub enum JoinFailure {
     CertificateRejected(String),
     /// Another member has this name or address. This may be temporary.
     AlreadyExists(String),
-    /// The member closed the connection without a response.
-    ConnectionClosed,
 }
 
-/// The HTTP client of a joining node, which has bound its client port but does not serve it yet.
-pub struct JoinClient<'a>(pub &'a Config);
+/// The HTTP client for one address of a URL in `--join`.
+pub struct JoinClient<'a> {
+    config: &'a Config,
+    url: JoinUrl<'a>,
+    address: SocketAddr,
+}
 
 /// `http://host:port/…`
 struct JoinUrl<'a> {
@@ -74,48 +76,67 @@ pub fn address(url: &str) -> String {
     JoinUrl::parse(url).address()
 }
 
-impl JoinClient<'_> {
+impl<'a> JoinClient<'a> {
+    /// Resolves each URL to a client for every address but this node's own.
+    pub async fn all(config: &'a Config) -> Vec<(&'a str, Result<Self, JoinFailure>)> {
+        let mut clients = Vec::new();
+        for url in config.join.iter().map(String::as_str) {
+            let name = address(url);
+            let found = addresses::resolve(&name).await.unwrap_or_else(|error| {
+                clients.push((url, Err(JoinFailure::Temporary(format!("cannot resolve {name}: {error}")))));
+                Vec::new()
+            });
+            for address in found {
+                if !addresses::is_own(address, config.listen).await {
+                    clients.push((url, Ok(Self { config, url: JoinUrl::parse(url), address })));
+                }
+            }
+        }
+        clients
+    }
+
     /// Sends a request and returns the body of a successful response. With TLS, it tries each available client
     /// certificate.
-    pub async fn request(
-        &self,
-        url: &str,
-        method: &Method,
-        path: &str,
-        body: &Bytes,
-    ) -> Result<Bytes, JoinFailure> {
-        let url = JoinUrl::parse(url);
-        if !url.secure {
-            return self.request_with(&Connector::plain(), &url, method, path, body).await;
+    pub async fn request(&self, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, JoinFailure> {
+        let classify = |problem: Problem| classify_problem(&problem);
+        let (name, ip) = (self.url.authority, self.address.to_string());
+        if !self.url.secure {
+            // A member accepts any IP address in `Host`, but may not allow the name. A proxy may route only by the name.
+            return match self.send(&Connector::plain(), &ip, method, path, body).await? {
+                Err(problem) if problem.error_code() == ErrorCode::Unrecognised && name != ip => {
+                    self.send(&Connector::plain(), name, method, path, body).await?.map_err(classify)
+                }
+                response => response.map_err(classify),
+            };
         }
         let mut first = None;
-        for connector in tls::connectors(self.0).map_err(|error| JoinFailure::Permanent(error.to_string()))? {
-            match self.request_with(&connector, &url, method, path, body).await {
+        for connector in
+            tls::connectors(self.config).map_err(|error| JoinFailure::Permanent(error.to_string()))?
+        {
+            match self.send(&connector, name, method, path, body).await {
                 Err(failure @ JoinFailure::CertificateRejected(_)) => first = first.or(Some(failure)),
-                response => return response,
+                response => return response?.map_err(classify),
             }
         }
         Err(first.expect("there is at least one connector"))
     }
 
-    async fn request_with(
+    async fn send(
         &self,
         connector: &Connector,
-        url: &JoinUrl<'_>,
+        host: &str,
         method: &Method,
         path: &str,
         body: &Bytes,
-    ) -> Result<Bytes, JoinFailure> {
-        let (tcp, address) = self.connect(&url.address()).await?;
-        let hides = self.0.peer_listen.ip().is_loopback() && self.0.advertise_peer.is_none();
+    ) -> Result<Result<Bytes, Problem>, JoinFailure> {
+        let (tcp, address) = (self.connect().await.map_err(JoinFailure::Temporary)?, self.address);
+        let hides = self.config.peer_listen.ip().is_loopback() && self.config.advertise_peer.is_none();
         if method == Method::POST && hides && addresses::is_remote(address).await {
             return Err(JoinFailure::Permanent(format!(
                 "other machines cannot reach this node at {}: omit --peer-listen, or set it to a non-loopback address of this machine",
-                self.0.peer_listen
+                self.config.peer_listen
             )));
         }
-        // A member accepts any IP address in `Host`, but it may not allow the host name in the URL.
-        let host = if url.secure { url.authority.to_owned() } else { address.to_string() };
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -127,25 +148,21 @@ impl JoinClient<'_> {
             .fold(request, |it, token| it.header(header::AUTHORIZATION, token))
             .body(Full::new(body.clone()))
             .map_err(|error| JoinFailure::Permanent(error.to_string()))?;
-        let stream = handshake(connector, url, tcp).await?;
+        let stream = handshake(connector, &self.url, tcp).await?;
         let late = |_| JoinFailure::Temporary(format!("timed out waiting for a response from {address}"));
         let time_limit = if method == Method::GET {
-            self.0.timing().with_round_trips(READ_TIMEOUT, 4)
+            self.config.timing().with_round_trips(READ_TIMEOUT, 4)
         } else {
             MEMBERSHIP_CHANGE_TIMEOUT
         };
         let (status, body) = timeout(time_limit, exchange(stream, request)).await.map_err(late)??;
-        if (200..300).contains(&status) {
-            Ok(body)
-        } else {
-            Err(classify_problem(&Problem::parse(status, &body)))
-        }
+        Ok(if (200..300).contains(&status) { Ok(body) } else { Err(Problem::parse(status, &body)) })
     }
 
     /// The `Authorization` header. The token file is read on every request, so that an operator can fix it in the
     /// meantime.
     fn token(&self) -> Result<Option<HeaderValue>, JoinFailure> {
-        let (given, usual) = (self.0.join_token_file.as_ref(), self.0.admin_token_file.as_ref());
+        let (given, usual) = (self.config.join_token_file.as_ref(), self.config.admin_token_file.as_ref());
         let Some(file) = given.or(usual) else { return Ok(None) };
         let Some(token) = crate::token_file::read_token_file(file).map_err(JoinFailure::Permanent)? else {
             let absent = |file: &PathBuf| {
@@ -159,36 +176,15 @@ impl JoinClient<'_> {
         Ok(Some(header))
     }
 
-    /// Connects to the first resolved address that accepts, skipping this node's own.
-    async fn connect(&self, address: &str) -> Result<(TcpStream, SocketAddr), JoinFailure> {
-        let found = addresses::resolve(address).await;
-        let found =
-            found.map_err(|error| JoinFailure::Temporary(format!("cannot resolve {address}: {error}")))?;
-        let mut failure = None;
-        for other in found {
-            if addresses::is_own(other, self.0.listen).await {
-                continue;
-            }
-            match timeout(CONNECT_TIMEOUT, TcpStream::connect(other)).await {
-                Ok(Ok(tcp)) => return Ok((tcp, other)),
-                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    failure = Some(format!(
-                        "connection refused at {other}: start that node, with --listen set to an address of its machine"
-                    ));
-                }
-                Ok(Err(error)) => failure = Some(format!("{other} cannot be reached: {error}")),
-                Err(_) => {
-                    failure = Some(format!("the connection to {other} timed out: check for a firewall"));
-                }
-            }
+    async fn connect(&self) -> Result<TcpStream, String> {
+        let address = self.address;
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(format!(
+                "connection refused at {address}: start that node, with --listen set to an address of its machine"
+            )),
+            Ok(connected) => connected.map_err(|error| format!("{address} cannot be reached: {error}")),
+            Err(_) => Err(format!("the connection to {address} timed out: check for a firewall")),
         }
-        Err(match failure {
-            Some(failure) => JoinFailure::Temporary(failure),
-            None => JoinFailure::Permanent(
-                "this URL points to the joining node itself: give the URL of an existing member, with an address of that member's machine"
-                    .to_owned(),
-            ),
-        })
     }
 }
 
@@ -210,7 +206,8 @@ async fn exchange(stream: Stream, request: Request<Full<Bytes>>) -> Result<(u16,
                 "the response is not HTTP: if the cluster uses TLS, write https://".to_owned(),
             )
         } else if error.is_incomplete_message() {
-            JoinFailure::ConnectionClosed
+            // A proxy does this while it has no backend.
+            JoinFailure::Temporary("the connection was closed without a response: check that the node runs, and that this is its client port".to_owned())
         } else {
             JoinFailure::Temporary(error.to_string())
         }

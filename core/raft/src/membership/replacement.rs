@@ -1,0 +1,57 @@
+//! Replaces a member that has lost its disk with the empty node that now runs at its address (ADR 0059).
+
+use std::sync::Arc;
+
+use coracle_store::InjectedBug;
+use tokio::time::Instant;
+
+use crate::errors::MemberError;
+use crate::messages::PeerQuery;
+use crate::state::inner::NodeInner;
+use crate::transport::PeerAddress;
+use crate::transport::inquiry;
+use crate::types::{Fingerprint, Member, NodeId};
+
+impl NodeInner {
+    /// Adds a learner, after removing the member that it replaces. If this is interrupted, the node's next request to join
+    /// completes it.
+    pub async fn add_or_replace(
+        self: &Arc<Self>,
+        new: Member,
+        on_removal: impl FnOnce(NodeId),
+        deadline: Instant,
+    ) -> Result<NodeId, MemberError> {
+        let add = || self.change_members(PeerQuery::AddLearner(new.clone()), deadline);
+        match add().await {
+            Err(MemberError::Replaced(old)) if self.is_replacement(old, &new).await => {
+                // A leader that has just lost its majority would begin a removal that cannot commit.
+                self.read_barrier(deadline).await.map_err(MemberError::Unavailable)?;
+                match self.change_members(PeerQuery::Remove(old), deadline).await {
+                    Ok(_) => {
+                        tracing::warn!(id = old, name = new.name, "removed a member that has lost its data");
+                        on_removal(old);
+                    }
+                    Err(MemberError::Unknown(_)) => {}
+                    Err(error) => return Err(error),
+                }
+                add().await
+            }
+            result => result,
+        }
+    }
+
+    /// Whether `new` responds at the peer address of member `old`, and asks to replace it. A request alone proves nothing,
+    /// because its sender has not passed peer authentication, and the member may only be restarting.
+    async fn is_replacement(&self, old: NodeId, new: &Member) -> bool {
+        let Some(directory) = new.key.as_ref().map(Fingerprint::from) else { return false };
+        let has_address = self.members().iter().any(|it| it.id == old && it.member.peer == new.peer);
+        // An initial directory is about to bootstrap as that member.
+        if !has_address || self.directory.initial_directories.contains(&directory) {
+            return false;
+        }
+        let report = inquiry::inquire(self.peers.keyring(), &new.name, &PeerAddress::new(&new.peer)).await;
+        report.is_ok_and(|it| {
+            it.directory == directory && (it.replaces || InjectedBug::ReplacedWithoutOption.is_on())
+        })
+    }
+}

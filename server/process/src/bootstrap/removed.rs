@@ -1,0 +1,40 @@
+//! Lets a removed member with `--auto-replace` join again at its next start.
+//!
+//! Its files are moved and not deleted, because a cluster that was bootstrapped again also reports a member as removed.
+
+use std::path::Path;
+use std::{fs, io};
+
+use coracle_raft::storage::{REJOIN, REMOVED, is_node_file, member_key};
+
+/// Records that the member has been removed. If the mark is lost, the others tell the node again.
+pub fn mark(data: &Path) -> io::Result<()> {
+    fs::write(data.join(REJOIN), "")
+}
+
+/// Empties a marked data directory into a folder inside it. The mark is removed last, so a crash only interrupts this.
+pub fn move_files_aside(data: &Path) -> io::Result<()> {
+    let (mark, aside) = (data.join(REJOIN), data.join(REMOVED));
+    if !mark.exists() {
+        return Ok(());
+    }
+    if aside.join(REJOIN).exists() {
+        fs::remove_dir_all(&aside)?;
+    }
+    fs::create_dir_all(&aside)?;
+    for entry in fs::read_dir(data)? {
+        let name = entry?.file_name();
+        let Some(whole) = name.to_str().map(|name| name.trim_end_matches(".new")) else { continue };
+        if name != REJOIN && (is_node_file(whole) || whole == member_key::FILE) {
+            let target = aside.join(&name);
+            if target.is_dir() {
+                fs::remove_dir_all(&target)?;
+            }
+            fs::rename(data.join(name), target)?;
+        }
+    }
+    fs::File::open(data)?.sync_all()?;
+    fs::rename(mark, aside.join(REJOIN))?;
+    tracing::warn!(old_files = %aside.display(), "this member was removed, and joins as a new one");
+    fs::File::open(data)?.sync_all()
+}
