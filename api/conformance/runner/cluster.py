@@ -6,7 +6,7 @@ import ssl
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 
-from . import processes, wire
+from . import issuer, processes, wire
 from .nodes import SMALL, Node, Ports, initial_cluster, new_nodes
 from .timeline import DEADLINE
 from .wire import Message
@@ -34,10 +34,12 @@ class Cluster:
         """Starts the nodes and waits until they are ready. The leader is then first in `nodes`."""
         if self._kind == "three":
             self._flags += initial_cluster(self.nodes)
-        elif self._kind == "auth":
+        elif self._kind in ("auth", "jwt"):
             (self._directory / "admin.token").touch(0o600)
             (self._directory / "admin.token").write_text(self.token)
             self._flags += ["--admin-token-file", "admin.token"]
+            if self._kind == "jwt":
+                self._flags += issuer.trust(self._directory)
         elif self.is_tls:
             await self._set_up_tls("127.0.0.1" if self._kind == "tls" else "other.invalid")
         for node in self.nodes:
@@ -91,7 +93,7 @@ class Cluster:
         headers = {"host": f"127.0.0.1:{node.port}", "accept": "application/json"}
         if content_type:
             headers["content-type"] = content_type
-        if self._kind == "auth":
+        if self._kind in ("auth", "jwt"):
             headers["authorization"] = f"Bearer {self.token}"
         async with asyncio.timeout(DEADLINE):
             reader, writer = await asyncio.open_connection("127.0.0.1", node.port, ssl=self._tls)

@@ -16,7 +16,7 @@ CAPABILITIES = {
     "health_check",
     "ignore_cancel",
 }
-CLUSTERS = {"single", "three", "separate", "auth", "tls", "tls-wrong-name"}
+CLUSTERS = {"single", "three", "separate", "auth", "jwt", "tls", "tls-wrong-name"}
 
 _BINDING = re.compile(r"(\w+) = ")
 _FIELD = re.compile(r"([\w.*-]+)(!=|!~|~=|>=|<=|>|<|=)")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import layouts
+from . import issuer, layouts
 from .cluster import Cluster
 from .driver import Command, Driver
 from .faults import Fault, Selector
@@ -305,6 +305,10 @@ class Steps:
         path, *sources = given.words
         texts = [Path(source).read_text(encoding="ascii") for source in sources]
         _replace_file(path, layouts.convert("".join(texts), given.take("as", "plain")))
+
+    async def do_jwt(self, given: Clause, _: Clause) -> str:
+        subject, seconds = given.words
+        return issuer.sign(subject, int(seconds))
 
     async def do_read(self, given: Clause, _: Clause) -> str:
         return Path(given.words[0]).read_text(encoding="utf-8")

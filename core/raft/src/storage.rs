@@ -10,4 +10,4 @@ pub mod snapshot;
 pub(crate) mod state_storage;
 pub mod wal;
 
-pub use data_dir::{REJOIN, REMOVED, REPLACED, is_node_file};
+pub use data_dir::{REJOIN, REMOVED, REPLACED, is_node_file, write_atomically};

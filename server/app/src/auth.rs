@@ -12,6 +12,7 @@ mod authenticate;
 mod context;
 pub mod dry_run;
 pub mod exposure;
+pub mod jwt;
 mod last_use;
 mod password;
 pub mod pipeline;
@@ -25,6 +26,7 @@ pub mod token_expiry;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use coracle_api::ErrorCode;
 use coracle_host::audit::{AuditEntry, AuditLog, truncate};
@@ -51,6 +53,8 @@ pub struct AuthState {
     pub write_rate_limited: AtomicU64,
     /// This node is about to enable authentication on its new cluster, and rejects all clients until then.
     pub is_enabling: AtomicBool,
+    /// Set before the node serves clients, if it has `--jwt-issuer`.
+    pub jwt: OnceLock<Arc<dyn jwt::JwtVerifier>>,
     passwords: password::PasswordVerifier,
     usage: role_limits::UsageTracker,
     last_use: last_use::LastUse,

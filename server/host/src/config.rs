@@ -11,6 +11,7 @@ pub mod etcd;
 mod file;
 pub mod hosts;
 mod initial_cluster;
+mod jwt;
 mod layers;
 mod legacy;
 mod otlp;
@@ -29,6 +30,7 @@ use coracle_api::{ByteSize, Limit, Ratio, Span};
 
 pub use client_port::ClientPort;
 pub use initial_cluster::{InitialMember, InitialMembers};
+pub use jwt::JwksSource;
 use layers::Layers;
 use legacy::LegacySettings;
 pub use otlp::{OtlpHeaders, OtlpPairs};
@@ -215,6 +217,11 @@ settings! {
         admin_token_file: Option<PathBuf> = "" "FILE" "File with the first admin token. If set, a new cluster is bootstrapped with authentication enabled. If the file does not exist, the initial member whose name sorts first generates the token and writes it. An existing cluster is not changed [default: none]";
         login_ttl: Span = "12h" "DURATION" "Lifetime of the access token that a login at this node returns" => validation::positive;
         min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => validation::positive;
+        jwt_issuer: Option<String> = "" "ISSUER" "Issuer whose JWTs are accepted as bearer tokens, exactly as in their iss claim. A JWT authenticates the user that its sub claim names, if that user has no password [default: none]";
+        jwt_audience: Vec<String> = "" "AUDIENCE,..." "Audiences of which a JWT's aud claim must contain one, such as coracle. Required with --jwt-issuer";
+        jwt_keys: Option<JwksSource> = "" "SOURCE" "File or https:// URL with the public keys (JWKS) of --jwt-issuer. It is read every minute, and when a JWT has an unknown key";
+        jwt_keys_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the server in --jwt-keys [default: the system's CAs]";
+        jwt_keys_token_file: Option<PathBuf> = "" "FILE" "File with a bearer token to send to the server in --jwt-keys, as Kubernetes requires [default: none]";
         audit_log: Option<PathBuf> = "" "FILE" "File that receives the audit log: one JSON line for each denied request and administrative action [default: the node's log]";
     }
     "Peer authentication and TLS" {
@@ -399,6 +406,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Contradiction`].
     pub fn check(&self) -> Result<(), ConfigError> {
+        jwt::check(self).map_err(|wrong| ConfigError::Contradiction(wrong.to_owned()))?;
         let all_or_none = |files: &[bool]| files.iter().all(|f| *f) || !files.iter().any(|f| *f);
         let initial_members = &self.initial_cluster.0;
         // An existing data directory records the node's name.

@@ -36,6 +36,8 @@ pub enum RunError {
     AuthBootstrap(String),
     #[error("refusing to open the peer port: {0}")]
     PeerAuth(String),
+    #[error("cannot use --jwt-keys: {0}")]
+    JwtKeys(String),
     #[error("the node stopped by itself: {0}")]
     Stopped(Arc<str>),
     #[error("cannot write the audit log: {reason} path={}", path.display())]

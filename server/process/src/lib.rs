@@ -6,6 +6,7 @@ pub mod backup;
 mod bootstrap;
 mod error;
 mod fixture;
+mod jwt;
 mod lifecycle;
 mod ports;
 mod runtime;

@@ -27,6 +27,7 @@ use crate::auth;
 use crate::bootstrap::data_dir::{DataDirState, initial_members, reject_etcd_data, warn_of_bootstrap};
 use crate::bootstrap::removed;
 use crate::error::RunError;
+use crate::jwt::JwtIssuer;
 use crate::ports;
 use crate::signals::Signals;
 use crate::systemd::Systemd;
@@ -157,6 +158,7 @@ impl Server {
         let probes = ports::probes(&config, &acceptor).await?;
         let mut dns = ports::dns(&config).await?;
         let collector = OtlpCollector::from_config(&config)?;
+        let issuer = JwtIssuer::from_config(&config).await.map_err(RunError::JwtKeys)?;
         let audit = config.audit_log.clone();
         let audit = audit
             .map(|path| audit::AuditFile::open(&path).map_err(|reason| RunError::Audit { path, reason }))
@@ -214,6 +216,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         let reload = CredentialReloader::start(&edge, [clients, peers], &mut tasks);
         auth::start(&edge.app, &node, &mut tasks);
+        issuer.inspect(|issuer| issuer.start(&edge.app, &mut tasks));
         let sampled = edge.clone();
         tasks
             .spawn(samples::record_periodically(edge.app.clone(), move || sampled.metrics.response_totals()));

@@ -127,7 +127,7 @@ fn resource(app: &App) -> Vec<(String, String)> {
     all.into_iter().collect()
 }
 
-fn causes(error: &dyn Error) -> String {
+pub fn causes(error: &dyn Error) -> String {
     let all = std::iter::successors(Some(error), |error| (*error).source());
     all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -3,6 +3,7 @@
 
 mod bootstrap;
 mod commands;
+mod jwt;
 mod no_leader;
 mod replication;
 mod revocation;

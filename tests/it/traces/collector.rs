@@ -166,7 +166,7 @@ impl Collector {
     }
 }
 
-fn acceptor(identity: &TestCertificate) -> TlsAcceptor {
+pub fn acceptor(identity: &TestCertificate) -> TlsAcceptor {
     install_crypto();
     let chain = vec![CertificateDer::from_pem_file(&identity.certificate).unwrap()];
     let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();

@@ -1,6 +1,6 @@
 //! Tests trace context in responses, log lines and events, and the spans that reach a collector.
 
-mod collector;
+pub mod collector;
 mod export;
 mod propagation;
 mod spans;

@@ -221,6 +221,9 @@ impl CliCredentials {
             (ErrorCode::Unauthenticated, Self::User { .. }, _) => {
                 "an administrator can reset the password with `coracle user password NAME`".to_owned()
             }
+            (ErrorCode::Unauthenticated, ..) if problem.detail.contains("JWT") => {
+                "see /docs/operations/jwt for what a node requires of a JWT".to_owned()
+            }
             (ErrorCode::Unauthenticated, ..) => {
                 let place = if let Self::TokenFile(file) = self {
                     file.display().to_string()

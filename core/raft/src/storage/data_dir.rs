@@ -50,6 +50,9 @@ pub fn create_private(data: &Path) -> std::io::Result<()> {
 }
 
 /// Writes a small file into a data directory, atomically and durably. Only the owner can read it.
+///
+/// # Errors
+/// The file cannot be written or synced.
 pub fn write_atomically(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let (files, new) = (files::current(), data.join(format!("{name}.new")));
     let file = files.open_as(&new, OpenMode::Truncate)?;

@@ -76,6 +76,9 @@ pub fn verify_signature(by: &PublicKey, text: &[u8], signature: &Signature) -> b
     UnparsedPublicKey::new(&ED25519, &by[..]).verify(text, &signature[..]).is_ok()
 }
 
+/// The file in which a node keeps the public keys of its JWT issuer.
+pub const JWT_KEYS: &str = "jwt-keys.json";
+
 /// Returns whether a directory still counts as empty if it has this entry. That is true of the files of a start that
 /// was interrupted before the identity was written, of a removed member's old files, and of those of a fresh volume.
 #[must_use]
@@ -84,7 +87,7 @@ pub fn is_ignorable_file(name: &std::ffi::OsStr) -> bool {
     let bootstrap_files = ["ADMIN", "admin.token", "peer.secret"];
     let whole = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
     ["LOCK", "IDENTITY.new", FILE, "KEY.new", REMOVED].iter().any(|trace| name == *trace)
-        || whole.is_some_and(|name| bootstrap_files.contains(&name))
+        || whole.is_some_and(|name| bootstrap_files.contains(&name) || name == JWT_KEYS)
         || is_volume_metadata(name)
 }
 

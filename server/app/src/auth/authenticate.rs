@@ -1,4 +1,4 @@
-//! Authenticates a request by its access token, its password, or the client certificate of its connection.
+//! Authenticates a request by its access token, its JWT, its password, or the client certificate of its connection.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -66,6 +66,7 @@ pub enum RequestCredentials {
     #[default]
     Absent,
     Token(Digest),
+    Jwt(Secret),
     Password(String, Secret),
     /// An unrecognized `Authorization` value, such as one meant for a proxy.
     Unsupported,
@@ -96,6 +97,8 @@ impl RequestCredentials {
         let token = behind(b"bearer ").unwrap_or(text);
         if token.starts_with(TOKEN_PREFIX.as_bytes()) {
             Self::Token(digest(token))
+        } else if let Some(jwt) = str::from_utf8(token).ok().filter(|it| it.split('.').count() == 3) {
+            Self::Jwt(Secret(jwt.to_owned()))
         } else {
             Self::Unsupported
         }
@@ -116,15 +119,24 @@ impl App {
         client: &ClientIdentity,
         credentials: &RequestCredentials,
     ) -> Option<AuthContext> {
+        let claims = match (credentials, self.auth.jwt.get()) {
+            (RequestCredentials::Jwt(token), Some(verifier)) => Some(verifier.cached(token)?),
+            _ => None,
+        };
         self.node.read(|store| {
             let policy = store.policy();
             if !policy.is_auth_enabled() && self.auth.is_enabling.load(Ordering::Relaxed) {
                 return None;
             }
+            if let Some(claims) = &claims {
+                let auth = claims.context(store).ok()?;
+                return Some(self.track_authentication(store, client, credentials, auth));
+            }
             let found = lookup_principal(policy, client, credentials);
-            let shows_nothing =
-                matches!(credentials, RequestCredentials::Absent | RequestCredentials::Unsupported)
-                    && client.users.is_empty();
+            let shows_nothing = matches!(
+                credentials,
+                RequestCredentials::Absent | RequestCredentials::Unsupported | RequestCredentials::Jwt(_)
+            ) && client.users.is_empty();
             // A token may have been created more recently than this node's state.
             let is_nobody =
                 shows_nothing || (policy.is_empty() && !matches!(credentials, RequestCredentials::Token(_)));
@@ -163,9 +175,14 @@ impl App {
         if let Some(auth) = self.authenticate_cached(client, credentials) {
             return Ok(auth);
         }
+        let jwt = match credentials {
+            RequestCredentials::Jwt(token) => Some(self.authenticate_jwt(token).await),
+            _ => None,
+        };
         let caught_up = match credentials {
             // Only a wrong password waits for this node to catch up.
             RequestCredentials::Password(..) if self.is_auth_enabled() => Ok(()),
+            RequestCredentials::Jwt(_) if self.is_auth_enabled() => Ok(()),
             _ => self.node.unless_cut_off(self.read_barrier(self.deadline())).await,
         };
         let is_auth_enabled = self.is_auth_enabled();
@@ -175,6 +192,7 @@ impl App {
                 "the cluster has no administrator yet; retry once it has enabled authentication",
             ));
         }
+        let jwt = if is_auth_enabled { jwt.transpose()? } else { jwt.and_then(Result::ok) };
         let found = match credentials {
             RequestCredentials::Password(user, password)
                 if is_auth_enabled || self.principal_exists(&Principal::user(user)) =>
@@ -193,7 +211,7 @@ impl App {
         };
         let auth = self.node.read(|store| {
             let known = found.and_then(|(who, basis)| AuthContext::authenticated(store, who, basis));
-            let auth = known.or_else(|| (!is_auth_enabled).then(|| client.anonymous_context()))?;
+            let auth = known.or(jwt).or_else(|| (!is_auth_enabled).then(|| client.anonymous_context()))?;
             Some(self.track_authentication(store, client, credentials, auth))
         });
         match auth {
@@ -243,13 +261,15 @@ fn lookup_principal(
         RequestCredentials::Absent => {
             Some((client.users.iter().find(|it| policy.has_principal(it))?.clone(), None))
         }
-        RequestCredentials::Password(..) | RequestCredentials::Unsupported => None,
+        RequestCredentials::Password(..) | RequestCredentials::Jwt(_) | RequestCredentials::Unsupported => {
+            None
+        }
     }
 }
 
 fn authentication_error(client: &ClientIdentity, credentials: &RequestCredentials) -> ApiError {
     match credentials {
-        RequestCredentials::Token(_) => {
+        RequestCredentials::Token(_) | RequestCredentials::Jwt(_) => {
             unauthenticated_error("the token is unknown, has expired or was revoked")
         }
         RequestCredentials::Password(..) => super::password::wrong_password(),

@@ -36,7 +36,7 @@ pub struct AuthContext {
 }
 
 pub(super) struct AuthenticatedState {
-    /// The token or password that the context depends on. `None` for a client certificate.
+    /// The token or password that the context depends on. `None` for a client certificate or a JWT.
     pub basis: Option<CredentialId>,
     grants: Mutex<UsedPermissions>,
 }
@@ -48,6 +48,8 @@ pub(super) struct CachedPermissions {
     /// When the credentials expire.
     pub expires: Option<Timestamp>,
     warn_from: Option<Timestamp>,
+    /// The expiry of the request's JWT, which the policy does not know.
+    jwt_expiry: Option<Timestamp>,
     edition: PolicyVersion,
 }
 
@@ -95,16 +97,25 @@ impl UsedPermissions {
 }
 
 impl CachedPermissions {
-    fn of(store: &Store, who: &Principal, basis: Option<&CredentialId>) -> Option<Self> {
+    fn of(
+        store: &Store,
+        who: &Principal,
+        basis: Option<&CredentialId>,
+        jwt_expiry: Option<Timestamp>,
+    ) -> Option<Self> {
         let policy = store.policy();
+        if jwt_expiry.is_some() && (!policy.has_principal(who) || policy.password(who).is_some()) {
+            return None;
+        }
         let expires = Some(basis.map_or(Some(NEVER), |basis| policy.credential_expiry(basis, who))?)
-            .filter(|end| *end != NEVER);
+            .filter(|end| *end != NEVER)
+            .or(jwt_expiry);
         let (rights, edition) = (policy.rights(who, store.now())?.clone(), policy.version().clone());
         let warn_from = match basis {
             Some(CredentialId::Token(digest)) if expires.is_some() => policy.token(digest)?.warn_from,
             _ => None,
         };
-        Some(Self { rights, expires, warn_from, edition }).filter(|it| it.is_current(store))
+        Some(Self { rights, expires, warn_from, jwt_expiry, edition }).filter(|it| it.is_current(store))
     }
 
     fn is_current(&self, store: &Store) -> bool {
@@ -125,8 +136,13 @@ impl AuthContext {
         principal: Principal,
         basis: Option<CredentialId>,
     ) -> Option<Self> {
-        let cached = CachedPermissions::of(store, &principal, basis.as_ref())?;
+        let cached = CachedPermissions::of(store, &principal, basis.as_ref(), None)?;
         Some(Self::with(principal, basis, cached))
+    }
+
+    pub(super) fn from_jwt(store: &Store, user: Principal, expires: Timestamp) -> Option<Self> {
+        let cached = CachedPermissions::of(store, &user, None, Some(expires))?;
+        Some(Self::with(user, None, cached))
     }
 
     fn with(principal: Principal, basis: Option<CredentialId>, cached: CachedPermissions) -> Self {
@@ -326,7 +342,7 @@ impl AuthContext {
             let known = self.authenticated.as_ref().ok_or_else(|| denial_error(&Denial::Unauthenticated))?;
             let mut granted = known.grants();
             if !granted.cached.is_current(store) {
-                let Some(cached) = CachedPermissions::of(store, &self.principal, known.basis.as_ref()) else {
+                let Some(cached) = CachedPermissions::of(store, &self.principal, known.basis.as_ref(), granted.cached.jwt_expiry) else {
                     let ended = "the token, password or user of this request has expired or was revoked; authenticate again";
                     return if store.policy().is_auth_enabled() { Err(unauthenticated_error(ended)) } else { Ok(()) };
                 };

@@ -130,6 +130,7 @@ fn unauthenticated(
         RequestCredentials::Password(user, _) => {
             (Some(Principal::user(user)).filter(|it| policy.has_principal(it)), "wrong user name or password")
         }
+        RequestCredentials::Jwt(_) => (None, "JWT is invalid or matches no user"),
         RequestCredentials::Unsupported => (None, "unsupported Authorization header"),
         RequestCredentials::Absent if client.has_certificate() => (None, "certificate matches no user"),
         RequestCredentials::Absent => (None, NO_CREDENTIALS),

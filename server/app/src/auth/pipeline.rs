@@ -138,7 +138,7 @@ impl<E: GuardedEndpoint> GuardedRequest<E> {
         // A wrong password is never ignored, because it could then be guessed without an entry in the audit log.
         let is_optional = self.endpoint.authentication() == Authentication::Optional
             && !matches!(credentials, RequestCredentials::Password(..));
-        if is_optional && !matches!(credentials, RequestCredentials::Token(_)) {
+        if is_optional && !matches!(credentials, RequestCredentials::Token(_) | RequestCredentials::Jwt(_)) {
             self.is_unauthenticated = self.app.is_auth_enabled();
             return Ok(());
         }
