@@ -214,7 +214,7 @@ impl TypeAuthorizer<'_> {
                 self.require_with_read(Verb::Configure, name)?;
                 config.as_ref().map_or(Ok(()), |config| self.queue_config(name, config))
             }
-            It::ConfigureFlow { queue: name, config, .. } => {
+            It::ConfigureFlow { queue: name, config, .. } | It::Reconfigure(name, config, _) => {
                 self.require_with_read(Verb::Configure, name)?;
                 self.queue_config(name, config)
             }

@@ -154,6 +154,16 @@ pub fn default_config(queue: &str) -> Config {
     read::default_config(queue)
 }
 
+/// Returns the configuration that a new queue would have with these settings.
+///
+/// # Errors
+/// The state machine would reject the name or the settings.
+pub fn checked_config(queue: &str, config: Config, flow: FlowChange) -> Result<Config, StoreRejection> {
+    check_queue(queue)?;
+    admin::check(queue, &config)?;
+    Ok(Config { flow: flow.apply_to(Flow::default(), config.kind)?, ..config })
+}
+
 /// Returns the key that a waiting receiver watches. It is deleted when messages are assigned to the receiver.
 #[must_use]
 pub fn waiter_key(queue: &str, ticket: Ticket) -> Key {
@@ -193,6 +203,12 @@ pub(crate) fn apply(
         }
         Operation::ConfigureFlow { queue, config, flow: change } => {
             admin::configure(txn, &queue, Some(*config), change)
+        }
+        Operation::Reconfigure(..) if !txn.level().keeps_queue_pause() => Err(StoreRejection::Malformed),
+        Operation::Reconfigure(queue, wanted, change) => {
+            check_queue(&queue)?;
+            let paused = config(txn.view(), &queue).paused;
+            admin::configure(txn, &queue, Some(Config { paused, ..*wanted }), change)
         }
         Operation::ChangeFlow(queue, change) => admin::change_flow(txn, &queue, change),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
@@ -259,6 +275,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::RedriveIds { .. }
         | Operation::Configure(_, Some(_))
         | Operation::ConfigureFlow { .. }
+        | Operation::Reconfigure(..)
         | Operation::ChangeFlow(..) => false,
         Operation::Receive(_)
         | Operation::Collect(..)

@@ -45,7 +45,7 @@ shared_fields! {
         pub dedup_window: Option<Span>,
         /// Whether only one consumer session may receive at a time.
         pub single_active: bool,
-        /// Whether delivery is paused.
+        /// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
         pub paused: bool,
         /// The release condition and delivery mode. Only for a queue of kind `barrier`.
         #[serde(skip_serializing_if = "Option::is_none")]

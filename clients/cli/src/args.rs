@@ -18,7 +18,9 @@ use crate::commands::recipes::{
     barrier, counter, election, fence, group, latch, lock, queue, rate, schedule, semaphore, service, topic,
 };
 use crate::commands::snapshot::{self, restore};
-use crate::commands::{auth, bench, cert, dev, etcd, events, history, import_etcd, kv, serve, session, txn};
+use crate::commands::{
+    apply, auth, bench, cert, dev, etcd, events, history, import_etcd, kv, serve, session, txn,
+};
 use crate::support::connection::Connection;
 use crate::support::dash_values;
 
@@ -134,6 +136,8 @@ pub enum Command {
     /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Create or update the roles, users, queues and other objects that a file declares
+    Apply(apply::ApplyArgs),
     /// Enable authentication and write the first admin token to a file
     Init(auth::InitArgs),
     /// Manage roles, which define permissions and limits
@@ -230,6 +234,7 @@ impl Command {
             || matches!(
                 self,
                 Self::Kv(kv::KvCommand::Edit(_) | kv::KvCommand::Import(_))
+                    | Self::Apply(_)
                     | Self::Bench(_)
                     | Self::ImportEtcd(_)
                     | Self::Init(_)

@@ -1,5 +1,6 @@
 //! Implements the commands of the command line, with one module for each command or group of commands.
 
+pub(crate) mod apply;
 pub(crate) mod auth;
 pub(crate) mod bench;
 pub(crate) mod cert;

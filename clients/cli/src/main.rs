@@ -86,6 +86,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::History(history) => commands::history::run(connection, history).await,
         Command::Summary(summary) => commands::cluster::summary::run(connection, summary).await,
         Command::Cluster(cluster) => commands::cluster::run(connection, cluster).await,
+        Command::Apply(apply) => commands::apply::run(connection, apply).await,
         Command::Init(init) => commands::auth::init(connection, init).await,
         Command::Role(role) => commands::auth::role::run(connection, role).await,
         Command::User(user) => commands::auth::user::run(connection, user).await,

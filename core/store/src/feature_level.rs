@@ -282,6 +282,8 @@ rules! {
         /// An entry is judged by its net growth, and can use a reserve while messages fill the quota. Below, the first
         /// operation that lacks space rejects it.
         quota_by_net_growth,
+        /// A queue can be configured without changing whether it is paused. Below, its configuration decides that.
+        keeps_queue_pause,
         /// Clocks that are set change only calendar time, which schedules follow. Below, log time catches up with them
         /// if they are ahead, and ignores them if they are behind.
         corrects_clocks,

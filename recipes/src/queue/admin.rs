@@ -148,7 +148,7 @@ fn check_kind_change(queue_txn: &QueueTxn<'_, '_>, config: &Config) -> Result<()
     Ok(())
 }
 
-fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> {
+pub(super) fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> {
     super::check_duration("visibility", config.visibility, MIN_VISIBILITY.0)?;
     super::check_duration("retention", config.retention, MIN_VISIBILITY.0)?;
     super::check_duration("dedup_window", config.dedup_window, 1)?;

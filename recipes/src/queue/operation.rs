@@ -97,6 +97,9 @@ pub enum Operation {
     /// Changes only the flow control.
     #[n(17)]
     ChangeFlow(#[n(0)] Box<str>, #[n(1)] FlowChange),
+    /// Like [`Self::ConfigureFlow`], but ignores `paused`, so that a paused queue stays paused.
+    #[n(18)]
+    Reconfigure(#[n(0)] Box<str>, #[n(1)] Box<Config>, #[n(2)] FlowChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -13,7 +13,7 @@ pub(crate) mod lock;
 pub(crate) mod queue;
 mod rate;
 pub mod rejection;
-mod schedule;
+pub(crate) mod schedule;
 pub(crate) mod semaphore;
 pub(crate) mod service;
 pub(crate) mod topic;

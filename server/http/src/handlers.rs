@@ -6,6 +6,7 @@ pub(crate) mod barriers;
 pub(crate) mod cluster;
 pub(crate) mod counters;
 pub(crate) mod docs;
+pub mod effective;
 pub(crate) mod elections;
 pub(crate) mod events;
 pub(crate) mod fences;

@@ -30,6 +30,7 @@ mod router;
 mod socket;
 mod state;
 
+pub use handlers::effective;
 pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
 pub use message::Request;

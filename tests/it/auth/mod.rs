@@ -1,6 +1,7 @@
 //! Tests clusters with authentication enabled: the command line, bootstrap, and revoked permissions.
 #![cfg(target_os = "linux")]
 
+mod apply;
 mod bootstrap;
 mod commands;
 mod jwt;

@@ -29,7 +29,7 @@ pub(super) const HEADINGS: &[(&str, &[&str])] = &[
     ),
     (
         "Cluster and backups",
-        &["summary", "cluster", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"],
+        &["summary", "cluster", "apply", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"],
     ),
     ("Authentication and certificates", &["init", "auth", "whoami", "role", "user", "token", "cert"]),
     ("Other", &["bench", "completion", "version", "help"]),

@@ -4,7 +4,7 @@
 mod member_queries;
 pub mod role;
 pub mod token;
-mod token_file;
+pub mod token_file;
 pub mod user;
 
 use std::path::PathBuf;

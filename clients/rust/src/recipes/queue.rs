@@ -113,9 +113,30 @@ impl Queue {
 
     /// Replaces the queue's configuration. Settings of flow control that are `None` keep their values, and the
     /// others require feature level 8. To copy another queue, pass its [`QueueInfo::full_config`].
+    ///
+    /// This resumes a paused queue unless `config.paused` is set. [`Queue::declare`] keeps the pause.
     #[doc(alias = "configure")]
     pub async fn set_config(&self, config: &QueueSpec) -> Result<QueueInfo, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    }
+
+    /// Like [`Queue::set_config`], but never resumes a paused queue. Use it in code that runs at every start.
+    pub async fn declare(&self, config: &QueueSpec) -> Result<QueueInfo, Error> {
+        let invalid = |error: serde_json::Error| Error::Invalid(error.to_string());
+        // Raw values keep the exact text of a finalizer.
+        let mut fields: std::collections::BTreeMap<String, Box<serde_json::value::RawValue>> =
+            serde_json::to_string(config).and_then(|text| serde_json::from_str(&text)).map_err(invalid)?;
+        fields.remove("paused");
+        // Below feature level 9, the server resumes the queue if the field is absent.
+        let is_paused = async || match self.info().await {
+            Err(error) if error.error_code() == Some(coracle_api::ErrorCode::QueueNotFound) => Ok(false),
+            Err(Error::Shown(_)) => Ok(false),
+            info => info.map(|info| info.config.paused),
+        };
+        if config.paused || is_paused().await? {
+            fields.insert("paused".to_owned(), serde_json::value::to_raw_value(&true).map_err(invalid)?);
+        }
+        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(&fields)?).await
     }
 
     /// Changes the settings of flow control that are not `None`, and keeps all others. Requires feature level 8.

@@ -317,3 +317,16 @@ fn flow_control_is_rejected_until_the_level_is_raised() {
     driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
     run(&mut driver, operation);
 }
+
+#[test]
+fn reconfiguring_needs_its_level_and_keeps_a_pause() {
+    let mut driver = Driver::at(FeatureLevel::HISTORY_ARCHIVE);
+    let operation = Operation::Reconfigure("q".into(), Box::default(), FlowChange::default());
+    assert_eq!(driver.run(&operation.clone().into()), Err(DriverError::Store(Rejection::Malformed)));
+    driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
+    for paused in [true, false] {
+        run(&mut driver, Operation::Pause("q".into(), paused));
+        run(&mut driver, operation.clone());
+        assert_eq!(queue::config(driver.store.view(), "q").paused, paused);
+    }
+}

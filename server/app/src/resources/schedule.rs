@@ -55,6 +55,18 @@ pub async fn put(
     Ok(read_after(app, done, name).await?.map(|schedule| ScheduleSaved { schedule, is_new }))
 }
 
+/// Checks the timing and jitter of a new schedule as [`put`] does, by this machine's clock.
+///
+/// # Errors
+/// The timing is invalid or never due, or the jitter is too long.
+pub fn check_timing(definition: &Definition) -> Result<(), ApiError> {
+    let times = timetable(definition)?.first_times(coracle_raft::runtime::wall_clock(), definition.grace);
+    if times.is_empty() {
+        return Err(crate::error::schedule::rejection_error(&schedule::Rejection::NeverDue));
+    }
+    check_jitter(definition.jitter, &times)
+}
+
 /// Pauses a schedule. Its times until it is resumed are neither fired nor counted as missed.
 ///
 /// # Errors

@@ -85,14 +85,7 @@ async fn set_role(
     Write(call, caller, body): Write<OptionalJson<api::RoleSpec>>,
 ) -> ApiResult<api::RoleInfo> {
     let config = body.required(ROLE_EXAMPLE)?;
-    let parsed =
-        |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
-    let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
-    if rate == Some(0) {
-        return Err(bad_body("limits.rate: must be at least 1; omit it for no limit"));
-    }
-    let limits = RoleLimits { rate, streams, waits, sessions, bytes: most, write_rate: None };
-    let role = Role { rules: config.allow.iter().map(parsed).collect::<HandlerResult<_>>()?, limits };
+    let role = role_from_json(&config)?;
     let edit = |before: Option<(Role, Revision)>| {
         // Clients that do not know the write rate must not remove it when they rewrite the role.
         let stored = check_precondition(before, &name, precondition)?.and_then(|it| it.limits.write_rate);
@@ -100,6 +93,18 @@ async fn set_role(
         Ok(Role { rules: role.rules.clone(), limits: RoleLimits { write_rate, ..role.limits } })
     };
     written_response::<Role>(&call, &name, &admin::edit(&call.state, caller, &name, edit).await?)
+}
+
+/// Validates a role and converts it to its stored form, without its write rate.
+pub fn role_from_json(config: &api::RoleSpec) -> HandlerResult<Role> {
+    let parsed =
+        |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
+    let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
+    if rate == Some(0) {
+        return Err(bad_body("limits.rate: must be at least 1; omit it for no limit"));
+    }
+    let limits = RoleLimits { rate, streams, waits, sessions, bytes: most, write_rate: None };
+    Ok(Role { rules: config.allow.iter().map(parsed).collect::<HandlerResult<_>>()?, limits })
 }
 
 async fn remove_role(
@@ -170,6 +175,19 @@ async fn new_token(
     Query(params): Query<NewTokenParams>,
     Write(call, caller, config): Write<api::TokenConfig>,
 ) -> ApiResult<api::TokenInfo> {
+    let (secret, token) = token_from_json(config)?;
+    let change = admin::AuthRecord::change(
+        token,
+        name.clone(),
+        if params.replace { Precondition::None } else { Precondition::Absent },
+    )?;
+    let caller = without_idempotency(caller);
+    let done = admin::change(&call.state, caller, vec![change]).await?;
+    new_token_response(&call, &name, secret, &done)
+}
+
+/// Validates a new token, and returns its secret and its stored form.
+pub fn token_from_json(config: api::TokenConfig) -> HandlerResult<(Secret, AccessToken)> {
     if config.user.is_some() != config.roles.is_empty() {
         return Err(bad_body("exactly one of roles and user is required"));
     }
@@ -180,14 +198,7 @@ async fn new_token(
         (given_or_new_secret(config.token)?, config.user.as_deref().map(admin::validate_name).transpose()?);
     let ttl = (!config.permanent).then(|| config.ttl.unwrap_or(admin::TOKEN_TTL));
     let token = admin::new_token(admin::digest(&secret), user, names(&config.roles)?, ttl);
-    let change = admin::AuthRecord::change(
-        token,
-        name.clone(),
-        if params.replace { Precondition::None } else { Precondition::Absent },
-    )?;
-    let caller = without_idempotency(caller);
-    let done = admin::change(&call.state, caller, vec![change]).await?;
-    new_token_response(&call, &name, secret, &done)
+    Ok((secret, token))
 }
 
 /// A replayed reply would not match the token that this request generated.

@@ -1,8 +1,8 @@
 //! Handlers for `/v1/queues`: inspect, configure and control queues. Messages and deliveries are in submodules.
 
-mod body;
-mod config;
-mod flow;
+pub mod body;
+pub mod config;
+pub mod flow;
 pub mod messages;
 pub mod receipt;
 pub mod receive;
@@ -112,7 +112,7 @@ async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiR
 
 async fn configure(
     Path(name): Path<String>,
-    Write(call, caller, body): Write<OptionalJson<wire::QueueSpec>>,
+    Write(call, caller, config::ConfigBody { body, keeps_pause }): Write<config::ConfigBody>,
 ) -> ApiResult<api::queue::QueueInfo> {
     // Flow control is left out, because a request without a body keeps it.
     let has_settings = |view: View<'_>| {
@@ -120,8 +120,8 @@ async fn configure(
     };
     let wanted = body.settings(&call, has_settings).await?;
     let flow = flow::from_json(wanted.flow())?;
-    let config = config::from_json(&call.state, &name, wanted)?;
-    let done = app::configure(&call.state, caller, &name, config, flow).await?;
+    let config = config::from_json(Some(&call.state), &name, wanted)?;
+    let done = app::configure(&call.state, caller, &name, config, flow, keeps_pause).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|configured| body::queue(&name, configured.queue));
     Ok(Reply::written(&done, &done.outcome).status(status))

@@ -1,7 +1,7 @@
 //! Handlers for `/v1/schedules`: create, read, pause, resume, trigger and delete schedules.
 
 mod body;
-mod config;
+pub mod config;
 
 use coracle_api::ErrorCode::{
     NotImplemented, QueueFull, QueueKindMismatch, RevisionMismatch, ScheduleNotFound, TopicFull,
@@ -87,7 +87,7 @@ async fn put(
     Path(name): Path<String>,
     Write(call, caller, Json(wanted)): Write<Json<api::ScheduleConfig>>,
 ) -> ApiResult<api::Schedule> {
-    let definition = config::from_json(&call.state, &name, wanted)?;
+    let definition = config::from_json(Some(&call.state), &name, wanted)?;
     let done = app::put(&call.state, caller, &name, definition).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let done = done.map(|saved| body::schedule(&name, saved.schedule));

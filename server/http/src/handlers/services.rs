@@ -2,7 +2,7 @@
 
 mod address;
 mod body;
-mod parse;
+pub mod parse;
 pub mod pick;
 mod prometheus;
 pub mod read;

@@ -1,7 +1,7 @@
 //! Handlers for `/v1/topics`: inspect and delete topics, and set their retention. Messages and subscriptions are in
 //! submodules.
 
-mod body;
+pub mod body;
 pub mod messages;
 pub mod publish;
 mod receipts;
@@ -97,7 +97,7 @@ async fn configure(
 }
 
 /// Builds the retention limits from `config`, taking omitted ones from `base`.
-fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<Retention> {
+pub fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<Retention> {
     // Zero means no limit.
     let bound = |most: u64| (most > 0).then_some(most);
     let max_per_key = config.max_per_key.map_or(base.max_per_key, bound);

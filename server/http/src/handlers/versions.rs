@@ -74,8 +74,8 @@ fn routes() -> Routes {
     ]
 }
 
-const KEEP_DEFAULT: u64 = 20;
-const KEEP_DELETED_DEFAULT: Millis = Millis(30 * 86_400_000);
+pub const KEEP_DEFAULT: u64 = 20;
+pub const KEEP_DELETED_DEFAULT: Millis = Millis(30 * 86_400_000);
 pub const KEEP_DELETED_MIN: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.start());
 pub const KEEP_DELETED_MAX: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.end());
 

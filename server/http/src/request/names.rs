@@ -93,8 +93,13 @@ impl Context {
 
 /// Validates and normalizes the name of an object of a resource type such as `locks`.
 pub fn object(app: &App, family: &str, given: &str) -> Result<String, String> {
+    object_in(Some(app), family, given)
+}
+
+/// Like [`object`]. Without a node, it does not know the objects that are stored under an unnormalized name.
+pub fn object_in(app: Option<&App>, family: &str, given: &str) -> Result<String, String> {
     check_name(given)?;
-    check_normalized(app.object_name(family, given))
+    check_normalized(app.map_or_else(|| fold(given).into(), |app| app.object_name(family, given)))
 }
 
 /// Validates and normalizes the name of a part of an object.

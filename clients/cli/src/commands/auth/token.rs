@@ -34,7 +34,7 @@ pub enum TokenCommand {
     /// Replace the secret of the token that this command uses; its name, roles and sessions are kept
     #[command(after_help = "Examples:\n  coracle token rotate --token-file ci.token\n  \
                             coracle token rotate --overlap 0s --save new.token\n\n\
-                            A token file is updated in place, unless you give --save. A token from CORACLE_TOKEN is printed.\n\
+                            A token file is updated in place, unless you give --save or --secret-file. A token from CORACLE_TOKEN is printed.\n\
                             The token's lifetime restarts only if one of its roles has the rule `write own-token`.")]
     Rotate {
         /// How long the old secret stays valid, so that other clients can switch [default: 1h]
@@ -43,6 +43,9 @@ pub enum TokenCommand {
         /// New file for the secret, created with mode 0600
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
+        /// File with the new secret, from `token generate`; no file is written
+        #[arg(long, value_name = "FILE", conflicts_with = "save")]
+        secret_file: Option<PathBuf>,
     },
     /// Show a token, without its secret
     #[command(after_help = "Example:\n  coracle token show ci")]
@@ -114,6 +117,9 @@ pub struct TokenNewArgs {
     /// New file to write the secret to, with mode 0600, instead of printing it
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
+    /// File with the secret to use, from `token generate`; repeating the command then changes nothing
+    #[arg(long, value_name = "FILE", conflicts_with = "save")]
+    secret_file: Option<PathBuf>,
 }
 
 pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Failure> {
@@ -128,7 +134,9 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
             let fields: Vec<_> = fields(&token).into_iter().chain([last_use(&token)]).chain(overlap).collect();
             connection.output().item(&token, &fields)
         }
-        TokenCommand::Rotate { overlap, save } => rotate(connection, overlap, save).await,
+        TokenCommand::Rotate { overlap, save, secret_file } => {
+            rotate(connection, overlap, save, secret_file.as_deref().map(TokenFile::read).transpose()?).await
+        }
         TokenCommand::Ls { own } => {
             let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.list_tokens().await };
             let header = ["TOKEN", "CREATED", "EXPIRES", "USER", "ROLES", "LAST USED"];
@@ -150,9 +158,10 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
 }
 
 async fn create(connection: &Connection, new: TokenNewArgs) -> Result<(), Failure> {
-    let TokenNewArgs { name, roles, of, own, ttl, permanent, replace, save } = new;
+    let TokenNewArgs { name, roles, of, own, ttl, permanent, replace, save, secret_file } = new;
     let auth = connection.client()?.auth();
     let file = save.as_deref().filter(|_| !connection.curl).map(TokenFile::generate).transpose()?;
+    let file = file.or(secret_file.as_deref().map(TokenFile::read).transpose()?);
     let token = file.as_ref().map(|it| it.token.clone());
     let made = if own {
         let mut config = OwnTokenConfig::default();
@@ -185,21 +194,24 @@ async fn rotate(
     connection: &Connection,
     overlap: Option<Span>,
     save: Option<PathBuf>,
+    given: Option<TokenFile<'_>>,
 ) -> Result<(), Failure> {
     token_expiry::silence_expiry_warning();
     let (auth, mut rotation) = (connection.client()?.auth(), Rotation::default());
-    rotation.overlap = overlap;
+    (rotation.overlap, rotation.token) = (overlap, given.as_ref().map(|it| it.token.clone()));
     if connection.curl {
         return Ok(auth.rotate_token(&rotation).await.map(drop)?);
     }
     let in_place = match (&connection.credentials, &save) {
-        (CliCredentials::TokenFile(path), None) => Some(path.canonicalize()?),
+        (CliCredentials::TokenFile(path), None) if given.is_none() => Some(path.canonicalize()?),
         _ => None,
     };
     let draft = in_place.as_ref().map(|path| path.with_added_extension("new"));
     let file = match (&draft, &save) {
-        (Some(draft), _) => Some(TokenFile::read_or_generate(draft)?),
-        (None, save) => save.as_deref().map(TokenFile::generate).transpose()?,
+        (Some(draft), _) => Some(TokenFile::read_or_generate(draft).inspect_err(|_| {
+            report!("coracle: to rotate a token whose file is read-only, use --save or --secret-file");
+        })?),
+        (None, save) => save.as_deref().map(TokenFile::generate).transpose()?.or(given),
     };
     if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
         // The applications that read the file may run as another user.

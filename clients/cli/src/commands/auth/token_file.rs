@@ -35,21 +35,29 @@ impl<'a> TokenFile<'a> {
         Ok(Self { token, path, is_generated: true })
     }
 
-    /// Reads the token in `path`, or generates one if the file does not exist.
-    pub fn read_or_generate(path: &'a Path) -> Result<Self, Failure> {
-        let Ok(found) = path.metadata() else { return Self::generate(path) };
+    /// Reads the token in an existing file.
+    pub fn read(path: &'a Path) -> Result<Self, Failure> {
+        input::reject_token_as_path(path)?;
+        let file = File::open(path).map_err(|error| atomic_file::path_error(path, error.to_string()))?;
         let wrong = |why: &dyn std::fmt::Display| {
             atomic_file::path_error(path, format!("the file exists but does not contain a token: {why}"))
         };
-        let token = File::open(path).and_then(Secret::read_token).map_err(|error| wrong(&error))?;
+        let token = Secret::read_token(file).map_err(|error| wrong(&error))?;
         if !token.is_token() {
             return Err(wrong(&"expected the format that `coracle token generate` prints"));
         }
+        Ok(Self { token, path, is_generated: false })
+    }
+
+    /// Reads the token in `path`, or generates one if the file does not exist.
+    pub fn read_or_generate(path: &'a Path) -> Result<Self, Failure> {
+        let Ok(found) = path.metadata() else { return Self::generate(path) };
+        let file = Self::read(path)?;
         report!("coracle: using the existing token in {}", path.display());
         if found.permissions().mode() & 0o004 != 0 {
             report!("coracle: warning: the token file is readable by all users of this machine");
         }
-        Ok(Self { token, path, is_generated: false })
+        Ok(file)
     }
 
     /// Whether the token was in the file before this command.

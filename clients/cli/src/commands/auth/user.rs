@@ -26,6 +26,9 @@ pub enum UserCommand {
         roles: Vec<String>,
         #[command(flatten)]
         password: NewPasswordArgs,
+        /// Replace the roles and the password of an existing user, so that the command can be repeated
+        #[arg(long)]
+        replace: bool,
     },
     /// Replace a user's roles
     #[command(after_help = "Example:\n  coracle user set ann --role deployers --role readers")]
@@ -100,9 +103,10 @@ impl NewPasswordArgs {
 pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failure> {
     let auth = connection.client()?.auth();
     let user = match user {
-        UserCommand::Add { name, roles, password } => {
-            let password = Some(password.read(&name, connection)?).filter(|it| !it.0.is_empty());
-            auth.set_user(&name, &UserConfig { roles: Some(roles), password }, Expect::Absent).await?
+        UserCommand::Add { name, roles, password, replace } => {
+            let expect = if replace { Expect::Anything } else { Expect::Absent };
+            let password = Some(password.read(&name, connection)?).filter(|it| replace || !it.0.is_empty());
+            auth.set_user(&name, &UserConfig { roles: Some(roles), password }, expect).await?
         }
         UserCommand::Set { name, roles, .. } => {
             auth.set_user(&name, &UserConfig { roles: Some(roles), password: None }, Expect::Present).await?

@@ -28,7 +28,7 @@ pub struct GenerationControlled {
     pub is_paused: bool,
 }
 
-/// Configures a queue.
+/// Configures a queue. With `keeps_pause`, from feature level 9 on, `config.paused` is ignored.
 ///
 /// # Errors
 /// The change is not possible while the queue has messages.
@@ -38,8 +38,11 @@ pub async fn configure(
     name: &str,
     config: Config,
     flow: FlowChange,
+    keeps_pause: bool,
 ) -> Result<AppReply<QueueConfigured>, ApiError> {
-    let operation = if flow == FlowChange::default() {
+    let operation = if keeps_pause && app.has_rule(FeatureLevel::keeps_queue_pause, caller.deadline).await? {
+        Operation::Reconfigure(name.into(), config.clone().into(), flow)
+    } else if flow == FlowChange::default() {
         Operation::Configure(name.into(), Some(config.clone()))
     } else {
         app.require_rule(FeatureLevel::queue_flow_control, caller.deadline).await?;

@@ -1,19 +1,45 @@
 //! Converts a queue's configuration between JSON and its stored form. Omitted settings get the defaults of an
 //! unconfigured queue.
 
+use bytes::Bytes;
 use coracle_api::{self as api, Span, queue as wire};
 use coracle_app::App;
 use coracle_recipes::queue::barrier::{self, ControlGuard, DeliveryMode};
 use coracle_recipes::queue::{self, Backoff, Config, Kind, MAX_DURATION, MIN_VISIBILITY, Overflow};
 use coracle_store::{Millis, Value};
+use http::HeaderMap;
 
 use super::body::{span, text};
 use super::duration_range;
-use crate::request::body;
+use crate::endpoint::operation::SchemaOf;
+use crate::request::body::{self, BodyKind, Payload};
+use crate::request::call::Context;
+use crate::request::json::{JsonBody, OptionalJson};
 use crate::request::names;
 use crate::request::names::check_names;
 use crate::response::json;
 use crate::response::problem::{HandlerResult, bad_body};
+
+/// The body of `PUT /v1/queues/{name}`.
+pub struct ConfigBody {
+    pub body: OptionalJson<wire::QueueSpec>,
+    /// The body omits `paused`, which the released type cannot tell from `false`.
+    pub keeps_pause: bool,
+}
+
+impl Payload for ConfigBody {
+    const KIND: BodyKind = BodyKind::Json;
+    const SCHEMA: Option<SchemaOf> = OptionalJson::<wire::QueueSpec>::SCHEMA;
+
+    fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
+        #[derive(serde::Deserialize, schemars::JsonSchema)]
+        struct Pause {
+            paused: Option<bool>,
+        }
+        let body = OptionalJson::parse(bytes, headers, call)?;
+        Ok(Self { body, keeps_pause: !Pause::parse_body(bytes).is_ok_and(|it| it.paused.is_some()) })
+    }
+}
 
 pub fn to_json(config: &Config) -> wire::QueueConfig {
     wire::QueueConfig {
@@ -80,11 +106,11 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
 }
 
 /// Validates the requested configuration of the queue `name` and converts it to its stored form.
-pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
+pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
     let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
     if let Some(dead_letter) = &mut wanted.dead_letter {
-        *dead_letter = names::object(app, queue::NAME, dead_letter)
+        *dead_letter = names::object_in(app, queue::NAME, dead_letter)
             .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
         if *dead_letter == name {
             return Err(bad_body("dead_letter: must be a different queue"));
@@ -158,7 +184,7 @@ pub fn check_range(what: &str, number: Option<u64>, min: u64, max: u64) -> Handl
     }
 }
 
-fn barrier_from_json(app: &App, wanted: wire::Barrier) -> HandlerResult<barrier::BarrierQueueConfig> {
+fn barrier_from_json(app: Option<&App>, wanted: wire::Barrier) -> HandlerResult<barrier::BarrierQueueConfig> {
     check_range("size", wanted.size, 1, barrier::MAX_ITEMS)?;
     check_range("deadline", wanted.deadline.map(Span::as_millis), 1, MAX_DURATION.0)?;
     if wanted.on_deadline.is_some() && wanted.deadline.is_none() {
@@ -198,9 +224,9 @@ fn barrier_from_json(app: &App, wanted: wire::Barrier) -> HandlerResult<barrier:
     })
 }
 
-fn guard(app: &App, text: &str) -> HandlerResult<ControlGuard> {
+fn guard(app: Option<&App>, text: &str) -> HandlerResult<ControlGuard> {
     let (family, name) = text.split_once('/').unwrap_or_default();
-    let name = names::object(app, family, name).map_err(|detail| bad_body(format!("guard: {detail}")))?;
+    let name = names::object_in(app, family, name).map_err(|detail| bad_body(format!("guard: {detail}")))?;
     match family {
         "locks" => Ok(ControlGuard::Lock(name.into())),
         "elections" => Ok(ControlGuard::Election(name.into())),

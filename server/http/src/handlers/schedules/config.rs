@@ -21,7 +21,7 @@ const DEFAULT_GRACE: Millis = Millis(60 * SECOND);
 const DEFAULT_CATCH_UP_LIMIT: u32 = 10;
 const MAX_CATCH_UP_LIMIT: u32 = 100;
 
-pub fn from_json(app: &App, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
+pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
     let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);
     let overlap = match (&target, wanted.on_overlap) {
         (Target::Topic(_), None) | (_, Some(ScheduleOverlap::Allow)) => Overlap::Allow,
@@ -34,7 +34,10 @@ pub fn from_json(app: &App, name: &str, wanted: api::ScheduleConfig) -> HandlerR
         (Target::Queue(_), _) => Overlap::Skip,
     };
     let value = wanted.message.map_or_else(|| api::Value::from(""), |message| message.value);
-    let (size, max) = (value.bytes.len() as u64, app.config.max_value.0.min(MAX_VALUE_BYTES as u64));
+    let (size, max) = (
+        value.bytes.len() as u64,
+        app.map_or(u64::MAX, |it| it.config.max_value.0).min(MAX_VALUE_BYTES as u64),
+    );
     if size > max {
         return Err(too_large("schedule_value_bytes", max, Some(size)));
     }
@@ -68,9 +71,9 @@ fn timing(wanted: &api::ScheduleConfig) -> HandlerResult<Timing> {
     }
 }
 
-fn target(app: &App, name: &str, wanted: &api::ScheduleConfig) -> HandlerResult<Target> {
+fn target(app: Option<&App>, name: &str, wanted: &api::ScheduleConfig) -> HandlerResult<Target> {
     let object = |field: &str, family, given: &str| {
-        names::object(app, family, given)
+        names::object_in(app, family, given)
             .map(Into::into)
             .map_err(|detail| bad_body(format!("{field}: {detail}")))
     };

@@ -39,7 +39,7 @@ pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
 }
 
 /// Converts retention limits. An absent field means no limit.
-fn config(retention: &Retention) -> api::TopicConfig {
+pub fn config(retention: &Retention) -> api::TopicConfig {
     let Retention { max_age, max_bytes, max_messages, max_per_key, overflow } = retention;
     api::TopicConfig {
         max_age: max_age.map(|age| Span::from_millis_saturating(age.0)),

@@ -1,7 +1,10 @@
 //! The `queue config` command, which shows or replaces a queue's configuration, or changes only its flow control.
 
+use std::collections::BTreeMap;
+
 use coracle_client::api::queue::{QueueDedup, QueueFlow, QueueOrder, QueueSpec};
 use coracle_client::api::{Limit, Rate};
+use serde_json::value::RawValue;
 
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
@@ -19,8 +22,8 @@ The options set flow control, and take precedence over JSON. Without JSON, the o
 pub struct QueueConfigArgs {
     /// Name of the queue
     queue: String,
-    /// Complete new configuration; omitted settings are reset to their defaults, except those of flow control. `-`
-    /// reads standard input
+    /// Complete new configuration; omitted settings are reset to their defaults, except `paused` and those of
+    /// flow control. `-` reads standard input
     json: Option<String>,
     #[command(flatten)]
     flow: FlowArgs,
@@ -91,9 +94,15 @@ pub async fn run(connection: &Connection, args: QueueConfigArgs) -> Result<(), F
     let queue = connection.client()?.queue(&args.queue);
     let configured = match &args.json {
         Some(json) => {
-            let mut config: QueueSpec = input::json(&input::value(json)?.bytes, "a configuration")?;
+            let bytes = input::value(json)?.bytes;
+            let mut config: QueueSpec = input::json(&bytes, "a configuration")?;
+            let fields: BTreeMap<String, Box<RawValue>> = input::json(&bytes, "a configuration")?;
             config.set_flow(args.flow.over(config.flow()));
-            queue.set_config(&config).await?
+            if fields.contains_key("paused") {
+                queue.set_config(&config).await?
+            } else {
+                queue.declare(&config).await?
+            }
         }
         None if args.flow == FlowArgs::default() => {
             let config = queue.info().await?.full_config();

@@ -1,0 +1,110 @@
+//! The `apply` command, which makes the objects that a TOML file declares match it.
+//!
+//! It plans every entry, which only reads, before it writes the first one.
+
+mod access;
+mod file;
+mod objects;
+mod step;
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use coracle_client::Coracle;
+use serde_json::json;
+
+use self::file::{Entry, Section};
+use self::step::{Outcome, Step};
+use crate::support::connection::Connection;
+use crate::support::exit::{Failure, USAGE};
+use crate::support::output::OutputFormat;
+
+const EXAMPLES: &str = r#"Examples:
+  coracle apply -f shop.toml --dry-run
+  coracle apply -f shop.toml
+
+The file has a table for each object, in the sections roles, users, tokens, queues, topics, schedules, services and versioning:
+  [roles.web]
+  allow = ["read,write queues/mail"]
+  [queues.mail]
+  visibility = "1m"
+
+Omitted settings are reset to their defaults. Nothing is deleted or resumed."#;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ApplyArgs {
+    /// TOML file with the objects; - reads standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Check the file and show the differences, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure> {
+    if connection.curl {
+        return Err(Failure::Usage(
+            "there is no curl command for this: its requests depend on the cluster's state".into(),
+        ));
+    }
+    let (entries, client) = (file::read(&args.file)?, connection.client()?);
+    let output = connection.output();
+    let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
+    let mut results = Vec::new();
+    for (entry, mut step) in entries.iter().zip(plan_all(&client, &entries).await?) {
+        let outcome = if args.dry_run {
+            step.planned()
+        } else {
+            step.run().await.inspect_err(|_| {
+                report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
+            })?
+        };
+        if is_text {
+            let note = match (args.dry_run, step.has_secret && outcome != Outcome::Created) {
+                (true, true) => " (dry run, secret not compared)",
+                (true, false) => " (dry run)",
+                (false, _) => "",
+            };
+            let outcome = crate::support::output::json_name(outcome);
+            // A closed pipe must not end the command halfway with success.
+            let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
+        }
+        let (section, name) = (entry.section, &entry.name);
+        results.push(json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after}));
+    }
+    if is_text {
+        return Ok(());
+    }
+    output.list(&results, &["RESULT"], |it| vec![it["result"].as_str().unwrap_or_default().to_owned()])
+}
+
+/// Plans all entries, and reports the first mistake in each.
+async fn plan_all<'a>(client: &'a Coracle, entries: &'a [Entry]) -> Result<Vec<Step<'a>>, Failure> {
+    let (mut steps, mut secrets) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let planned = match entry.section {
+            Section::Roles => access::role(client, entry).await,
+            Section::Users => access::user(client, entry, entries).await,
+            Section::Tokens => access::token(client, entry, entries, &mut secrets).await,
+            Section::Queues => objects::queue(client, entry).await,
+            Section::Topics => objects::topic(client, entry).await,
+            Section::Schedules => objects::schedule(client, entry, entries).await,
+            Section::Services => objects::service(client, entry).await,
+            Section::Versioning => objects::versioning(client, entry, entries).await,
+        };
+        match planned {
+            Ok(step) => steps.push(step),
+            Err(Failure::Usage(mistake)) => report!("coracle: {}", entry.locate(&mistake)),
+            Err(failure) => {
+                report!("coracle: {}", entry.locate("cannot read the object; nothing was changed"));
+                return Err(failure);
+            }
+        }
+    }
+    if steps.len() == entries.len() {
+        Ok(steps)
+    } else {
+        Err(Failure::Coded(USAGE, "nothing was changed".into()))
+    }
+}

@@ -1,0 +1,122 @@
+//! Plans the roles, users and tokens of `apply`.
+
+use std::collections::BTreeSet;
+
+use coracle_client::api::auth::{RoleSpec, Secret, TokenConfig, UserConfig};
+use coracle_client::api::{ErrorCode, Span};
+use coracle_client::{Coracle, Expect};
+use coracle_server::effective;
+use serde_json::json;
+
+use super::file::{Entry, Section, declared};
+use super::objects::age;
+use super::step::{Planned, Step, found};
+use crate::commands::auth::token_file::TokenFile;
+use crate::support::exit::Failure::{self, Usage};
+use crate::support::password;
+
+pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
+    let mut wanted: RoleSpec = entry.parse()?;
+    let (after, warnings) = effective::role(wanted.clone()).map_err(|why| {
+        let at = wanted.allow.iter().position(|rule| why.ends_with(&format!("rule={rule:?}")));
+        Usage(at.map_or_else(|| why.clone(), |at| why.replacen("allow", &format!("allow[{at}]"), 1)))
+    })?;
+    for warning in warnings {
+        report!("coracle: warning: {}", entry.locate(&format!("allow: {warning}")));
+    }
+    let before = found(client.auth().role_info(&entry.name).await)?.map(|stored| {
+        let mut spec = RoleSpec::default();
+        (spec.allow, spec.limits, spec.write_rate) = (stored.allow, stored.limits, stored.write_rate);
+        spec
+    });
+    // The server keeps a write rate that is omitted.
+    wanted.write_rate.get_or_insert(0);
+    Step::new(before, after, async move {
+        client.auth().set_role_config(&entry.name, &wanted, Expect::Anything).await.map(|_| true)
+    })
+}
+
+pub async fn user<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
+    let (mut wanted, file): (UserConfig, _) = entry.parse_with_file("password", "password_file")?;
+    let password = file.as_deref().map(password::read).transpose();
+    wanted.password = password.map_err(|why| Usage(format!("password_file: {why}")))?;
+    let roles = known_roles(client, wanted.roles.get_or_insert_default(), entries).await?;
+    let stored = found(client.auth().user(&entry.name).await)?;
+    let has_password = file.is_some() || stored.as_ref().is_some_and(|it| it.has_password);
+    let before = stored.as_ref().map(|it| json!({"roles": it.roles, "has_password": it.has_password}));
+    let write = async move {
+        let user = client.auth().set_user(&entry.name, &wanted, Expect::Anything).await?;
+        Ok(stored.is_none_or(|it| it.revision != user.revision))
+    };
+    let after = json!({"roles": roles, "has_password": has_password});
+    Ok(Step::new(before, after, write)?.with_secret(file.is_some()))
+}
+
+/// `secrets` collects those of the file's tokens.
+pub async fn token<'a>(
+    client: &'a Coracle,
+    entry: &'a Entry,
+    entries: &[Entry],
+    secrets: &mut Vec<Secret>,
+) -> Planned<'a> {
+    let (mut wanted, file): (TokenConfig, _) = entry.parse_with_file("token", "secret_file")?;
+    let file = file
+        .ok_or_else(|| Usage("secret_file is required; `coracle token generate` prints a secret".into()))?;
+    let secret = TokenFile::read(&file).map_err(|why| Usage(format!("secret_file: {why}")))?.token;
+    if secrets.contains(&secret) {
+        return Err(Usage("secret_file: another token has the same secret".into()));
+    }
+    secrets.push(secret.clone());
+    wanted.token = Some(secret);
+    effective::check_token(wanted.clone()).map_err(Usage)?;
+    // With the API's default, a deployment that never changes would fail after 90 days.
+    if wanted.ttl.is_none() && !wanted.permanent {
+        return Err(Usage("either ttl or permanent = true is required".into()));
+    }
+    let (auth, roles) = (client.auth(), known_roles(client, &wanted.roles, entries).await?);
+    let user = wanted.user.as_deref().map(effective::auth_name).transpose().map_err(Usage)?;
+    if let Some(user) = &user
+        && declared(entries, Section::Users, user).is_none()
+        && found(auth.user(user).await)?.is_none()
+    {
+        return Err(Usage(format!("user: no such user in the file or the cluster name={user}")));
+    }
+    let stored = found(auth.token_info(&entry.name).await)?;
+    let before = stored.as_ref().map(|it| {
+        let ttl = it
+            .expires
+            .map(|end| Span::from_millis_saturating(end.unix_ms().saturating_sub(it.made.unix_ms())));
+        let expired = it.expires.filter(|end| !age(*end).is_zero());
+        json!({"roles": it.roles, "user": it.user, "ttl": ttl, "expired": expired})
+    });
+    let after = json!({"roles": roles, "user": user, "ttl": wanted.ttl, "expired": null});
+    let write = async move {
+        // Creating an identical token changes nothing, whereas replacing it would restart its lifetime.
+        match auth.create_token(&entry.name, &wanted).await {
+            Err(error) if error.error_code() == Some(ErrorCode::AlreadyExists) => {
+                auth.recreate_token(&entry.name, &wanted).await.map(|_| true)
+            }
+            created => created.map(|_| stored.is_none()),
+        }
+    };
+    Ok(Step::new(before, after, write)?.with_secret(true))
+}
+
+/// Normalizes role names, each of which must be in the file or the cluster.
+async fn known_roles(
+    client: &Coracle,
+    given: &[String],
+    entries: &[Entry],
+) -> Result<BTreeSet<String>, Failure> {
+    let mut roles = BTreeSet::new();
+    for (at, role) in given.iter().enumerate() {
+        let role = effective::auth_name(role).map_err(|why| Usage(format!("roles[{at}]: {why}")))?;
+        if declared(entries, Section::Roles, &role).is_none()
+            && found(client.auth().role_info(&role).await)?.is_none()
+        {
+            return Err(Usage(format!("roles[{at}]: no such role in the file or the cluster name={role}")));
+        }
+        roles.insert(role);
+    }
+    Ok(roles)
+}

@@ -1,0 +1,224 @@
+//! Reads the file of `apply`. Each table becomes the JSON that the API takes, and keeps its line numbers for errors.
+
+use std::fmt;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use coracle_client::api::text;
+use coracle_server::effective;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use crate::support::exit::Failure;
+use crate::support::input;
+use crate::support::output::json_name;
+
+/// The sections in the order in which they are applied. Tokens are last, because one may be the command's own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Section {
+    Queues,
+    Topics,
+    Schedules,
+    Services,
+    Versioning,
+    Roles,
+    Users,
+    Tokens,
+}
+
+/// One declared object.
+#[derive(Clone)]
+pub struct Entry {
+    pub section: Section,
+    /// The normalized name, or the prefix.
+    pub name: String,
+    pub fields: Map<String, Value>,
+    file: PathBuf,
+    line: usize,
+    /// The line of each field and list item, by a path such as `retry.min` or `allow[2]`.
+    lines: Vec<(String, usize)>,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (section, name) = (json_name(self.section), &self.name);
+        let is_bare =
+            !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+        if is_bare { write!(f, "{section}.{name}") } else { write!(f, "{section}.{name:?}") }
+    }
+}
+
+impl Entry {
+    /// Puts the file, the line and the object before a message. The line is that of the field that starts the message.
+    pub fn locate(&self, message: &str) -> String {
+        let field = message.split_once(": ").map_or("", |(field, _)| field);
+        let exact = self.lines.iter().find(|(path, _)| path == field);
+        let nested = || self.lines.iter().find(|(path, _)| path.ends_with(&format!(".{field}")));
+        let line = exact.or_else(nested).map_or(self.line, |(_, line)| *line);
+        format!("{}:{line}: {self}: {message}", self.file.display())
+    }
+
+    pub fn parse<T: DeserializeOwned + Serialize>(&self) -> Result<T, Failure> {
+        let parsed =
+            serde_path_to_error::deserialize(Value::Object(self.fields.clone())).map_err(|error| {
+                let field = error.path().to_string();
+                let is_table = self.fields.get(&field).is_some_and(Value::is_object);
+                Failure::Usage(if is_table && error.inner().to_string().starts_with("unknown field") {
+                    let (section, name) = (json_name(self.section), &self.name);
+                    format!("{error}; a name with dots needs quotes, as in [{section}.\"{name}.{field}\"]")
+                } else {
+                    error.to_string()
+                })
+            })?;
+        // Serde also fills a struct from a list, by position.
+        let understood = serde_json::to_value(&parsed)?;
+        match self.fields.iter().find(|(name, given)| given.is_array() && understood[name].is_object()) {
+            Some((name, _)) => Err(Failure::Usage(format!("{name}: expected a table, not a list"))),
+            None => Ok(parsed),
+        }
+    }
+
+    /// Like [`Self::parse`], where `file_field` names a file instead of the API's field `secret`. Returns its path too.
+    pub fn parse_with_file<T: DeserializeOwned + Serialize>(
+        &self,
+        secret: &str,
+        file_field: &str,
+    ) -> Result<(T, Option<PathBuf>), Failure> {
+        if self.fields.contains_key(secret) {
+            return Err(Failure::Usage(format!("{secret}: this file takes no secrets; use {file_field}")));
+        }
+        let wrong = |why: &dyn fmt::Display| Failure::Usage(format!("{file_field}: {why}"));
+        let mut rest = self.clone();
+        let path = match rest.fields.remove(file_field) {
+            Some(Value::String(path)) if path != input::STDIO_NAME => {
+                input::reject_token_as_path(path.as_ref()).map_err(|why| wrong(&why))?;
+                Some(
+                    self.file
+                        .with_file_name("")
+                        .join(coracle_server::config::path(path.into()).map_err(|why| wrong(&why))?),
+                )
+            }
+            Some(_) => return Err(wrong(&"expected the path of a file")),
+            None => None,
+        };
+        let renamed =
+            |error: Failure| error.to_string().replace(&format!("`{secret}`"), &format!("`{file_field}`"));
+        Ok((rest.parse().map_err(|error| Failure::Usage(renamed(error)))?, path))
+    }
+}
+
+pub fn declared<'a>(entries: &'a [Entry], section: Section, name: &str) -> Option<&'a Entry> {
+    entries.iter().find(|it| it.section == section && it.name == name)
+}
+
+/// Returns the entries in the order in which they are applied.
+pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
+    let wrong = |why: &dyn fmt::Display| Failure::Usage(format!("{}: {why}", file.display()));
+    let text = text::decode(&input::read(file)?)
+        .map_err(|why| wrong(&why))?
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
+    let source = Source { file, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
+    // The parser's own message quotes the line, which may have a secret.
+    let root = DeTable::parse(&text).map_err(|error| {
+        let span = error.span().unwrap_or_default();
+        let line = text.lines().nth(source.line(&span) - 1).unwrap_or_default();
+        let is_pasted =
+            line.contains(|it: char| "“”‘’\u{200b}".contains(it) || (it.is_whitespace() && !it.is_ascii()));
+        let hint = if is_pasted { "; the line has a non-ASCII space or typographic quotes" } else { "" };
+        source.error(&span, &format!("invalid TOML: {}{hint}", error.message()))
+    })?;
+    let mut entries: Vec<Entry> = Vec::new();
+    for (key, objects) in root.get_ref() {
+        let section = Section::deserialize(Value::from(&**key.get_ref())).map_err(|error| {
+            source.error(&key.span(), &error.to_string().replace("unknown variant", "unknown section"))
+        })?;
+        let no_table = |span| {
+            source.error(&span, &format!("expected a table for each object, as in [{}.NAME]", key.get_ref()))
+        };
+        for (given, table) in objects.get_ref().as_table().ok_or_else(|| no_table(key.span()))? {
+            let name = match section {
+                Section::Roles | Section::Users | Section::Tokens => effective::auth_name(given.get_ref()),
+                Section::Versioning => Ok(given.get_ref().to_string()),
+                _ => effective::object_name(key.get_ref(), given.get_ref()),
+            };
+            let name = name.map_err(|why| source.error(&given.span(), &why))?;
+            if let Some(other) = declared(&entries, section, &name) {
+                return Err(
+                    source.error(&given.span(), &format!("{other} is also declared in line {}", other.line))
+                );
+            }
+            let mut lines = Vec::new();
+            let Value::Object(fields) = source.to_json("", table, &mut lines)? else {
+                return Err(no_table(given.span()));
+            };
+            entries.push(Entry {
+                section,
+                name,
+                fields,
+                file: file.to_owned(),
+                line: source.line(&given.span()),
+                lines,
+            });
+        }
+    }
+    entries.sort_by_key(|it| (it.section, it.line));
+    if entries.is_empty() { Err(wrong(&"the file declares no objects")) } else { Ok(entries) }
+}
+
+struct Source<'a> {
+    file: &'a Path,
+    line_ends: Vec<usize>,
+}
+
+impl Source<'_> {
+    fn line(&self, span: &Range<usize>) -> usize {
+        self.line_ends.partition_point(|end| *end < span.start) + 1
+    }
+
+    fn error(&self, span: &Range<usize>, message: &str) -> Failure {
+        Failure::Usage(format!("{}:{}: {message}", self.file.display(), self.line(span)))
+    }
+
+    fn to_json(
+        &self,
+        path: &str,
+        value: &Spanned<DeValue<'_>>,
+        lines: &mut Vec<(String, usize)>,
+    ) -> Result<Value, Failure> {
+        let out_of_range = || self.error(&value.span(), "the number is out of range");
+        let mut child = |path: String, span, value| {
+            lines.push((path.clone(), self.line(&span)));
+            self.to_json(&path, value, lines)
+        };
+        match value.get_ref() {
+            DeValue::String(text) => Ok(Value::from(&**text)),
+            DeValue::Boolean(flag) => Ok(Value::from(*flag)),
+            DeValue::Datetime(time) => Ok(Value::from(time.to_string())),
+            DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
+                .map(Value::from)
+                .map_err(|_| out_of_range()),
+            DeValue::Float(number) => {
+                let number = number.as_str().parse().ok().and_then(serde_json::Number::from_f64);
+                number.map(Value::from).ok_or_else(out_of_range)
+            }
+            DeValue::Array(items) => items
+                .iter()
+                .enumerate()
+                .map(|(at, item)| child(format!("{path}[{at}]"), item.span(), item))
+                .collect(),
+            DeValue::Table(table) => {
+                let (dot, mut fields) = (if path.is_empty() { "" } else { "." }, Map::new());
+                for (key, value) in table {
+                    let name = key.get_ref();
+                    fields.insert(name.to_string(), child(format!("{path}{dot}{name}"), key.span(), value)?);
+                }
+                Ok(fields.into())
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Validates settings with the handlers' own code but without a node, for `coracle apply`.
+//!
+//! Each function returns the settings as a node would report them for a new object: normalized, and with the defaults.
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "each fails with the message with which a node rejects the settings"
+)]
+
+use coracle_api::auth::{RoleSpec, TokenConfig};
+use coracle_api::queue::QueueSpec;
+use coracle_app::auth::admin::{self, AuthRecord};
+use coracle_app::auth::rules;
+use coracle_app::error::rejection::rejection_to_error;
+use coracle_app::resources::queue::QueueSnapshot;
+use coracle_recipes as recipes;
+use coracle_store::command::Precondition;
+
+use super::prelude::*;
+use super::{auth, queues, schedules, services, topics, versions};
+use crate::request::names;
+use crate::response::wire;
+
+fn detail(error: impl Into<HttpError>) -> String {
+    error.into().0.detail.trim_end_matches(" in=body name=body").to_owned()
+}
+
+/// The name of a role, user or token.
+pub fn auth_name(given: &str) -> Result<String, String> {
+    admin::validate_name(given).map(Into::into).map_err(detail)
+}
+
+/// The name of an object of a resource type such as `queues`.
+pub fn object_name(resource_type: &str, given: &str) -> Result<String, String> {
+    let name = names::object_in(None, resource_type, given).map_err(|why| format!("the name {why}"))?;
+    if resource_type == recipes::topic::NAME && !recipes::topic::is_topic(&name) {
+        return Err("the name must be dot-separated parts, without * and >".to_owned());
+    }
+    Ok(name)
+}
+
+/// Also returns the warnings about the role's rules.
+pub fn role(mut wanted: RoleSpec) -> Result<(RoleSpec, Vec<String>), String> {
+    let role = auth::role_from_json(&wanted).map_err(detail)?;
+    wanted.allow = role.rules.iter().map(rules::text).collect();
+    wanted.write_rate.take_if(|rate| *rate == 0);
+    let warnings = role.rules.iter().filter_map(rules::warning).collect();
+    role.change("".into(), Precondition::None).map_err(detail)?;
+    Ok((wanted, warnings))
+}
+
+pub fn check_token(wanted: TokenConfig) -> Result<(), String> {
+    auth::token_from_json(wanted).map(drop).map_err(detail)
+}
+
+pub fn queue(name: &str, wanted: QueueSpec) -> Result<QueueSpec, String> {
+    let flow = queues::flow::from_json(wanted.flow()).map_err(detail)?;
+    let config = queues::config::from_json(None, name, wanted).map_err(detail)?;
+    let mut config = recipes::queue::checked_config(name, config, flow)
+        .map_err(|rejection| detail(rejection_to_error(&rejection, Revision(0))))?;
+    if let Some(barrier) = &mut config.barrier {
+        // Each of these IDs is stored as a key.
+        barrier.contains.sort_unstable();
+    }
+    let statistics = recipes::queue::Statistics::fresh(name, config);
+    Ok(queues::body::queue(name, QueueSnapshot { statistics, progress: None, consumers: None }).full_config())
+}
+
+pub fn topic(wanted: &api::TopicConfig) -> Result<api::TopicConfig, String> {
+    let retention = topics::retention(wanted, &recipes::topic::Retention::default()).map_err(detail)?;
+    Ok(topics::body::config(&retention))
+}
+
+/// A timing that the `stored` schedule has stays valid, whatever its next times are.
+pub fn schedule(
+    name: &str,
+    wanted: api::ScheduleConfig,
+    stored: Option<&api::ScheduleConfig>,
+) -> Result<api::ScheduleConfig, String> {
+    let definition = schedules::config::from_json(None, name, wanted).map_err(detail)?;
+    let config = schedules::config::to_json(definition.clone());
+    let timing = |it: &api::ScheduleConfig| (it.cron.clone(), it.zone.clone(), it.every, it.at, it.jitter);
+    if stored.map(timing) != Some(timing(&config)) {
+        coracle_app::resources::schedule::check_timing(&definition).map_err(detail)?;
+    }
+    Ok(config)
+}
+
+pub fn service(wanted: &api::ServiceSpec) -> Result<api::ServiceSpec, String> {
+    let settings =
+        services::parse::settings(wanted, &recipes::service::Settings::default()).map_err(detail)?;
+    let mut config = wire::service_config(&settings);
+    config.strategy = wire::service_strategy(&settings);
+    Ok(config)
+}
+
+/// The parameters of a versioned prefix.
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Versioning {
+    pub keep: u64,
+    pub keep_deleted: Span,
+}
+
+impl Default for Versioning {
+    fn default() -> Self {
+        let keep_deleted = Span::from_millis_saturating(versions::KEEP_DELETED_DEFAULT.0);
+        Self { keep: versions::KEEP_DEFAULT, keep_deleted }
+    }
+}
+
+pub fn check_versioning(prefix: &str, wanted: Versioning) -> Result<(), String> {
+    let (min, max) = (versions::KEEP_DELETED_MIN, versions::KEEP_DELETED_MAX);
+    if prefix.len() > limits::KEY_BYTES {
+        return Err("the prefix is longer than the maximum key length".to_owned());
+    }
+    if !(min..=max).contains(&wanted.keep_deleted) {
+        return Err(format!("keep_deleted: the duration is out of range min={min} max={max}"));
+    }
+    queues::config::check_range("keep", Some(wanted.keep), 1, limits::KEY_VERSIONS).map_err(detail)
+}
