@@ -89,8 +89,13 @@ async fn each_rejection_has_its_reason_in_the_response_and_the_log() {
                 response.contains("unauthenticated") && response.contains(reason),
                 "{reason}: {response}"
             );
-            logs(&fixture, reason).await;
         }
+        // The audit log merges a client's rejections above ten a second, so repeat the request until it has a line.
+        wait::until(reason, wait::TIMEOUT, || async {
+            settled(&fixture, &token).await;
+            fixture.cluster.nodes[0].log().contains(reason).then_some(()).ok_or("not logged")
+        })
+        .await;
         assert!(!fixture.cluster.nodes[0].log().contains(token.rsplit('.').next().unwrap()));
     }
 }
