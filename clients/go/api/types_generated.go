@@ -2434,7 +2434,7 @@ type QueueConfig struct {
 	Kind QueueKind `json:"kind"`
 	// What happens to a new message when max_length is reached. The default is reject.
 	Overflow Overflow `json:"overflow"`
-	// Whether delivery is paused.
+	// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
 	Paused bool `json:"paused"`
 	// Whether only one consumer session may receive at a time.
 	SingleActive bool `json:"single_active"`
@@ -2488,7 +2488,7 @@ type QueueConfigRequest struct {
 	MaxLength *int64 `json:"max_length,omitzero"`
 	// What happens to a new message when max_length is reached. The default is reject.
 	Overflow Overflow `json:"overflow,omitzero"`
-	// Whether delivery is paused.
+	// Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes.
 	Paused *bool `json:"paused,omitzero"`
 	// Messages older than this are removed and counted as dropped. The default is 14 days. A message's delay must be
 	// shorter.

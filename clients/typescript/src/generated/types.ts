@@ -2001,7 +2001,7 @@ export interface QueueConfig {
   kind: Open<QueueKind>;
   /** What happens to a new message when `max_length` is reached. The default is `reject`. */
   overflow: Open<Overflow>;
-  /** Whether delivery is paused. */
+  /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
   paused: boolean;
   /** Whether only one consumer session may receive at a time. */
   single_active: boolean;
@@ -2061,7 +2061,7 @@ export interface QueueConfigRequest {
   max_length?: number | undefined;
   /** What happens to a new message when `max_length` is reached. The default is `reject`. */
   overflow?: Overflow | undefined;
-  /** Whether delivery is paused. */
+  /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
   paused?: boolean | undefined;
   /**
    * Messages older than this are removed and counted as `dropped`. The default is 14 days. A message's `delay` must

@@ -2894,7 +2894,8 @@ public final class Model {
      * <code>priority</code>, <code>barrier</code>.
      * @param overflow What happens to a new message when <code>max_length</code> is reached. The default is
      * <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
-     * @param paused Whether delivery is paused.
+     * @param paused Whether delivery is paused. From feature level 9 on, a request without it neither pauses
+     * nor resumes.
      * @param singleActive Whether only one consumer session may receive at a time.
      * @param barrier The release condition and delivery mode. Only for a queue of kind <code>barrier</code>.
      * @param deadLetter The name of the dead-letter queue. The default is this queue's name followed by

@@ -390,7 +390,7 @@ public final class Requests {
          * <code>reject</code>. Known values: <code>reject</code>, <code>drop_oldest</code>.
          */
         public QueueConfig overflow(@Nullable String overflow) { set("overflow", overflow); return this; }
-        /** Whether delivery is paused. */
+        /** Whether delivery is paused. From feature level 9 on, a request without it neither pauses nor resumes. */
         public QueueConfig paused(boolean paused) { set("paused", paused); return this; }
         /**
          * Messages older than this are removed and counted as <code>dropped</code>. The default is 14 days. A
