@@ -7,15 +7,17 @@
 mod access;
 mod cache;
 mod endpoints;
+mod existence;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_host::config::dns::is_name;
-use coracle_recipes::{election, service};
+use coracle_recipes::election;
 use tokio::time::{Instant, sleep};
 
+use self::existence::Family;
 use crate::App;
 use crate::metrics::dns::DnsMetrics;
 
@@ -38,6 +40,8 @@ pub struct DnsState {
     pub metrics: DnsMetrics,
     pub(crate) role: access::RoleCache,
     services: cache::ServiceCache,
+    service_parents: existence::ParentIndex,
+    election_parents: existence::ParentIndex,
 }
 
 /// Why a lookup has no result.
@@ -55,13 +59,15 @@ pub enum LookupError {
     /// The role lacks a permission.
     #[error("{0}")]
     Denied(String),
+    #[error("nothing is registered at or below this name")]
+    NoSuchName,
 }
 
 /// Returns the instances that `GET /v1/services/NAME?healthy=true` lists for the selector, except those with weight 0.
 /// `client` is for the audit log.
 ///
 /// # Errors
-/// The DNS role may not read the service, or this node has not caught up.
+/// The service does not exist, the DNS role may not read it, or this node has not caught up.
 pub async fn service(
     app: &App,
     client: IpAddr,
@@ -73,9 +79,17 @@ pub async fn service(
     if !has_caught_up && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
-    access::authorize(app, client, service::RESOURCE_TYPE, name)?;
-    let endpoints = app.dns.services.lookup(&app.node, name, selector).await;
-    if endpoints.is_empty() && !has_caught_up { Err(LookupError::Incomplete) } else { Ok(endpoints) }
+    let allowed = access::authorize(app, client, Family::Services, name);
+    if allowed.is_ok() {
+        let endpoints = app.dns.services.lookup(&app.node, name, selector).await;
+        if !endpoints.is_empty() {
+            return Ok(endpoints);
+        }
+    }
+    if !has_caught_up {
+        return Err(LookupError::Incomplete);
+    }
+    Box::pin(existence::empty_or_absent(app, Family::Services, name, allowed)).await
 }
 
 /// Returns the name under which this node serves a service, unless DNS is off or cannot carry that name.
@@ -90,17 +104,21 @@ pub fn service_name(app: &App, service: &str) -> Option<String> {
 /// is not an address.
 ///
 /// # Errors
-/// The DNS role may not read the election, or this node's state may be out of date.
-pub fn leader(app: &App, client: IpAddr, name: &str) -> Result<Endpoints, LookupError> {
+/// The election does not exist, the DNS role may not read it, or this node's state may be out of date.
+pub async fn leader(app: &App, client: IpAddr, name: &str) -> Result<Arc<Endpoints>, LookupError> {
     if !has_caught_up(app) && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
     if app.is_cut_off() || app.node.staleness() > app.node.timing().scale(LEADER_MAX_STALENESS) {
         return Err(LookupError::CutOff);
     }
-    access::authorize(app, client, election::RESOURCE_TYPE, name)?;
-    let leader = app.node.read(|store| election::leader_value(store.view(), name));
-    Ok(leader.and_then(|(candidacy, _)| Target::from_leader_value(&candidacy.value)).into_iter().collect())
+    let allowed = access::authorize(app, client, Family::Elections, name);
+    if allowed.is_ok()
+        && let Some((candidacy, _)) = app.node.read(|store| election::leader_value(store.view(), name))
+    {
+        return Ok(Arc::new(Target::from_leader_value(&candidacy.value).into_iter().collect()));
+    }
+    Box::pin(existence::empty_or_absent(app, Family::Elections, name, allowed)).await
 }
 
 fn has_caught_up(app: &App) -> bool {

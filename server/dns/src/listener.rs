@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use self::socket::ReplySocket;
 use crate::names::Zone;
+use crate::recursors::Recursors;
 use crate::responder::Responder;
 
 /// The number of ports that are tried for port 0, because a free TCP port may be in use on UDP.
@@ -34,7 +35,11 @@ impl DnsListener {
     /// The address cannot be bound on UDP or on TCP.
     pub async fn bind(address: SocketAddr, config: &Config) -> io::Result<Self> {
         let zone = Zone::new(&config.dns_domain).map_err(io::Error::other)?;
-        let responder = Arc::new(Responder { zone, app: OnceLock::new() });
+        let responder = Arc::new(Responder {
+            zone,
+            recursors: Recursors::new(config.dns_recursors.clone()),
+            app: OnceLock::new(),
+        });
         let (listener, socket) = bind_both(address).await?;
         let (address, socket) = (listener.local_addr()?, Arc::new(socket));
         let limits = tcp::Limits {

@@ -26,6 +26,8 @@ pub enum Subject {
     Address(IpAddr),
     /// A name without records that may have names below it. NXDOMAIN would tell a resolver that those do not exist.
     Parent,
+    /// A name without records, such as `_tcp.web.service`, that exists if this service or leader does.
+    ParentIn(Box<Subject>),
     Unknown,
     OutsideZone,
 }
@@ -123,7 +125,11 @@ fn parse_object(labels: &[&str], subject: impl FnOnce(String, Option<String>) ->
             subject(name.join("."), Some(port[1..].to_owned()))
         }
         [first, ..] if !first.starts_with('_') => subject(labels.join("."), None),
-        _ => Subject::Parent,
+        [] => Subject::Parent,
+        ["_tcp" | "_udp", name @ ..] if !name.is_empty() => {
+            Subject::ParentIn(subject(name.join("."), None).into())
+        }
+        _ => Subject::ParentIn(subject(labels.join("."), None).into()),
     }
 }
 

@@ -8,10 +8,13 @@ use std::time::Duration;
 use coracle_app::App;
 use coracle_app::dns::{self, Endpoints, Host, LookupError, Target};
 use coracle_app::metrics::dns::DnsMetrics;
-use hickory_proto::op::ResponseCode;
+use hickory_proto::op::{Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
+use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
-use crate::names::{Subject, Zone};
+use crate::names::{Subject, Zone, absolute_name};
+use crate::recursors::Recursors;
 use crate::request::Request;
 use crate::response::{self, Answer};
 
@@ -19,6 +22,8 @@ use crate::response::{self, Answer};
 /// another server after a timeout, which is 5 seconds in nginx and glibc.
 const MAX_LOADING_WAIT: Duration = Duration::from_secs(8);
 const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest chain of host names within the zone.
+const MAX_ALIASES: usize = 4;
 
 /// The two ends of a query.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +35,7 @@ pub struct Route {
 
 pub struct Responder {
     pub zone: Zone,
+    pub recursors: Recursors,
     /// Set once the node has started.
     pub app: OnceLock<App>,
 }
@@ -91,17 +97,61 @@ impl Responder {
         if let Some((code, reason)) = request.unsupported {
             return Ok(Answer::Error { code, info: response::NOT_SUPPORTED, reason: reason.to_owned() });
         }
+        let Query { name, query_type: kind, .. } = &request.question;
+        let answer = self.look_up(self.zone.subject(name), route).await?;
+        // A resolver would apply a cached CNAME to the SRV records of a port's name.
+        let is_port = name.iter().next().is_some_and(|label| label.starts_with(b"_"));
+        Ok(match (alias(&answer).filter(|_| !is_port), *kind) {
+            (Some(target), RecordType::A | RecordType::AAAA) => {
+                Box::pin(self.follow(target, *kind, route)).await?
+            }
+            (Some(target), RecordType::CNAME) => Answer::Alias(target, Vec::new()),
+            _ => answer,
+        })
+    }
+
+    /// Returns a CNAME with its addresses. A target in this zone is replaced by its own answer.
+    async fn follow(&self, mut target: Name, kind: RecordType, route: Route) -> Result<Answer, LookupError> {
+        let failed = |reason| Answer::Error { code: ResponseCode::ServFail, info: response::OTHER, reason };
+        for _ in 0..MAX_ALIASES {
+            let subject = self.zone.subject(&target);
+            if subject == Subject::OutsideZone {
+                return Ok(match self.recursors.resolve(Query::query(target.clone(), kind)).await {
+                    Ok(addresses) => Answer::Alias(target, addresses),
+                    Err(error) => {
+                        failed(format!("--dns-recursors cannot resolve the host name: {error} host={target}"))
+                    }
+                });
+            }
+            let answer = match self.look_up(subject, route).await {
+                // The name in the question exists, although its target does not.
+                Ok(Answer::NoSuchName) | Err(LookupError::NoSuchName | LookupError::Denied(_)) => {
+                    Answer::Records(Arc::default())
+                }
+                answer => answer?,
+            };
+            let Some(next) = alias(&answer) else { return Ok(answer) };
+            target = next;
+        }
+        Ok(failed(format!("the host names form a loop or too long a chain host={target}")))
+    }
+
+    async fn look_up(&self, subject: Subject, route: Route) -> Result<Answer, LookupError> {
         let app = || self.app.get().ok_or(LookupError::Loading);
         let only = |ip| Arc::new(Endpoints::from_iter([Target { host: Host::Ip(ip), port: 0, weight: 1 }]));
         let client = route.client.to_canonical();
-        Ok(match self.zone.subject(&request.question.name) {
+        Ok(match subject {
             Subject::Service(name, selector) => {
                 Answer::Records(dns::service(app()?, client, &name, &selector).await?)
             }
-            Subject::Leader(name) => Answer::Records(dns::leader(app()?, client, &name)?.into()),
+            Subject::Leader(name) => Answer::Records(dns::leader(app()?, client, &name).await?),
             Subject::Address(ip) => Answer::Records(only(ip)),
             Subject::NameServer => Answer::Records(only(route.server.to_canonical())),
             Subject::Parent => Answer::Records(Arc::default()),
+            Subject::ParentIn(object) => {
+                Box::pin(self.look_up(*object, route)).await?;
+                Answer::Records(Arc::default())
+            }
             Subject::Apex => Answer::Apex,
             Subject::Unknown => Answer::NoSuchName,
             Subject::OutsideZone => Answer::Error {
@@ -113,28 +163,42 @@ impl Responder {
     }
 }
 
+/// Chooses the target of a CNAME, if a name has only host names behind it.
+fn alias(answer: &Answer) -> Option<Name> {
+    match answer {
+        Answer::Records(it) if it.ipv4.is_empty() && it.ipv6.is_empty() => {
+            absolute_name(it.host_names.choose(&mut rand::rng())?).ok()
+        }
+        _ => None,
+    }
+}
+
 fn failure(error: &LookupError) -> Answer {
     let (code, info) = match error {
         LookupError::Loading | LookupError::Incomplete | LookupError::CutOff => {
             (ResponseCode::ServFail, response::NOT_READY)
         }
         LookupError::NoRole(_) => (ResponseCode::ServFail, response::PROHIBITED),
-        LookupError::Denied(_) => (ResponseCode::Refused, response::PROHIBITED),
+        // REFUSED would keep glibc and Java from trying their other search domains.
+        LookupError::Denied(_) => (ResponseCode::NXDomain, response::PROHIBITED),
+        LookupError::NoSuchName => return Answer::NoSuchName,
     };
     Answer::Error { code, info, reason: error.to_string() }
 }
 
 #[cfg(test)]
 mod tests {
-    use hickory_proto::op::{Message, Query};
-    use hickory_proto::rr::RecordType;
+    use hickory_proto::op::Message;
 
     use super::*;
-    use crate::names::absolute_name;
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_does_not_start_fails_lookups_after_clients_have_timed_out() {
-        let responder = Responder { zone: Zone::new("coracle").unwrap(), app: OnceLock::new() };
+        let responder = Responder {
+            zone: Zone::new("coracle").unwrap(),
+            recursors: Recursors::new(Vec::new()),
+            app: OnceLock::new(),
+        };
         let mut query = Message::query();
         query.add_query(Query::query(absolute_name("web.service.coracle").unwrap(), RecordType::A));
         let (request, ip) = (Request::parse(&query.to_vec().unwrap()).unwrap(), [127, 0, 0, 1].into());

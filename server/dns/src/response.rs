@@ -12,7 +12,7 @@ use coracle_app::dns::{Endpoints, Host, Target};
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Edns, Header, HeaderCounts, Metadata, ResponseCode};
 use hickory_proto::rr::rdata::opt::EdnsOption;
-use hickory_proto::rr::rdata::{NS, SOA, SRV};
+use hickory_proto::rr::rdata::{CNAME, NS, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 
@@ -27,6 +27,7 @@ const WEIGHT_FACTOR: u16 = 64;
 
 /// The EDNS option for extended errors, and the info codes that are used (RFC 8914).
 const EXTENDED_ERROR: u16 = 15;
+pub const OTHER: u16 = 0;
 pub const NOT_READY: u16 = 14;
 pub const PROHIBITED: u16 = 18;
 pub const NOT_AUTHORITATIVE: u16 = 20;
@@ -45,10 +46,14 @@ const RECORD_FIELDS_BYTES: usize = 10;
 const SRV_FIELDS_BYTES: usize = 6;
 /// An EDNS record without options.
 const EDNS_BYTES: usize = 11;
+/// The option code, length and info code that precede the reason of an extended error.
+const ERROR_FIELDS_BYTES: usize = 6;
 
 pub enum Answer {
     /// The name exists. The type of the question selects from these.
     Records(Arc<Endpoints>),
+    /// A CNAME, and the addresses of its target.
+    Alias(Name, Vec<IpAddr>),
     Apex,
     NoSuchName,
     /// Clients that use EDNS also get the info code and the reason, which `dig` prints.
@@ -62,7 +67,7 @@ pub enum Answer {
 impl Answer {
     pub fn code(&self) -> ResponseCode {
         match self {
-            Self::Records(_) | Self::Apex => ResponseCode::NoError,
+            Self::Records(_) | Self::Alias(..) | Self::Apex => ResponseCode::NoError,
             Self::NoSuchName => ResponseCode::NXDomain,
             Self::Error { code, .. } => *code,
         }
@@ -77,10 +82,15 @@ pub struct Encoded {
 /// Encodes the response to `request` in at most `limit` bytes, which must be at least 512.
 pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Result<Encoded, ProtoError> {
     let mut message = Vec::new();
+    let reason_bytes = match answer {
+        Answer::Error { reason, .. } => ERROR_FIELDS_BYTES + reason.len().min(REASON_BYTES),
+        _ => 0,
+    };
+    let edns = request.edns.as_ref().map(|edns| response_edns(edns, answer));
     let mut writer = Writer {
         encoder: BinEncoder::new(&mut message),
         counts: HeaderCounts { queries: 1, ..HeaderCounts::default() },
-        limit: usize::from(limit) - request.edns.as_ref().map_or(0, |_| EDNS_BYTES),
+        limit: usize::from(limit) - edns.as_ref().map_or(0, |_| EDNS_BYTES + reason_bytes),
         is_truncated: false,
     };
     let header = writer.encoder.place::<Header>()?;
@@ -95,16 +105,17 @@ pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Re
             writer.addresses(&it.ipv6)?;
         }
         (Answer::Records(it), RecordType::SRV | RecordType::ANY) => writer.targets(zone, &it.targets)?,
+        (Answer::Alias(target, addresses), _) => writer.alias(target, addresses)?,
         (Answer::Apex, RecordType::SOA | RecordType::ANY) => writer.answer(&soa(zone))?,
         (Answer::Apex, RecordType::NS) => writer.answer(&RData::NS(NS(zone.name_server.clone())))?,
         _ => {}
     }
-    let is_authoritative = !matches!(answer, Answer::Error { .. });
+    let is_authoritative = matches!(answer.code(), ResponseCode::NoError | ResponseCode::NXDomain);
     if is_authoritative && writer.counts.answers == 0 && !writer.is_truncated {
         writer.negative_soa(zone, request)?;
     }
-    if let Some(edns) = &request.edns {
-        response_edns(edns, answer).emit(&mut writer.encoder)?;
+    if let Some(edns) = edns {
+        edns.emit(&mut writer.encoder)?;
         writer.counts.additionals += 1;
     }
     let Writer { mut encoder, counts, is_truncated, .. } = writer;
@@ -156,6 +167,29 @@ impl Writer<'_> {
         let mut chosen =
             rand::seq::index::sample(&mut rand::rng(), all.len(), room.min(all.len())).into_iter();
         chosen.try_for_each(|index| self.answer(&RData::from(all[index].into())))
+    }
+
+    /// Writes a CNAME, and as many of its target's addresses as fit.
+    fn alias(&mut self, target: &Name, addresses: &[IpAddr]) -> Result<(), ProtoError> {
+        let offset = self.encoder.len() + POINTER_BYTES + RECORD_FIELDS_BYTES;
+        self.is_truncated = offset + name_bytes(target) > self.limit;
+        if !self.is_truncated {
+            // For the TTL of a CNAME without addresses, dnsmasq would tell all its clients that the target has none.
+            let ttl = if addresses.is_empty() { 0 } else { TTL };
+            self.question_suffix(0)?;
+            self.record(ttl, &RData::CNAME(CNAME(target.clone())))?;
+            self.counts.answers += 1;
+        }
+        for ip in addresses {
+            self.is_truncated |= self.encoder.len() + POINTER_BYTES + address_bytes(*ip) > self.limit;
+            if self.is_truncated {
+                break;
+            }
+            self.encoder.emit_u16(pointer(offset).ok_or("the question is too long")?)?;
+            self.record(TTL, &RData::from(*ip))?;
+            self.counts.answers += 1;
+        }
+        Ok(())
     }
 
     /// Writes the first SRV records that fit together with their addresses. HAProxy would flap if that subset changed.

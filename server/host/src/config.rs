@@ -281,6 +281,7 @@ settings! {
         dns_listen: Option<SocketAddr> = "" "ADDR" "Listen address for DNS queries about services and election leaders, on UDP and TCP, such as 127.0.0.1:8600. Same syntax as --listen [default: none]";
         dns_domain: String = "coracle" "DOMAIN" "Domain that --dns-listen serves, as in web.service.coracle" => dns::domain;
         dns_role: Option<String> = "" "ROLE" "Role whose rules decide which services and elections DNS clients may read. With authentication enabled, lookups fail without it [default: none]";
+        dns_recursors: Vec<SocketAddr> = "" "IP[:PORT],..." "DNS servers that resolve the host names of instances and leaders, tried in order. Their addresses are added to CNAME answers, which most clients need [default: none]" => dns::recursors;
         dns_max_connections: usize = "256" "N" "Maximum number of open TCP connections of DNS clients" => validation::positive;
     }
     "Upgrades and recovery" {

@@ -11,14 +11,17 @@ use crate::config::Config;
 const RESERVED: u64 = 320;
 /// Maximum concurrent connections on each metrics port.
 pub const MAX_METRICS_CONNECTIONS: usize = 32;
+/// Maximum concurrent queries to `--dns-recursors`. Each has a socket.
+pub const MAX_RECURSOR_QUERIES: usize = 64;
 /// The limit that macOS grants. It reports the hard limit as unlimited, but rejects that value.
 const OPEN_MAX: u64 = 10240;
 
 /// Raises the open file limit as far as the system allows, and lowers the connection limits to fit within it.
 pub fn raise_and_cap_connections(mut config: Config) -> Config {
     let files = raise();
-    let mut capacity =
-        for_clients(files.saturating_sub((config.metrics_listen.len() * MAX_METRICS_CONNECTIONS) as u64));
+    let recursor_sockets = if config.dns_recursors.is_empty() { 0 } else { MAX_RECURSOR_QUERIES };
+    let others = config.metrics_listen.len() * MAX_METRICS_CONNECTIONS + recursor_sockets;
+    let mut capacity = for_clients(files.saturating_sub(others as u64));
     if config.dns_listen.is_some() {
         if capacity / 2 < config.dns_max_connections {
             tracing::warn!(

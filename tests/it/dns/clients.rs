@@ -1,4 +1,4 @@
-//! Runs the rotation scenario with dig, dnsmasq, HAProxy, nginx and the glibc resolver.
+//! Tests rotation, host names and search domains with dig, dnsmasq, HAProxy, nginx and the glibc resolver.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -6,13 +6,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{ports, skip};
+use coracle_tests::{ports, skip, wait};
 use tokio::process::{Child, Command};
 
 use super::rotation::{NAME, Scenario, call_each};
 use super::{dig, free_address, installed, start};
+
+const INSIDE: &str = "DNS_TEST_IS_IN_NAMESPACE";
 
 /// Starts a cluster, and returns it with its DNS addresses and a port for the instances.
 async fn cluster(nodes: usize) -> (Cluster, Vec<SocketAddr>, u16) {
@@ -105,22 +107,79 @@ async fn nginx_follows_a_service() {
     Scenario { port, call, restarts_nodes: true }.run(&mut cluster).await;
 }
 
-/// glibc queries only port 53 of the servers in `/etc/resolv.conf`, so this test runs itself again in its own network
-/// and mount namespace.
 #[tokio::test]
 async fn glibc_follows_a_service() {
-    const INSIDE: &str = "DNS_TEST_IS_IN_NAMESPACE";
+    let servers = [1, 2, 3].map(|host| SocketAddr::from(([127, 0, 53, host], 53)));
+    if std::env::var_os(INSIDE).is_none() {
+        let resolvers = servers.map(|server| format!("nameserver {}\n", server.ip())).concat();
+        return run_in_namespace("glibc_follows_a_service", &resolvers).await;
+    }
+    let (mut cluster, port) = (Cluster::prepare(3), ports::reserve());
+    start(&mut cluster, &servers).await;
+    let call = async || call_each(tokio::net::lookup_host((NAME, port)).await?).await;
+    Scenario { port, call, restarts_nodes: true }.run(&mut cluster).await;
+}
+
+#[tokio::test]
+async fn host_names_and_other_search_domains_resolve() {
+    let [Some(dnsmasq), Some(haproxy), Some(nginx), Some(_)] =
+        ["dnsmasq", "haproxy", "nginx", "curl"].map(installed)
+    else {
+        return;
+    };
+    if std::env::var_os(INSIDE).is_none() {
+        let resolvers = "nameserver 127.0.0.1\nsearch service.coracle corp.test\noptions ndots:5\n";
+        return run_in_namespace("host_names_and_other_search_domains_resolve", resolvers).await;
+    }
+    let (mut cluster, server) = (Cluster::prepare(1), free_address());
+    let token_file = cluster.folder().join("admin.token");
+    let admin = format!("--admin-token-file={}", token_file.display());
+    cluster.nodes[0].add_args(&["--dns-recursors=127.0.0.1".to_owned(), "--dns-role=dns".to_owned(), admin]);
+    start(&mut cluster, &[server]).await;
+    let bearer = format!("Bearer {}", fs::read_to_string(token_file).unwrap().trim());
+    for (path, body) in [
+        ("/v1/auth/roles/dns", r#"{"allow":["read services/web"]}"#),
+        ("/v1/services/web/instances/a", r#"{"address":"mail.corp.test"}"#),
+    ] {
+        cluster.nodes[0].http().put(path, body).header("authorization", &bearer).expect(201).await;
+    }
+    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let zones = format!(
+        "no-resolv\nno-hosts\nlocal=/test/\nhost-record=mail.corp.test,127.0.0.9\nserver=/coracle/127.0.0.1#{}\n",
+        server.port()
+    );
+    let _dnsmasq = spawn(&dnsmasq, &["--no-daemon", "--conf-file="], folders[0].path(), &zones);
+    let proxy = format!(
+        "listen web\n bind 127.0.0.1:81\n server web web.service.coracle:80 resolvers coracle init-addr none\n\
+         resolvers coracle\n nameserver n tcp@{server}\n"
+    );
+    let _haproxy = spawn(&haproxy, &["-db", "-f", ""], folders[1].path(), &proxy);
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|it| format!("{it}_temp_path temp;"))
+        .concat();
+    let sites = format!(
+        "daemon off; master_process off; user root; pid nginx.pid; events {{}}
+         http {{ access_log off; {temporary} resolver {server};
+           server {{ listen 127.0.0.9:80; return 200 reached; }}
+           server {{ listen 127.0.0.1:82; location / {{ set $web web.service.coracle; proxy_pass http://$web; }} }} }}"
+    );
+    let _nginx = spawn(&nginx, &["-e", "stderr", "-p", ".", "-c", ""], folders[2].path(), &sites);
+    for host in ["mail", "mail.corp.test", "web", "web.service.coracle", "127.0.0.1:81", "127.0.0.1:82"] {
+        wait::until(host, wait::TIMEOUT, || async {
+            let output = Command::new("curl").args(["-sS", "--noproxy", "*", host]).output().await?;
+            ensure!(output.stdout == b"reached", "{output:?}");
+            Ok(())
+        })
+        .await;
+    }
+}
+
+/// glibc queries only port 53 of the servers in `/etc/resolv.conf`, so its tests run themselves again in their own network
+/// and mount namespace.
+async fn run_in_namespace(test: &str, resolvers: &str) {
     const SETUP: &str = "ip link set lo up && mount --bind resolv.conf /etc/resolv.conf &&
         mount --bind nsswitch.conf /etc/nsswitch.conf && exec \"$@\"";
-    let servers = [1, 2, 3].map(|host| SocketAddr::from(([127, 0, 53, host], 53)));
-    if std::env::var_os(INSIDE).is_some() {
-        let (mut cluster, port) = (Cluster::prepare(3), ports::reserve());
-        start(&mut cluster, &servers).await;
-        let call = async || call_each(tokio::net::lookup_host((NAME, port)).await?).await;
-        return Scenario { port, call, restarts_nodes: true }.run(&mut cluster).await;
-    }
     let folder = tempfile::tempdir().unwrap();
-    let resolvers = servers.map(|server| format!("nameserver {}\n", server.ip())).concat();
     fs::write(folder.path().join("resolv.conf"), resolvers).unwrap();
     fs::write(folder.path().join("nsswitch.conf"), "hosts: dns\n").unwrap();
     let in_namespace = || {
@@ -132,7 +191,7 @@ async fn glibc_follows_a_service() {
         return skip::missing("network and mount namespaces, and `ip` (iproute2)");
     }
     let mut command = in_namespace();
-    command.arg(std::env::current_exe().unwrap()).args(["--exact", "dns::clients::glibc_follows_a_service"]);
+    command.arg(std::env::current_exe().unwrap()).args(["--exact", &format!("dns::clients::{test}")]);
     let program = fs::canonicalize(coracle_tests::program::path()).unwrap();
     let output = command.env(INSIDE, "1").env("CORACLE_BIN", program).output().await.unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -32,7 +32,7 @@ async fn services_outlast_the_majority_and_leaders_do_not() {
     cluster.nodes[2].kill9();
     until_answer(server, "pg.leader", &["SERVFAIL", "cut off"]).await;
     assert_eq!(dig(server, "+short web.service.coracle").await.unwrap(), "10.0.0.7\n");
-    assert!(dig(server, "other.service.coracle").await.unwrap().contains("NOERROR"));
+    assert!(dig(server, "other.service.coracle").await.unwrap().contains("NXDOMAIN"));
 
     // A node that restarts alone cannot know whether a service was registered meanwhile.
     cluster.nodes[0].terminate().await;
@@ -49,7 +49,7 @@ async fn services_outlast_the_majority_and_leaders_do_not() {
 
     cluster.nodes[1].start();
     until_answer(server, "pg.leader", &["10.0.0.8"]).await;
-    until_answer(server, "other.service", &["NOERROR"]).await;
+    until_answer(server, "other.service", &["NXDOMAIN"]).await;
 }
 
 #[tokio::test]
@@ -76,8 +76,15 @@ async fn a_missing_role_is_reported_until_it_is_created() {
 
     let role = node.http().put("/v1/auth/roles/dns", r#"{"allow":["read services/web"]}"#);
     role.header("authorization", &bearer).expect(201).await;
+    for service in ["web", "db"] {
+        let instance =
+            node.http().put(&format!("/v1/services/{service}/instances/a"), r#"{"address":"10.0.0.7"}"#);
+        instance.header("authorization", &bearer).expect(201).await;
+    }
+    // A name that does not exist is not counted as a denial.
+    until_answer(server, "mail.service", &["NXDOMAIN", "read services/mail"]).await;
     until_answer(server, "web.service", &["NOERROR"]).await;
-    until_answer(server, "db.service", &["REFUSED", "read services/db"]).await;
+    until_answer(server, "db.service", &["NXDOMAIN", "read services/db"]).await;
     until_reported("DNS queries are answered again", "\ncoracle_dns_role_missing 0\n").await;
     until_reported("lacks a permission", "\ncoracle_access_denied_total 1\n").await;
 }

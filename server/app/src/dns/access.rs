@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coracle_api::ErrorCode;
-use coracle_recipes as recipes;
-use coracle_store::auth::{PolicyVersion, Rights, Role, Verb};
-use coracle_store::{Principal, ResourceType, Store};
+use coracle_store::auth::{PolicyVersion, Rights, Role};
+use coracle_store::{Principal, Store};
 
 use super::LookupError;
+use super::existence::Family;
 use crate::App;
 use crate::auth::{AuditOutcome, admin, rules};
 
@@ -45,12 +45,18 @@ fn read_rights(store: &Store, role: Option<&str>) -> RoleRights {
 /// Why DNS cannot serve any service or leader, if authentication is enabled and there is no usable role.
 #[must_use]
 pub fn role_problem(app: &App) -> Option<Arc<str>> {
-    let role = app.config.dns_role.as_deref();
-    app.node.read(|store| store.policy().is_auth_enabled().then(|| app.dns.role.rights(store, role))?.err())
+    enforced_rights(app)?.err()
 }
 
-/// Requires `read` on an object. Denials go to the audit log, or to the dry run while that is active.
-pub fn authorize(app: &App, client: IpAddr, kind: ResourceType, name: &str) -> Result<(), LookupError> {
+/// Returns `None` while authentication is disabled.
+pub fn enforced_rights(app: &App) -> Option<RoleRights> {
+    let role = app.config.dns_role.as_deref();
+    app.node.read(|store| store.policy().is_auth_enabled().then(|| app.dns.role.rights(store, role)))
+}
+
+/// Requires `read` on an object. Denials go to the audit log, or to the dry run while that is active, but only if
+/// the object exists: with a search domain, clients try all their host names here.
+pub fn authorize(app: &App, client: IpAddr, family: Family, name: &str) -> Result<(), LookupError> {
     // Read before the policy, because the flag is cleared only after the policy has changed.
     let is_enabling = app.auth.is_enabling.load(Relaxed);
     let (is_enabled, rights) = app.node.read(|store| {
@@ -63,26 +69,29 @@ pub fn authorize(app: &App, client: IpAddr, kind: ResourceType, name: &str) -> R
         return Err(LookupError::Loading);
     }
     let Some(rights) = rights else { return Ok(()) };
-    let need = Verb::Read.on(recipes::auth::object(kind, name));
+    let need = family.permission(name);
     let dry_run = |reason, missing| {
         app.auth.dry_run.record(&(Principal(PRINCIPAL.into()), Some(client), reason), ACTION, missing);
         Ok(())
     };
     match rights {
         Ok(rights) if rights.allows(&need) => Ok(()),
+        Ok(_) if !is_enabled && !family.exists(app, name) => Ok(()),
         Ok(_) if !is_enabled => dry_run("missing permission of --dns-role", Some(need)),
         Err(_) if !is_enabled => dry_run("--dns-role is not set or does not exist", None),
         Err(problem) => Err(LookupError::NoRole(problem)),
         Ok(_) => {
             let missing = rules::permission_text(&need);
             let detail = format!("the role in --dns-role lacks a permission missing=\"{missing}\"");
-            app.audit(
-                Some(client),
-                PRINCIPAL,
-                ACTION,
-                &detail,
-                AuditOutcome::Failed(ErrorCode::PermissionDenied),
-            );
+            if family.exists(app, name) {
+                app.audit(
+                    Some(client),
+                    PRINCIPAL,
+                    ACTION,
+                    &detail,
+                    AuditOutcome::Failed(ErrorCode::PermissionDenied),
+                );
+            }
             Err(LookupError::Denied(detail))
         }
     }

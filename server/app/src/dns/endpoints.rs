@@ -24,7 +24,7 @@ pub struct Selector {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host {
     Ip(IpAddr),
-    /// A valid DNS name in lower case, without a final dot. The server never resolves it.
+    /// A valid DNS name in lower case, without a final dot.
     Name(Box<str>),
 }
 
@@ -77,7 +77,8 @@ impl Target {
             let (name, port) = authority.rsplit_once(':')?;
             (host(name)?, port.parse().ok()?)
         };
-        Some(Self { host, port, weight: LEADER_WEIGHT })
+        // A single word is more likely the leader's ID than its address.
+        text.contains(['.', ':']).then_some(Self { host, port, weight: LEADER_WEIGHT })
     }
 }
 
@@ -86,6 +87,7 @@ impl Target {
 pub struct Endpoints {
     pub ipv4: Vec<Ipv4Addr>,
     pub ipv6: Vec<Ipv6Addr>,
+    pub host_names: Vec<Box<str>>,
     /// The targets that have a port, in the order of their instance IDs, so that every node returns the same ones first.
     pub targets: Vec<Target>,
 }
@@ -93,7 +95,7 @@ pub struct Endpoints {
 impl Endpoints {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.ipv4.is_empty() && self.ipv6.is_empty() && self.targets.is_empty()
+        self.ipv4.is_empty() && self.ipv6.is_empty() && self.host_names.is_empty()
     }
 }
 
@@ -101,10 +103,12 @@ impl FromIterator<Target> for Endpoints {
     /// Targets with the same host and port become one, with the sum of their weights.
     fn from_iter<T: IntoIterator<Item = Target>>(targets: T) -> Self {
         let (mut endpoints, mut ips, mut positions) = (Self::default(), BTreeSet::new(), BTreeMap::new());
+        let mut names = BTreeSet::new();
         for target in targets {
             match target.host {
                 Host::Ip(ip @ IpAddr::V4(v4)) if ips.insert(ip) => endpoints.ipv4.push(v4),
                 Host::Ip(ip @ IpAddr::V6(v6)) if ips.insert(ip) => endpoints.ipv6.push(v6),
+                Host::Name(ref name) if names.insert(name.clone()) => endpoints.host_names.push(name.clone()),
                 _ => {}
             }
             if target.port != 0 {
@@ -140,6 +144,7 @@ mod tests {
             ("http://[::]:80", None),
             (r#"{"url":"http://10.0.0.7:80/"}"#, None),
             ("two words:1", None),
+            ("ann", None),
             ("", None),
         ] {
             let expected = expected.map(|(host, port)| (Host::parse(host).unwrap(), port));

@@ -83,7 +83,17 @@ fn the_longest_names_fit_into_512_bytes() {
     let longest = format!("{}.service.{domain}", "s".repeat(44));
     // Names in another case cannot be compressed.
     for name in [longest.to_uppercase(), longest] {
-        for answer in [&error, &Answer::NoSuchName, &Answer::Records(endpoints(9))] {
+        let denied =
+            Answer::Error { code: ResponseCode::NXDomain, info: PROHIBITED, reason: "x".repeat(300) };
+        let alias = |labels| {
+            Answer::Alias(
+                absolute_name(&vec!["z".repeat(62); labels].join(".")).unwrap(),
+                vec![[10, 0, 0, 1].into(); 40],
+            )
+        };
+        for answer in
+            [&error, &denied, &alias(1), &alias(4), &Answer::NoSuchName, &Answer::Records(endpoints(9))]
+        {
             for kind in [RecordType::A, RecordType::SRV, RecordType::TXT] {
                 decoded(&zone, &query(&name, kind, true), answer, 512);
             }

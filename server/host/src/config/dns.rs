@@ -1,5 +1,7 @@
 //! Validates the DNS settings, and defines which names DNS can carry.
 
+use std::net::SocketAddr;
+
 use super::legacy::LegacySettings;
 use super::value::SettingValue;
 use super::{Config, address_syntax};
@@ -31,6 +33,13 @@ pub(super) fn domain(_: &LegacySettings, text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses `--dns-recursors`. The default port is 53.
+pub(super) fn recursors(_: &LegacySettings, text: &str) -> Result<Vec<SocketAddr>, String> {
+    let parse = |text: &String| text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, 53)));
+    let all: Result<_, _> = Vec::<String>::read(text)?.iter().map(parse).collect();
+    all.map_err(|_| "expected IP addresses with optional ports, such as 10.0.0.2,[fd00::2]:5353".to_owned())
+}
+
 /// Checks that the DNS port does not conflict with another port of the node.
 pub(super) fn check(config: &Config) -> Result<(), String> {
     let Some(dns) = config.dns_listen else { return Ok(()) };
@@ -46,7 +55,7 @@ pub(super) fn check(config: &Config) -> Result<(), String> {
 
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     match config.dns_listen {
-        None => ["domain", "role", "max-connections"]
+        None => ["domain", "role", "recursors", "max-connections"]
             .into_iter()
             .filter(|name| config.is_given(&format!("dns_{}", name.replace('-', "_"))))
             .map(|name| format!("--dns-{name} does nothing without --dns-listen"))
@@ -74,6 +83,13 @@ mod tests {
         for domain in [".", ".coracle", "a..b", "a b", "köln", "*.a", &long_label, &long_name] {
             assert!(load(&[("dns_domain", domain)]).unwrap_err().contains("domain name"), "{domain}");
         }
+    }
+
+    #[test]
+    fn recursors_are_ip_addresses_with_a_default_port() {
+        let parsed = load(&[("dns_recursors", "10.0.0.2, ::1,[::1]:54")]).unwrap().dns_recursors;
+        assert_eq!(format!("{parsed:?}"), "[10.0.0.2:53, [::1]:53, [::1]:54]");
+        assert!(load(&[("dns_recursors", "dns.example")]).unwrap_err().contains("IP addresses"));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests of the DNS port on a single node, and the client that they share.
 
 mod access;
+mod aliases;
 mod records;
 mod transport;
 
@@ -63,6 +64,10 @@ impl DnsServer {
         let mut records: Vec<_> = response.answers.iter().map(|record| record.data.to_string()).collect();
         records.sort();
         records
+    }
+
+    async fn is_absent(&self, name: &str) -> bool {
+        self.query(name, RecordType::A).await.response_code == ResponseCode::NXDomain
     }
 
     async fn has_metric(&self, line: &str) -> bool {

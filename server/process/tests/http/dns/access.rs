@@ -1,6 +1,6 @@
 //! Tests that DNS obeys the role in `--dns-role`.
 
-use hickory_proto::op::ResponseCode::{NoError, Refused, ServFail};
+use hickory_proto::op::ResponseCode::{NXDomain, NoError, ServFail};
 use hickory_proto::rr::RecordType::A;
 use serde_json::json;
 
@@ -26,6 +26,7 @@ async fn changes_to_the_role_apply_to_the_next_query() {
     for service in ["web", "secret"] {
         dns.register(&format!("{service}/a"), json!({"address": "10.0.0.1"})).await;
     }
+    dns.anonymous.expect_ok("POST /v1/elections/web/campaign?ttl=1h", "10.0.0.1").await;
     let admin = dns.anonymous.enable_auth().await;
     let codes = async || {
         let mut codes = Vec::new();
@@ -40,12 +41,12 @@ async fn changes_to_the_role_apply_to_the_next_query() {
     assert!(reason(&dns.query("web.service.coracle", A).await).contains("role=resolver"));
 
     admin.allow("resolver", &["read services/web"]).await;
-    assert_eq!(codes().await, [NoError, Refused, Refused, Refused]);
+    assert_eq!(codes().await, [NoError, NXDomain, NXDomain, NXDomain]);
     let denied = dns.query("secret.service.v1.tag.coracle", A).await;
     assert!(reason(&denied).contains("missing=\"read services/secret\""), "{denied}");
 
     admin.allow("resolver", &["read elections/*", "read services/s*"]).await;
-    assert_eq!(codes().await, [Refused, NoError, Refused, NoError]);
+    assert_eq!(codes().await, [NXDomain, NoError, NXDomain, NoError]);
 
     admin.expect_ok("DELETE /v1/auth/roles/resolver", "").await;
     assert_eq!(codes().await, [ServFail; 4]);
@@ -68,4 +69,22 @@ async fn the_dry_run_reports_lookups_that_would_fail() {
     assert_eq!(findings().await, [json!(["read services/web"])]);
     dns.anonymous.allow("resolver", &["read services/*"]).await;
     assert!(findings().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_parent_exists_only_if_a_name_below_it_is_visible() {
+    let dns = DnsServer::start(|config| config.dns_role = Some("resolver".to_owned())).await;
+    dns.register("team.api/a", json!({"address": "10.0.0.1"})).await;
+    let admin = dns.anonymous.enable_auth().await;
+    for (rule, code) in
+        [("read services/team.*", NoError), ("read services/api", NXDomain), ("read services/x", NXDomain)]
+    {
+        admin.allow("resolver", &[rule]).await;
+        let response = dns.query("api.service.coracle", A).await;
+        assert_eq!(
+            (response.response_code, response.authoritative, response.authorities.len()),
+            (code, true, 1),
+            "{rule}"
+        );
+    }
 }

@@ -99,21 +99,22 @@ async fn a_service_reports_its_dns_name_only_if_that_resolves() {
 async fn a_service_can_disappear_and_return() {
     let dns = DnsServer::start(|_| {}).await;
     for address in ["10.0.0.1", "10.0.0.2"] {
-        assert_eq!(dns.records("web.service.coracle", A).await, NONE);
+        assert!(dns.is_absent("web.service.coracle").await);
         dns.register("web/a", json!({"address": address})).await;
         assert_eq!(dns.records("web.service.coracle", A).await, [address]);
         dns.anonymous.expect_ok("DELETE /v1/services/web/instances/a", "").await;
-        eventually("it is gone", async || dns.records("web.service.coracle", A).await.is_empty()).await;
+        eventually("it is gone", async || dns.is_absent("web.service.coracle").await).await;
     }
 }
 
 #[tokio::test]
 async fn the_leader_name_follows_the_election() {
     let dns = DnsServer::start(|_| {}).await;
-    assert_eq!(dns.records("pg.leader.coracle", A).await, NONE);
+    assert!(dns.is_absent("pg.leader.coracle").await);
     for (value, addresses, targets) in [
         ("10.0.0.1:5432", &["10.0.0.1"][..], &["1 6400 5432 0a000001.addr.coracle."][..]),
         ("10.0.0.2", &["10.0.0.2"], &[]),
+        ("pg-1.test:5432", &["pg-1.test."], &["1 6400 5432 pg-1.test."]),
         ("not an address", &[], &[]),
     ] {
         let session = dns.http.session().await;
@@ -140,7 +141,7 @@ async fn the_zone_has_an_apex_and_negative_answers() {
     for (name, kind, code) in [
         ("web.service.sd.example", AAAA, ResponseCode::NoError),
         ("web.service.sd.example", TXT, ResponseCode::NoError),
-        ("other.service.sd.example", A, ResponseCode::NoError),
+        ("other.service.sd.example", A, ResponseCode::NXDomain),
         ("service.sd.example", A, ResponseCode::NoError),
         ("sd.example", A, ResponseCode::NoError),
         ("web.sd.example", A, ResponseCode::NXDomain),
@@ -153,6 +154,42 @@ async fn the_zone_has_an_apex_and_negative_answers() {
     assert_eq!(outside.response_code, ResponseCode::Refused);
     assert!(!outside.authoritative && !outside.recursion_available);
     assert!(reason(&outside).contains("--dns-domain"));
-    assert!(dns.has_metric("responses_total{rcode=\"NXDOMAIN\"} 1").await);
+    assert!(dns.has_metric("responses_total{rcode=\"NXDOMAIN\"} 2").await);
     assert!(dns.has_metric("responses_total{rcode=\"REFUSED\"} 1").await);
+}
+
+#[tokio::test]
+async fn a_name_exists_only_if_something_is_at_or_below_it() {
+    let dns = DnsServer::start(|_| {}).await;
+    let parents = [
+        "b.api.service",
+        "api.service",
+        "api.service.v1.tag",
+        "_tcp.a.b.api.service",
+        "main.leader",
+        "idle.service",
+    ];
+    let others = [
+        "a.service",
+        "b.service",
+        "pi.service",
+        "x.a.b.api.service",
+        "_tcp.mail.service",
+        "_ldap._tcp.service",
+        "api.leader",
+    ];
+    for name in parents {
+        assert!(dns.is_absent(&format!("{name}.coracle")).await, "{name}");
+    }
+    dns.register("a.b.api/1", json!({"address": "10.0.0.1"})).await;
+    dns.anonymous.expect_ok("POST /v1/elections/pg.main/campaign?ttl=1h", "10.0.0.1").await;
+    dns.anonymous.expect_ok("PUT /v1/services/idle", r#"{"protect":0.5}"#).await;
+    for name in parents {
+        assert_eq!(dns.records(&format!("{name}.coracle"), A).await, NONE, "{name}");
+    }
+    for name in others {
+        assert!(dns.is_absent(&format!("{name}.coracle")).await, "{name}");
+    }
+    dns.anonymous.expect_ok("DELETE /v1/services/a.b.api/instances/1", "").await;
+    eventually("the parent is gone", async || dns.is_absent("api.service.coracle").await).await;
 }
