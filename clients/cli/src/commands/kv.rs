@@ -4,9 +4,12 @@ mod content_types;
 mod edit;
 mod exclude;
 mod export;
+mod export_access;
+mod export_keys;
 mod export_manifest;
 mod file_tree;
 mod import;
+mod import_delete;
 mod import_write;
 pub(crate) mod list;
 mod unified_diff;
@@ -18,7 +21,7 @@ mod watch_exec;
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use coracle_client::api::{Entry, SessionId, Span};
+use coracle_client::api::{Entry, ErrorCode, SessionId, Span};
 
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::comment_arg::CommentArg;
@@ -145,11 +148,20 @@ pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> 
 }
 
 async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
-    let mut get = connection.client()?.kv().get(bytes(&args.key));
+    let kv = connection.client()?.kv();
+    let mut get = kv.get(bytes(&args.key));
     if let Some(revision) = args.revision {
         get = get.revision(revision);
     }
-    let entry = get.await?.ok_or_else(|| not_found(bytes(&args.key)))?;
+    let found = match (get.await, args.revision) {
+        // A versioned prefix keeps values for longer than the history.
+        (Err(error), Some(revision)) if error.error_code() == Some(ErrorCode::Compacted) => {
+            let kept = kv.versions(bytes(&args.key)).list().revision(revision).limit(1).await;
+            kept.ok().and_then(|mut kept| kept.items.pop()).ok_or(error)?.entry
+        }
+        (found, _) => found?,
+    };
+    let entry = found.ok_or_else(|| not_found(bytes(&args.key)))?;
     let value = entry.value.clone().map(|value| value.bytes).unwrap_or_default();
     // The default output is the value's bytes, even on a terminal.
     match connection.output().format_or(OutputFormat::Raw) {

@@ -55,7 +55,11 @@ impl ImportFilter {
             if is_vcs && !self.include_vcs {
                 return Some("version control metadata (--include-vcs imports it)");
             }
-            let is_excluded = self.exclude.iter().any(|it| it.matches(path, top.join(path).is_dir()));
+            // The path of a key may not exist.
+            let is_directory =
+                || path != relative || path.to_string_lossy().ends_with('/') || top.join(path).is_dir();
+            let is_excluded =
+                self.exclude.iter().any(|it| it.matches(path.components().as_path(), is_directory()));
             is_excluded.then_some("it matches --exclude")
         })
     }

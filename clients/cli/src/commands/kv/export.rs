@@ -4,15 +4,16 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use coracle_client::Kv;
-use coracle_client::api::{ErrorCode, KvPage, Value};
+use coracle_client::api::Value;
 use futures::StreamExt;
 use serde::Serialize;
 
 use crate::commands::kv::content_types::ContentTypes;
+use crate::commands::kv::export_access::FileAccess;
+use crate::commands::kv::export_keys::ExportKeys;
 use crate::commands::kv::export_manifest::{self, Manifest, NeededPaths};
 use crate::commands::kv::file_tree::{ExportTarget, Unmappable, export_target};
 use crate::support::bytes_arg::{bytes, readable, warn_no_keys};
@@ -24,10 +25,14 @@ use crate::support::script;
 pub const EXAMPLES: &str = "Examples:
   coracle kv export ./copy --prefix app/etc/
   coracle kv export ./copy --prefix app/etc/ --revision 41
+  coracle kv export /etc/shop --prefix app/etc/ --owner root:shop --mode 0640
 
 The key PREFIXa/b becomes the file DIR/a/b, and a key that ends with / becomes a directory. All keys are read \
 at the same revision. Each file is written atomically, and files that already have the right content are not \
 rewritten, so it is safe to repeat an interrupted export. Files without a matching key are left unchanged.
+
+--mode and --owner apply to the files of all keys, including existing files. If they let another user read, new \
+directories get mode 0755 instead of 0700. Existing directories are not changed.
 
 With --delete, the exported files are recorded in DIR/..coracle-export.json. A later export of the same prefix \
 with --delete removes those whose keys are gone, unless they were edited. It never removes a file or directory that \
@@ -60,6 +65,8 @@ pub struct KvExportArgs {
     /// Minimum number of keys that become files; with fewer, nothing is written or deleted, and the exit code is 4
     #[arg(long, value_name = "N", default_value_t = 0)]
     min: usize,
+    #[command(flatten)]
+    access: FileAccess,
     /// Number of concurrent requests
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
@@ -82,8 +89,10 @@ struct KvExportSummary {
 
 pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Failure> {
     if connection.curl {
-        if args.delete || args.min > 0 {
-            return Err(Failure::Usage("--curl cannot be combined with --delete or --min".into()));
+        if args.delete || args.min > 0 || args.access.is_given() {
+            return Err(Failure::Usage(
+                "--curl cannot be combined with --delete, --min, --mode or --owner".into(),
+            ));
         }
         report!("coracle: the printed command does not save content types");
         let folder = std::path::absolute(&args.directory)?;
@@ -103,13 +112,14 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
     // concurrent exports the later one writes the newer revision.
     let open_manifest = || Manifest::open(&args.directory, prefix);
     let mut manifest = args.directory.join(export_manifest::FILE).exists().then(open_manifest).transpose()?;
-    let (mut keys, mut revision) = list_keys(&kv, &args).await?;
-    let mut writer = TreeWriter::new(&args.directory)?;
+    let mut listed = list_keys(&kv, &args).await?;
+    let mut writer = TreeWriter::new(&args.directory, args.access)?;
     if args.delete && manifest.is_none() {
         // The directory, which is the lock, is created only once there are enough keys.
         manifest = Some(open_manifest()?);
-        (keys, revision) = list_keys(&kv, &args).await?;
+        listed = list_keys(&kv, &args).await?;
     }
+    let revision = listed.revision;
     let previous = manifest.as_ref().map_or(0, Manifest::revision);
     if args.delete && args.revision.is_none() && revision < previous {
         let message = format!(
@@ -118,12 +128,12 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
         return Err(Failure::Coded(CONDITION_FAILED, message));
     }
 
-    if keys.is_empty() {
+    if listed.keys.is_empty() {
         warn_no_keys(prefix);
     }
     let mut summary = KvExportSummary { revision, ..KvExportSummary::default() };
     writer.manifest = manifest;
-    let exported = export(&kv, &args, &keys, &mut writer, &mut summary).await;
+    let exported = export(&kv, &args, &listed, &mut writer, &mut summary).await;
     // The files that a failed export wrote are recorded too.
     let saved = writer.manifest.as_ref().map_or(Ok(()), Manifest::save);
     exported.and(saved)?;
@@ -142,31 +152,26 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
 }
 
 /// Returns the keys to export and their revision. Fails if fewer than `--min` of them are files.
-async fn list_keys(kv: &Kv, args: &KvExportArgs) -> Result<(Vec<Vec<u8>>, u64), Failure> {
-    let mut list = kv.list(bytes(&args.prefix)).keys_only().limit(1000);
-    if let Some(revision) = args.revision {
-        list = list.revision(revision);
-    }
-    let KvPage { items, revision, .. } = list.read_all().await?;
-    let keys: Vec<Vec<u8>> = items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect();
-    let names = keys.iter().map(|key| &key[args.prefix.len()..]);
+async fn list_keys(kv: &Kv, args: &KvExportArgs) -> Result<ExportKeys, Failure> {
+    let listed = ExportKeys::list(kv, bytes(&args.prefix), args.revision).await?;
+    let names = listed.keys.iter().map(|key| &key[args.prefix.len()..]);
     let files = names.filter(|name| matches!(export_target(name), Ok(ExportTarget::File(_)))).count();
     if files < args.min {
         let message = format!("too few keys; the directory is left unchanged files={files} min={}", args.min);
         return Err(Failure::Coded(CONDITION_FAILED, message));
     }
-    Ok((keys, revision))
+    Ok(listed)
 }
 
-/// Makes the directory match `keys`, as of the summary's revision.
+/// Makes the directory match the listed keys.
 async fn export(
     kv: &Kv,
     args: &KvExportArgs,
-    keys: &[Vec<u8>],
+    listed: &ExportKeys,
     writer: &mut TreeWriter<'_>,
     summary: &mut KvExportSummary,
 ) -> Result<(), Failure> {
-    let (prefix, revision) = (bytes(&args.prefix), summary.revision);
+    let (prefix, keys, revision) = (bytes(&args.prefix), &listed.keys, listed.revision);
     let needed = writer.needed_paths(keys, prefix.len());
     // Only what is in the way is deleted first, so that an export that fails leaves the old files.
     if let Some(manifest) = writer.manifest.as_mut().filter(|_| args.delete) {
@@ -179,7 +184,7 @@ async fn export(
     let is_directory =
         |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
     for key in keys.iter().filter(is_directory) {
-        if !read(kv, key, revision).await?.bytes.is_empty() {
+        if !listed.read(kv, key).await?.bytes.is_empty() {
             report!(
                 "coracle: the key becomes a directory, so its value is not exported key={}",
                 readable(key)
@@ -195,7 +200,7 @@ async fn export(
     let mut progress = ItemProgress::new("exporting", files.len() as u64);
     let reads = files
         .into_iter()
-        .map(|(key, path)| async move { Ok::<_, Failure>((path, read(kv, &key, revision).await?)) });
+        .map(|(key, path)| async move { Ok::<_, Failure>((path, listed.read(kv, &key).await?)) });
     let mut reads = futures::stream::iter(reads).buffer_unordered(args.parallel.into());
     while let Some(read) = reads.next().await {
         let (path, Value { bytes: content, content_type }) = read?;
@@ -231,20 +236,6 @@ fn make_durable(directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn read(kv: &Kv, key: &[u8], revision: u64) -> Result<Value, Failure> {
-    match kv.get(key).revision(revision).await {
-        Ok(Some(entry)) => Ok(entry.value.unwrap_or_else(|| "".into())),
-        Ok(None) => Err(Failure::Other(format!(
-            "the key was listed, but was not found when it was read key={}",
-            readable(key)
-        ))),
-        Err(error) if error.error_code() == Some(ErrorCode::Compacted) => Err(Failure::Other(format!(
-            "revision {revision} was compacted during the export; run the command again to continue"
-        ))),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Writes files below one directory, and never outside it.
 struct TreeWriter<'a> {
     root: &'a Path,
@@ -254,13 +245,14 @@ struct TreeWriter<'a> {
     checked: HashSet<PathBuf>,
     /// `None` unless this or an earlier export to the directory used `--delete`.
     manifest: Option<Manifest>,
+    access: FileAccess,
 }
 
 impl<'a> TreeWriter<'a> {
-    fn new(root: &'a Path) -> Result<Self, Failure> {
-        private_dir_builder().recursive(true).create(root).map_err(|error| path_error(root, &error))?;
+    fn new(root: &'a Path, access: FileAccess) -> Result<Self, Failure> {
+        access.create_directory(root).map_err(|error| path_error(root, &error))?;
         let root_bytes = std::path::absolute(root)?.as_os_str().len();
-        Ok(Self { root, root_bytes, checked: HashSet::new(), manifest: None })
+        Ok(Self { root, root_bytes, checked: HashSet::new(), manifest: None, access })
     }
 
     fn target(&self, name: &[u8]) -> Result<ExportTarget, Unmappable> {
@@ -342,7 +334,7 @@ impl<'a> TreeWriter<'a> {
                 continue;
             }
             let full = self.root.join(parent);
-            match private_dir_builder().create(&full) {
+            match self.access.create_directory(&full) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                     return Err(path_error(&full, &error));
                 }
@@ -356,7 +348,7 @@ impl<'a> TreeWriter<'a> {
         Ok(())
     }
 
-    /// Writes a file atomically. Returns `false` if it already had this content.
+    /// Writes a file atomically. Returns `false` if it already had this content, mode and owner.
     fn write(&mut self, path: &Path, content: &[u8]) -> Result<bool, Failure> {
         if let Some(parent) = path.parent() {
             self.create_directory(parent)?;
@@ -371,7 +363,9 @@ impl<'a> TreeWriter<'a> {
                     full.display()
                 )));
             }
-            Ok(there) if there.is_file() && there.len() == content.len() as u64 => {
+            Ok(there)
+                if there.is_file() && there.len() == content.len() as u64 && self.access.matches(there) =>
+            {
                 let same = fs::read(&full).map_err(|error| failed(&error))? == content;
                 if same {
                     return Ok(false);
@@ -384,24 +378,13 @@ impl<'a> TreeWriter<'a> {
             .prefix(".coracle-")
             .tempfile_in(folder)
             .map_err(|error| failed(&error))?;
-        // A new file is readable only by its owner. A replaced file keeps its mode, and its owner if the user
-        // may set that.
-        if let Some(there) = there.ok().filter(fs::Metadata::is_file) {
-            let mode = fs::Permissions::from_mode(there.permissions().mode() & 0o777);
-            let _ = fchown(file.as_file(), Some(there.uid()), Some(there.gid()));
-            // Some file systems have no modes.
-            let _ = file.as_file().set_permissions(mode);
-        }
+        self.access
+            .apply(file.as_file(), there.as_ref().ok().filter(|it| it.is_file()))
+            .map_err(|error| failed(&error))?;
         file.write_all(content).map_err(|error| failed(&error))?;
         file.persist(&full).map_err(|error| failed(&error.error))?;
         Ok(true)
     }
-}
-
-fn private_dir_builder() -> fs::DirBuilder {
-    let mut builder = fs::DirBuilder::new();
-    builder.mode(0o700);
-    builder
 }
 
 fn path_error(path: &Path, error: &io::Error) -> Failure {
@@ -415,7 +398,7 @@ mod tests {
     #[test]
     fn files_are_written_once_and_whole() {
         let root = tempfile::tempdir().unwrap();
-        let mut writer = TreeWriter::new(root.path()).unwrap();
+        let mut writer = TreeWriter::new(root.path(), FileAccess::default()).unwrap();
         assert!(writer.write("a/b/c".as_ref(), b"1").unwrap());
         assert!(!writer.write("a/b/c".as_ref(), b"1").unwrap());
         assert!(writer.write("a/b/c".as_ref(), b"2").unwrap());
@@ -428,7 +411,7 @@ mod tests {
         let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
         std::os::unix::fs::symlink(outside.path().join("target"), root.path().join("file")).unwrap();
-        let mut writer = TreeWriter::new(root.path()).unwrap();
+        let mut writer = TreeWriter::new(root.path(), FileAccess::default()).unwrap();
         assert!(writer.write("link/x".as_ref(), b"1").is_err());
         assert!(writer.write("file".as_ref(), b"1").unwrap());
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
@@ -438,7 +421,7 @@ mod tests {
     #[test]
     fn keys_that_cannot_be_files_are_counted() {
         let root = tempfile::tempdir().unwrap();
-        let mut writer = TreeWriter::new(root.path()).unwrap();
+        let mut writer = TreeWriter::new(root.path(), FileAccess::default()).unwrap();
         let mut summary = KvExportSummary::default();
         let keys: Vec<Vec<u8>> =
             ["p/a", "p/a/b", "p/../x", "p/d/", "p/e"].iter().map(|key| key.as_bytes().to_vec()).collect();

@@ -12,15 +12,17 @@ use serde::Serialize;
 use crate::commands::kv::content_types::ContentTypes;
 use crate::commands::kv::exclude::ImportFilter;
 use crate::commands::kv::file_tree::{DIRECTORY, ImportEntry, ScannedTree, walk};
+use crate::commands::kv::import_delete::stale_keys;
 use crate::commands::kv::import_write::{self, FileChange};
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
-use crate::support::exit::{ERROR, Failure};
+use crate::support::exit::{CONDITION_FAILED, ERROR, Failure};
 use crate::support::progress::{ItemProgress, human_bytes};
 
 pub const EXAMPLES: &str = "Examples:
   coracle kv import ./etc --prefix app/etc/
+  coracle kv import ./etc --prefix app/etc/ --delete
   coracle kv import /usr/share/doc --prefix doc/ --skip-too-large
   coracle kv import ./checkout --prefix app/ --exclude '*.md' --exclude secrets/ --dry-run
 
@@ -31,6 +33,10 @@ files and names that begin with .. are skipped and reported. Content types are t
 
 Only keys that differ are written, so it is safe to repeat an interrupted import. Up to 128 changes that fit \
 into a 4 MiB request are applied atomically; larger imports are written key by key.
+
+With --delete, keys under the prefix that have no file are deleted, in the same transaction or else last. Keys \
+stay if their path is skipped or excluded, if they cannot be files, or if they have a session. If DIR has no \
+files, nothing is changed and the exit code is 4.
 
 Version control metadata (such as .git, .hg and .svn) is also skipped and reported. An --exclude pattern \
 without / matches a name at any depth, and one with / matches the path below DIR. A trailing / matches only \
@@ -50,11 +56,14 @@ pub struct KvImportArgs {
     /// Skip files that exceed the server's limits, instead of aborting the import
     #[arg(long)]
     skip_too_large: bool,
+    /// Delete the keys under --prefix that have no file; the prefix must end with /
+    #[arg(long)]
+    delete: bool,
     #[command(flatten)]
     filter: ImportFilter,
     #[command(flatten)]
     comment: CommentArg,
-    /// List the keys that would be written, and write nothing
+    /// List the keys that would be written or deleted, and change nothing
     #[arg(long)]
     dry_run: bool,
 }
@@ -66,6 +75,9 @@ struct KvImportSummary {
     bytes: u64,
     written: u64,
     unchanged: u64,
+    /// Only with `--delete`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
     /// The number of revisions that the writes created.
     steps: u64,
     skipped: u64,
@@ -79,11 +91,13 @@ struct KvImportSummary {
 struct PlannedWrite {
     key: String,
     bytes: usize,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    delete: bool,
 }
 
 impl PlannedWrite {
     fn of(change: &FileChange) -> Self {
-        Self { key: readable(&change.key), bytes: change.value.bytes.len() }
+        Self { key: readable(&change.key), bytes: change.value.bytes.len(), delete: false }
     }
 }
 
@@ -93,23 +107,22 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
             "--dry-run cannot be combined with --curl, which writes nothing either".into(),
         ));
     }
+    if args.delete && connection.curl {
+        return Err(Failure::Usage("--delete cannot be combined with --curl, which reads no keys".into()));
+    }
     let client = connection.client()?;
-    let (kv, prefix) = (client.kv(), bytes(&args.prefix));
-    let ScannedTree { entries: mut found, skipped } = walk(&args.directory, prefix, &args.filter)?;
-    for (path, why) in &skipped {
-        report!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
-    }
-    if found.is_empty() {
-        report!("coracle: warning: the directory has no files to import");
-    }
-    if let Some(file) = found.first().filter(|_| prefix.last().is_some_and(u8::is_ascii_alphanumeric)) {
-        report!("coracle: the prefix does not end with /, so keys will look like {}", readable(&file.key));
-    }
-    let mut summary = KvImportSummary { skipped: skipped.len() as u64, ..KvImportSummary::default() };
-    let mut existing = HashSet::new();
+    let (kv, prefix, mut tree) = (client.kv(), bytes(&args.prefix), scan(&args)?);
+    let mut summary = KvImportSummary { skipped: tree.skipped.len() as u64, ..KvImportSummary::default() };
+    let (mut existing, mut stale) = (HashSet::new(), Vec::new());
     if !connection.curl {
         let limits = client.server_limits().await?;
-        summary.too_large = found.extract_if(.., |file| exceeds_limits(file, &limits)).count() as u64;
+        let stored = kv.list(prefix).keys_only().limit(limits.list_items_max).read_all().await?.items;
+        if args.delete {
+            stale = stale_keys(&stored, prefix, &args.directory, &tree, &args.filter);
+            summary.deleted = Some(stale.len() as u64);
+        }
+        existing.extend(stored.into_iter().map(|entry| entry.key.into_bytes().to_vec()));
+        summary.too_large = tree.entries.extract_if(.., |file| exceeds_limits(file, &limits)).count() as u64;
         if summary.too_large > 0 && !args.skip_too_large {
             report!(
                 "coracle: nothing was imported; use --skip-too-large to skip the {} file(s) over the limits",
@@ -117,9 +130,8 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
             );
             return Err(Failure::Exit(ERROR));
         }
-        let (entries, _) = kv.list(prefix).keys_only().limit(limits.list_items_max).entries().await?;
-        existing.extend(entries.into_iter().map(|entry| entry.key.into_bytes().to_vec()));
     }
+    let found = tree.entries;
     let mut types = ContentTypes::default();
     let noted = found.iter().map(|file| types.lookup(&file.path)).collect::<Result<Vec<_>, _>>()?;
 
@@ -132,19 +144,20 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
         .buffered(args.parallel.into())
         .try_filter_map(futures::future::ok);
     if args.dry_run {
-        let planned = changes.map_ok(|change| PlannedWrite::of(&change)).try_collect::<Vec<_>>().await?;
+        let mut planned = changes.map_ok(|change| PlannedWrite::of(&change)).try_collect::<Vec<_>>().await?;
         progress.finish();
         report!(
             "coracle: dry run, nothing was written would_write={} unchanged={}",
             planned.len(),
             found.len() - planned.len()
         );
-        return connection
-            .output()
-            .list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), it.bytes.to_string()]);
+        planned.extend(stale.iter().map(|key| PlannedWrite { key: readable(key), bytes: 0, delete: true }));
+        let size = |it: &PlannedWrite| if it.delete { "(delete)".to_owned() } else { it.bytes.to_string() };
+        return connection.output().list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), size(it)]);
     }
     let written =
-        import_write::write(connection, &client, changes, args.parallel.into(), args.comment.text()).await?;
+        import_write::write(connection, &client, changes, &stale, args.parallel.into(), args.comment.text())
+            .await?;
     if connection.curl {
         return Ok(());
     }
@@ -154,7 +167,7 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
     summary.bytes = found.iter().filter_map(|file| file.size).sum();
     summary.unchanged = found.len() as u64 - written.keys;
     (summary.written, summary.steps, summary.revision) = (written.keys, written.steps, written.revision);
-    let fields = [
+    let mut fields = vec![
         ("files", summary.files.to_string()),
         ("empty directories", summary.empty_directories.to_string()),
         ("bytes", human_bytes(summary.bytes)),
@@ -165,7 +178,34 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
         ("too large", summary.too_large.to_string()),
         ("revision", summary.revision.to_string()),
     ];
+    fields.extend(summary.deleted.map(|deleted| ("deleted", deleted.to_string())));
     connection.output().item(&summary, &fields)
+}
+
+/// Scans the directory, and reports what is skipped or looks like a mistake.
+fn scan(args: &KvImportArgs) -> Result<ScannedTree, Failure> {
+    let prefix = bytes(&args.prefix);
+    if args.delete && !prefix.ends_with(b"/") {
+        return Err(Failure::Usage(
+            "--delete needs a --prefix that ends with /, so that it deletes no unrelated keys".into(),
+        ));
+    }
+    let tree = walk(&args.directory, prefix, &args.filter)?;
+    for (path, why) in &tree.skipped {
+        report!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
+    }
+    if args.delete && tree.entries.iter().all(|entry| entry.size.is_none()) {
+        let message = "the directory has no files, so nothing was changed; to delete all keys, use `kv delete --prefix`";
+        return Err(Failure::Coded(CONDITION_FAILED, message.into()));
+    }
+    if tree.entries.is_empty() {
+        report!("coracle: warning: the directory has no files to import");
+    }
+    if let Some(file) = tree.entries.first().filter(|_| prefix.last().is_some_and(u8::is_ascii_alphanumeric))
+    {
+        report!("coracle: the prefix does not end with /, so keys will look like {}", readable(&file.key));
+    }
+    Ok(tree)
 }
 
 /// Whether the file or its key exceeds the server's limits. If so, this also prints a message.

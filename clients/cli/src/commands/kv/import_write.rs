@@ -1,4 +1,4 @@
-//! Writes the changes of `kv import`: in one transaction if they fit, and otherwise with one put each.
+//! Writes the changes of `kv import`: in one transaction if they fit, and otherwise with one request each.
 
 use std::path::PathBuf;
 
@@ -28,11 +28,13 @@ pub struct KvImportTotals {
     pub revision: u64,
 }
 
-/// Writes `changes`. At most one transaction's worth of them, plus `parallel` puts, is in memory at a time.
+/// Writes `changes`, and then deletes keys. At most one transaction's worth of changes, plus
+/// `parallel` puts, is in memory at a time.
 pub async fn write(
     connection: &Connection,
     client: &Coracle,
     changes: impl Stream<Item = Result<FileChange, Failure>>,
+    deletions: &[Vec<u8>],
     parallel: usize,
     comment: &str,
 ) -> Result<KvImportTotals, Failure> {
@@ -46,10 +48,15 @@ pub async fn write(
         first.push(change);
         fits = first.len() <= MAX_TXN_OPERATIONS && bytes <= MAX_TXN_BYTES;
     }
-    if first.is_empty() {
+    for key in deletions.iter().take(MAX_TXN_OPERATIONS) {
+        let delete = Operation::Delete { key: key[..].into() };
+        bytes += serde_json::to_vec(&delete)?.len();
+        txn = txn.operation(delete);
+    }
+    if first.is_empty() && deletions.is_empty() {
         return Ok(KvImportTotals::default());
     }
-    if fits {
+    if first.len() + deletions.len() <= MAX_TXN_OPERATIONS && bytes <= MAX_TXN_BYTES {
         match txn.await {
             // A proxy may have a lower size limit. Fall back to separate puts.
             Err(error) if error.error_code() == Some(ErrorCode::TooLarge) => {}
@@ -70,7 +77,13 @@ pub async fn write(
             revision: before.revision.max(revision),
         })
     };
-    puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await
+    let written = puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await?;
+    let deletes = stream::iter(deletions)
+        .map(|key| async move { Ok::<_, Failure>(client.kv().delete(key).comment(comment).await?.revision) });
+    Ok(KvImportTotals {
+        keys: written.keys,
+        ..deletes.buffer_unordered(parallel).try_fold(written, count).await?
+    })
 }
 
 async fn put(
