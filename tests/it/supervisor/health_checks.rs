@@ -95,6 +95,39 @@ async fn an_http_check_follows_the_status_code_and_respects_operators() {
 }
 
 #[tokio::test]
+async fn an_https_check_trusts_the_given_certificate() {
+    let fixture = Scene::new().await;
+    // `openssl req -x509` also marks its certificate as a CA.
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let keys = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+    let [own, other] = keys.each_ref().map(|key| params.self_signed(key).unwrap());
+    coracle_tests::certificates::install_crypto();
+    let provider = Arc::clone(rustls::crypto::CryptoProvider::get_default().unwrap());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.der().clone()], keys[0].serialize_der().try_into().unwrap());
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = listener.accept().await {
+            if let Ok(mut connection) = acceptor.accept(connection).await {
+                let _ = connection.read(&mut [0; 1024]).await;
+                let _ = connection.write_all(b"HTTP/1.1 204 X\r\n\r\n").await;
+            }
+        }
+    });
+    fixture.run(&format!("echo '{}' >trusted.pem", other.pem())).await;
+    let _register = fixture.start(&format!("{REGISTER} --check {url} --check-cacert trusted.pem"));
+    becomes(&fixture, "critical", "its certificate is self-signed").await;
+    fixture.run(&format!("echo '{}' >trusted.pem", own.pem())).await;
+    becomes(&fixture, "passing", "").await;
+}
+
+#[tokio::test]
 async fn a_hung_check_command_is_killed_and_renewals_continue() {
     let fixture = Scene::new().await;
     fixture.script("check", "seq 20000; [ -e fine ] && exit; [ -e hang ] && exec ./job; echo $CORACLE_SERVICE_ID is full >&2; exit 3");
@@ -120,6 +153,7 @@ async fn invalid_checks_are_usage_errors() {
     let fixture = Scene::new().await;
     for options in [
         "--check tcp",
+        "--check http://localhost/ --check-cacert ca.pem",
         "--check localhost:80/health",
         "--check-command ''",
         "--check-command ' '",

@@ -1,5 +1,6 @@
 //! The built-in health checks, which connect to the instance over TCP or HTTP.
 
+use coracle_tls::Refusal;
 use reqwest::StatusCode;
 use tokio::net::TcpStream;
 use url::Url;
@@ -27,6 +28,14 @@ impl HealthCheck {
     /// # Errors
     /// [`Error::Invalid`] unless `url` is an `http` or `https` URL.
     pub fn http(url: &str) -> Result<Self, Error> {
+        Self::http_with_tls(url, TlsOptions::default())
+    }
+
+    /// Like [`Self::http`], with the certificates to trust and to present. The files are read again when they change.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless `url` is an `http` or `https` URL, and [`Error::Tls`] if a file cannot be used.
+    pub fn http_with_tls(url: &str, tls: TlsOptions) -> Result<Self, Error> {
         // The parser would take `health` for the host of `http:///health`, which an unset variable produces.
         let has_host = url.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/'));
         let Some(url) =
@@ -34,30 +43,37 @@ impl HealthCheck {
         else {
             return Err(Error::Invalid(format!("a health check needs an http or https URL url={url:?}")));
         };
-        let tls = ReloadableTls::load(TlsOptions::default(), url.scheme() == "https");
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.map_err(|error| Error::Tls(error.to_string()))?.config)
-            .redirect(reqwest::redirect::Policy::none())
-            .retry(reqwest::retry::never())
-            .no_proxy()
-            // An open connection can keep working after the server has stopped accepting new ones.
-            .pool_max_idle_per_host(0)
-            .user_agent("coracle-health-check")
-            .build()
+        let tls = ReloadableTls::load(tls, url.scheme() == "https")
             .map_err(|error| Error::Tls(error.to_string()))?;
         Ok(Self::new(move || {
-            let response = client.get(url.clone()).send();
+            let response = get(url.clone(), tls.clone());
             async move {
-                match response.await.map(|response| response.status()) {
+                match response.await {
                     Ok(status) if status.is_success() => Health::Passing,
                     Ok(status @ StatusCode::TOO_MANY_REQUESTS) => Health::Warning(format!("HTTP {status}")),
                     Ok(status) => Health::Critical(format!("HTTP {status}")),
-                    // The URL may contain a secret.
-                    Err(error) => Health::Critical(root_cause(&error.without_url())),
+                    Err(error) => Health::Critical(match Refusal::of(&error) {
+                        Some(refusal) if refusal != Refusal::PeerPort => format!("TLS failed: {refusal}"),
+                        // The URL may contain a secret.
+                        _ => root_cause(&error.without_url()),
+                    }),
                 }
             }
         }))
     }
+}
+
+/// Each probe has its own client, because an open connection can keep working after the server has stopped accepting.
+async fn get(url: Url, mut tls: ReloadableTls) -> reqwest::Result<StatusCode> {
+    tls.reload();
+    let client = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls.config)
+        .redirect(reqwest::redirect::Policy::none())
+        .retry(reqwest::retry::never())
+        .no_proxy()
+        .user_agent("coracle-health-check")
+        .build()?;
+    Ok(client.get(url).send().await?.status())
 }
 
 fn root_cause(error: &dyn std::error::Error) -> String {

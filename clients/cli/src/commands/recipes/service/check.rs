@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Health, HealthCheck};
+use coracle_client::{Health, HealthCheck, TlsOptions};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 
@@ -22,6 +23,9 @@ pub struct HealthCheckArgs {
     /// Health check: tcp connects to the instance's address and port, and an http or https URL must return 2xx
     #[arg(long, value_name = "tcp|URL", group = "probe")]
     check: Option<String>,
+    /// PEM file with the CA or the self-signed certificate that an https check trusts [default: the system's CAs]
+    #[arg(long, value_name = "FILE")]
+    check_cacert: Option<PathBuf>,
     /// Health check that runs a shell command, which must exit with code 0
     #[arg(long, value_name = "COMMAND", group = "probe", value_parser = parse_command)]
     check_command: Option<String>,
@@ -54,12 +58,18 @@ pub struct CheckedInstance<'a> {
 impl HealthCheckArgs {
     /// Builds the check, or returns `None` if none was requested.
     pub fn build(&self, instance: &CheckedInstance<'_>) -> Result<Option<HealthCheck>, Failure> {
+        let is_https =
+            self.check.as_ref().is_some_and(|url| url.to_ascii_lowercase().starts_with("https://"));
+        if self.check_cacert.is_some() && !is_https {
+            return Err(Failure::Usage("--check-cacert needs --check with an https URL".into()));
+        }
+        let tls = TlsOptions { ca_file: self.check_cacert.clone(), ..TlsOptions::default() };
         let check = match (self.check.as_deref(), &self.check_command) {
             (Some("tcp"), _) => {
                 let port = instance.port.ok_or_else(|| Failure::Usage("--check tcp needs --port".into()))?;
                 HealthCheck::tcp(instance.address, port)
             }
-            (Some(url), _) => HealthCheck::http(url).map_err(|error| match error {
+            (Some(url), _) => HealthCheck::http_with_tls(url, tls).map_err(|error| match error {
                 coracle_client::Error::Invalid(_) => Failure::Usage(format!(
                     "--check must be tcp, or a URL such as http://localhost:8080/health check={url:?}"
                 )),
