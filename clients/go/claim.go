@@ -82,7 +82,7 @@ func (c *Claim) Run(ctx context.Context, work func(ctx context.Context, fence Fe
 	}
 	guarded, cancel := either(ctx, c.Context())
 	defer cancel()
-	return work(guarded, c.fence)
+	return work(c.enclose(guarded), c.fence)
 }
 
 // Release gives up the claim. It returns a [ClaimLostError] if the claim had been lost. If ctx is done or the cluster

@@ -52,6 +52,7 @@ func (b *bid) acquire(
 	ctx context.Context, request *wire.Request, s *settings, family, name string,
 ) (*Claim, error) {
 	b.enclosing = enclosingLocks(request, s)
+	defer b.warnIfNested(ctx)()
 	response, granted, err := b.waitThroughFaults(ctx, request, s)
 	if err != nil {
 		return nil, err

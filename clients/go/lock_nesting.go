@@ -1,8 +1,10 @@
 package coracle
 
 import (
+	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"coracle.invalid/client/internal/wire"
 )
@@ -47,4 +49,31 @@ func (b *bid) declareNesting(request *wire.Request) {
 	if len(sessions) > 0 {
 		request.AddHeader("Coracle-Within", strings.Join(sessions, ", "))
 	}
+}
+
+// nestedWaitWarning is how long an acquire waits for an object of an enclosing [Claim.Run] before it logs a warning.
+const nestedWaitWarning = time.Second
+
+// runningClaims is the context key of the claims in whose [Claim.Run] a context was created.
+type runningClaims struct{}
+
+func (c *Claim) enclose(ctx context.Context) context.Context {
+	outer, _ := ctx.Value(runningClaims{}).([]*Claim)
+	return context.WithValue(ctx, runningClaims{}, append(slices.Clip(outer), c))
+}
+
+// warnIfNested reports a wait for an object that an enclosing function holds, until stop is called. That is no error,
+// because the function need not wait for this goroutine.
+func (b *bid) warnIfNested(ctx context.Context) (stop func()) {
+	outer, _ := ctx.Value(runningClaims{}).([]*Claim)
+	log := b.client.log
+	for _, object := range b.objects {
+		if slices.ContainsFunc(outer, func(c *Claim) bool { return slices.Contains(c.bid.objects, object) && c.Check() == nil }) {
+			timer := time.AfterFunc(nestedWaitWarning, func() {
+				log.Warn("coracle: possible deadlock: an enclosing Run has the same claim, and claims are not reentrant", "of", object)
+			})
+			return func() { timer.Stop() }
+		}
+	}
+	return func() {}
 }

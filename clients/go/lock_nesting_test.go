@@ -1,6 +1,7 @@
 package coracle_test
 
 import (
+	"context"
 	"net/http"
 	"strings"
 	"testing"
@@ -28,4 +29,18 @@ func TestAnAcquireNamesTheEnclosingLocksThatAreStillHeld(t *testing.T) {
 	must(client.Lock("later").Acquire(ctx, coracle.Within(middle.Fence())))
 	equal(t, <-headers, middle.Session().ID())
 	expect(t, errorOf(client.Lock("foreign").Acquire(ctx, coracle.Within(coracle.NewFence("locks/a", 1)))), coracle.ErrInvalid)
+}
+
+func TestWaitingForAnEnclosingLockIsReported(t *testing.T) {
+	client, log := connectWithLog(t, coracle.Config{URLs: []string{node.URL}})
+	lock, inner := client.Lock("reentered"), make(chan error, 1)
+	expect(t, lock.Run(t.Context(), func(ctx context.Context, outer coracle.Fence) error {
+		expect(t, errorOf(lock.Acquire(ctx, coracle.Within(outer))), coracle.ErrWouldDeadlock)
+		return client.Lock("between").Run(ctx, func(ctx context.Context, _ coracle.Fence) error {
+			go func() { inner <- errorOf(lock.Acquire(context.WithoutCancel(ctx))) }()
+			log.await(t, "possible deadlock")
+			return nil
+		})
+	}))
+	expect(t, <-inner)
 }

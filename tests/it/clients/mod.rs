@@ -2,6 +2,8 @@
 
 mod bench;
 mod cli;
+mod folders;
+mod nesting;
 mod rust;
 mod schedules;
 mod versions;

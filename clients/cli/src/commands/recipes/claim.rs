@@ -19,6 +19,10 @@ use crate::support::exit::{CLAIM_LOST, CONDITION_FAILED, Failure, INTERRUPTED, W
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
 const RELEASE_LOST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The variable that lists, as a JSON array, the claims that the enclosing `coracle` commands hold.
+const ENCLOSING: &str = "CORACLE_ENCLOSING_CLAIMS";
+/// A nested claim that is granted within this time, such as a shared lock, causes no warning.
+const NESTED_WAIT_WARNING: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct ClaimArgs {
@@ -38,6 +42,19 @@ pub struct ClaimArgs {
     /// Command to run while the claim is held; without one, the claim is held until interrupted
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
+    /// What is claimed, such as `locks/deploy`.
+    #[arg(skip)]
+    object: String,
+}
+
+impl ClaimArgs {
+    pub fn of(self, family: &str, name: &str) -> Self {
+        Self { object: format!("{family}/{name}"), ..self }
+    }
+}
+
+fn enclosing_claims() -> Vec<String> {
+    serde_json::from_str(&std::env::var(ENCLOSING).unwrap_or_default()).unwrap_or_default()
 }
 
 /// The output for a claim that is held without a command.
@@ -88,14 +105,14 @@ async fn hold_once(
     let wait = args.wait.map_or(Duration::MAX, Duration::from);
     let acquire =
         acquire.ttl(args.ttl.into()).owner(args.owner.clone().unwrap_or_else(default_owner)).wait(wait);
-    let Some(guard) = wait_for_grant(acquire, wait, signals).await? else {
+    let Some(guard) = wait_for_grant(acquire, &args.object, wait, signals).await? else {
         return Err(Failure::Exit(INTERRUPTED));
     };
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
     let end = tokio::select! {
-        end = run(&guard, &args.command, grace, signals) => end,
+        end = run(&guard, args, grace, signals) => end,
         never = report_rejected_renewal(guard.session()) => match never {},
     };
     if end.as_ref().is_ok_and(|end| end.is_lost) {
@@ -131,7 +148,7 @@ pub async fn report_rejected_renewal(session: &Session) -> Infallible {
 /// Runs the command until it exits, or stops it when the claim is being lost.
 async fn run(
     guard: &ClaimGuard,
-    argv: &[OsString],
+    args: &ClaimArgs,
     grace: Duration,
     signals: &Signals,
 ) -> Result<CommandExit, Failure> {
@@ -139,7 +156,8 @@ async fn run(
     let family = guard.fence().claim();
     let kind = family.split('/').next().unwrap_or_default().trim_end_matches('s').to_uppercase();
     let valid_for = || guard.valid_for();
-    let mut running = SupervisedCommand::new(argv)
+    let mut running = SupervisedCommand::new(&args.command)
+        .env(ENCLOSING, serde_json::to_string(&[enclosing_claims(), vec![args.object.clone()]].concat())?)
         .env(format!("CORACLE_{kind}_NAME"), guard.name())
         .env(format!("CORACLE_{kind}_TOKEN"), guard.token().to_string())
         .env(format!("CORACLE_{kind}_SESSION"), guard.session().id().to_string())
@@ -183,6 +201,7 @@ fn grace_period(requested: Option<Span>, ttl: Span) -> Result<Duration, Failure>
 /// Waits until the claim is granted. Returns `None` if interrupted by a signal.
 async fn wait_for_grant(
     acquire: Acquire,
+    object: &str,
     wait: Duration,
     signals: &Signals,
 ) -> Result<Option<ClaimGuard>, Failure> {
@@ -204,12 +223,25 @@ async fn wait_for_grant(
             }
             Err(error) => Err(error.into()),
         },
+        never = warn_if_nested(object) => match never {},
         // Dropping the acquire closes its session, which leaves the wait queue. Give that request time to be sent.
         () = signals.stop() => {
             tokio::time::sleep(Duration::from_millis(100)).await;
             Ok(None)
         }
     }
+}
+
+/// Reports a wait for an enclosing command's claim. That is no error, because this command may run in the background.
+async fn warn_if_nested(object: &str) -> Infallible {
+    if enclosing_claims().iter().any(|held| held == object) {
+        tokio::time::sleep(NESTED_WAIT_WARNING).await;
+        report!(
+            "coracle: warning: possible deadlock: an enclosing coracle command has the same claim, and claims are not reentrant claim={}",
+            readable(object.as_bytes())
+        );
+    }
+    std::future::pending().await
 }
 
 async fn hold_until_interrupted(

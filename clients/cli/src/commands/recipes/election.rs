@@ -101,11 +101,12 @@ pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failu
             .body(value);
         return claim::print_curl(connection, request, args.claim);
     }
+    let options = args.claim.of("elections", &args.name);
     let campaign = connection.client()?.election(args.name).campaign(value).priority(args.priority);
     if args.rejoin {
-        claim::hold_repeatedly(connection, campaign, args.claim).await
+        claim::hold_repeatedly(connection, campaign, options).await
     } else {
-        claim::hold(connection, campaign, args.claim).await
+        claim::hold(connection, campaign, options).await
     }
 }
 

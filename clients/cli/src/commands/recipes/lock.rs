@@ -131,14 +131,14 @@ async fn hold(connection: &Connection, args: LockHoldArgs) -> Result<(), Failure
             .with("note", args.note);
         return claim::print_curl(connection, request, args.claim);
     }
-    let mut lock = args.within.into_iter().fold(connection.client()?.lock(name), Acquire::within_session);
+    let mut lock = args.within.into_iter().fold(connection.client()?.lock(&name), Acquire::within_session);
     if args.shared {
         lock = lock.shared();
     }
     if let Some(note) = args.note {
         lock = lock.note(note);
     }
-    claim::hold(connection, lock, args.claim).await
+    claim::hold(connection, lock, args.claim.of("locks", &name)).await
 }
 
 fn warn_if_unavailable(lock: &coracle_client::api::Lock) {

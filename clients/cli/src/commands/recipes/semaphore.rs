@@ -143,14 +143,14 @@ async fn hold(connection: &Connection, args: SemaphoreHoldArgs) -> Result<(), Fa
             .with("note", args.note);
         return claim::print_curl(connection, request, args.claim);
     }
-    let mut acquire = connection.client()?.semaphore(name).permits(args.permits);
+    let mut acquire = connection.client()?.semaphore(&name).permits(args.permits);
     if let Some(limit) = args.limit {
         acquire = acquire.limit(limit);
     }
     if let Some(note) = args.note {
         acquire = acquire.note(note);
     }
-    claim::hold(connection, acquire, args.claim).await
+    claim::hold(connection, acquire, args.claim.of("semaphores", &name)).await
 }
 
 async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
