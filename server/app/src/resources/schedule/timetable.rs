@@ -2,7 +2,7 @@
 
 use coracle_recipes::schedule::{State, Timing, UPCOMING};
 use coracle_store::{Millis, Timestamp};
-use croner::Cron;
+use croner::{Cron, JobType};
 use jiff::tz::TimeZone;
 
 use super::cron;
@@ -57,8 +57,7 @@ impl Timetable {
         match self {
             Self::Cron(cron, zone) => {
                 let start = jiff::Timestamp::from_second(i64::try_from(after.0 / 1000).ok()?).ok()?;
-                let next = cron.find_next_occurrence(&start.to_zoned_datetime(zone.clone()), false).ok()?;
-                next.timestamp().as_millisecond().try_into().ok().map(Timestamp)
+                next_occurrence(cron, zone, start)?.as_millisecond().try_into().ok().map(Timestamp)
             }
             Self::Every(Millis(interval)) => {
                 (after.0.checked_div(*interval)? + 1).checked_mul(*interval).map(Timestamp)
@@ -66,6 +65,26 @@ impl Timetable {
             Self::At(time) => Some(*time),
         }
     }
+}
+
+/// A fixed time that a clock change skips is due at that change. croner omits it if the clocks jump to another day.
+fn next_occurrence(cron: &Cron, zone: &TimeZone, start: jiff::Timestamp) -> Option<jiff::Timestamp> {
+    let next_in = |zone: TimeZone, start: jiff::Timestamp, is_inclusive| {
+        cron.find_next_occurrence(&start.to_zoned_datetime(zone), is_inclusive).ok().map(|it| it.timestamp())
+    };
+    let next = next_in(zone.clone(), start, false);
+    if cron.determine_job_type() != JobType::FixedTime {
+        return next;
+    }
+    let mut offset = zone.to_offset(start);
+    for change in zone.following(start).take_while(|it| next.is_none_or(|next| it.timestamp() < next)) {
+        let (at, before) = (change.timestamp(), std::mem::replace(&mut offset, change.offset()));
+        let Some(unchanged) = next_in(before.to_time_zone(), at, true) else { break };
+        if unchanged.as_second() - at.as_second() < i64::from(offset.seconds() - before.seconds()) {
+            return Some(at);
+        }
+    }
+    next
 }
 
 #[cfg(test)]

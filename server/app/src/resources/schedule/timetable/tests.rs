@@ -121,3 +121,20 @@ fn intervals_are_aligned_and_a_single_time_may_be_slightly_past() {
     assert_eq!(Timetable::At(Timestamp(9_500)).first_times(now, grace), [Timestamp(9_500)]);
     assert_eq!(Timetable::At(Timestamp(8_500)).first_times(now, grace), []);
 }
+
+#[test]
+fn a_skipped_time_fires_even_if_the_clocks_jump_to_a_day_that_does_not_match() {
+    // Nuuk's clocks go from 23:00 on Saturday to midnight at 01:00 UTC on 28 March 2027.
+    for (expression, expected) in [
+        ("30 23 * 3 SAT", "2027-03-28T01:00 2028-03-05T01:30"),
+        ("0,59 23 27 * *", "2027-03-28T01:00 2027-04-28T00:00"),
+        ("0 30 23 27 3 ? 2027", "2027-03-28T01:00"),
+        ("30 23 * * *", "2027-03-28T01:00 2027-03-29T00:30"),
+        ("30 23 * * SUN", "2027-03-29T00:30 2027-04-05T00:30"),
+        ("0 0 30 2 *", ""),
+    ] {
+        assert_eq!(times(expression, "America/Nuuk", "2027-03-27T12:00Z", 2), expected, "{expression}");
+    }
+    // Samoa skipped Friday, 30 December 2011.
+    assert_eq!(times("0 9 * * FRI", "Pacific/Apia", "2011-12-28T00:00Z", 1), "2011-12-30T10:00");
+}
