@@ -97,7 +97,9 @@ pub use read::{
     is_current, receipts, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
-pub(crate) use scheduled::{ScheduledMessage, check_schedule_target, has_scheduled_message, send_scheduled};
+pub(crate) use scheduled::{
+    ScheduledMessage, SendingSchedule, check_schedule_target, has_scheduled_message, send_scheduled,
+};
 pub use state::{BarrierMessageRole, QueueReceiveOptions};
 pub use totals::Totals;
 pub use waiting_for::WaitingFor;

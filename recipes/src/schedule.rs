@@ -30,8 +30,8 @@ use crate::shared::{incremental, names};
 pub use operation::{
     Action, CatchUp, Definition, Operation, Outcome, Overlap, Rejection, Step, Target, Timing,
 };
-pub(crate) use runs::on_message_removed;
 pub use runs::{Run, RunState, Totals, run_id};
+pub(crate) use runs::{on_attempt_ended, on_attempt_started, on_message_removed};
 pub use state::{Schedule, State, due, due_selection, read, read_state};
 
 /// The name of the resource type in API paths.
@@ -86,7 +86,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 }
 
 /// Describes an event as `configured`, `deleted`, `paused`, `resumed` or `blocked`, or by what happened to a run:
-/// `fired`, `succeeded`, `failed`, `cancelled`, `skipped` or `missed`.
+/// `fired`, `delivered`, `returned`, `succeeded`, `failed`, `cancelled`, `skipped` or `missed`.
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, part) = names::split(event.key.name()).filter(|(name, _)| !name.is_empty())?;
     let op = match (part, &event.previous, &event.record) {
@@ -106,7 +106,10 @@ fn change_name(before: &State, after: &State) -> Option<&'static str> {
     }
     let mut totals = before.totals.by_name().into_iter().zip(after.totals.by_name());
     let changed = totals.find(|(before, after)| before != after).map(|((name, _), _)| name);
-    changed.or((before.blocked.is_none() && after.blocked.is_some()).then_some("blocked"))
+    changed.or((before.blocked.is_none() && after.blocked.is_some()).then_some("blocked")).or_else(|| {
+        let (old, new) = before.runs.iter().zip(&after.runs).find(|(old, new)| old != new)?;
+        Some(if new.attempts > old.attempts { "delivered" } else { "returned" })
+    })
 }
 
 pub(crate) fn selection(name: &str) -> Selection {

@@ -48,6 +48,14 @@ pub struct ScheduleConfig {
     /// Each time fires later by a pseudo-random duration below this: up to 24 hours and the time between two runs, default 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Span>,
+    /// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs a
+    /// queue. By default, a run waits for as long as the queue retains it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starting_deadline: Option<Span>,
+    /// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the queue's
+    /// `max_deliveries`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_attempts: Option<u32>,
 }
 
 /// What a due time does while an earlier message of its schedule is still waiting or in flight.
@@ -169,6 +177,18 @@ pub struct ScheduleRun {
     /// When the message left the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Instant>,
+    /// The number of attempts that count towards `max_attempts`, including a running one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<u32>,
+    /// When the latest attempt started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started: Option<Instant>,
+    /// The `owner` of the latest attempt's receive, or else the name of its session. At most 200 bytes are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<String>,
+    /// Why the run or its latest failed attempt did not succeed, such as `exit code 1`. At most 200 bytes are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// What became of a run.
@@ -190,7 +210,7 @@ pub enum ScheduleRunState {
     Published,
     /// The previous run was still active.
     Skipped,
-    /// It could not fire within `grace`.
+    /// It could not fire within `grace`, or did not start within `starting_deadline`.
     Missed,
     /// A state that this version does not know.
     #[serde(other)]
@@ -212,7 +232,8 @@ pub struct ScheduleTotals {
     pub cancelled: u64,
     /// The number of times at which the previous run was still active.
     pub skipped: u64,
-    /// The number of times that could not fire within `grace`, and were not caught up.
+    /// The number of times that could not fire within `grace` and were not caught up, or did not start within
+    /// `starting_deadline`.
     pub missed: u64,
 }
 

@@ -21,9 +21,11 @@ withoutAuth('triggers a schedule, follows its run, and pauses, resumes and delet
 
   await act(page, 'Trigger');
   await sees(answer(page), 'is waiting or in flight');
-  const [{ id, receipt }] = (await api.post('/v1/queues/s-report.runs/receive')).items;
+  const [{ id, receipt }] = (await api.post('/v1/queues/s-report.runs/receive?owner=web-1')).items;
+  await sees(page.getByRole('table', { name: 'Recent runs' }), 'Attempt 1 on web-1');
   await api.post(path`/v1/queues/s-report.runs/nack?receipt=${receipt}&fatal=true&reason=no disk`);
   await sees(answer(page), 'Its latest run failed');
+  await sees(page.getByRole('table', { name: 'Recent runs' }), 'Reason: no disk');
   await page.getByRole('link', { name: id, exact: true }).click();
   await sees(answer(page), 'no disk');
 

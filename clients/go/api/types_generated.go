@@ -3155,6 +3155,12 @@ type ScheduleConfig struct {
 	Topic string `json:"topic,omitzero"`
 	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
 	Zone string `json:"zone,omitzero"`
+	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+	// queue's max_deliveries.
+	MaxAttempts int64 `json:"max_attempts,omitzero"`
+	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+	// a queue. By default, a run waits for as long as the queue retains it.
+	StartingDeadline Duration `json:"starting_deadline,omitzero"`
 }
 
 // ScheduleConfigRequest: Body of PUT /v1/schedules/{name}. It needs exactly one of cron, every and at. Absent
@@ -3185,6 +3191,12 @@ type ScheduleConfigRequest struct {
 	Topic string `json:"topic,omitzero"`
 	// The IANA time zone of cron, such as Europe/Berlin. The default is UTC.
 	Zone string `json:"zone,omitzero"`
+	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+	// queue's max_deliveries.
+	MaxAttempts *int64 `json:"max_attempts,omitzero"`
+	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+	// a queue. By default, a run waits for as long as the queue retains it.
+	StartingDeadline *Duration `json:"starting_deadline,omitzero"`
 }
 
 // ScheduleMessage: The message that a schedule sends.
@@ -3266,6 +3278,14 @@ type ScheduleRun struct {
 	Ended time.Time `json:"ended,omitzero"`
 	// The ID of the message in the queue.
 	MessageID string `json:"message_id,omitzero"`
+	// The number of attempts that count towards max_attempts, including a running one.
+	Attempts int64 `json:"attempts,omitzero"`
+	// Why the run or its latest failed attempt did not succeed, such as exit code 1. At most 200 bytes are kept.
+	Reason string `json:"reason,omitzero"`
+	// When the latest attempt started.
+	Started time.Time `json:"started,omitzero"`
+	// The owner of the latest attempt's receive, or else the name of its session. At most 200 bytes are kept.
+	Worker string `json:"worker,omitzero"`
 }
 
 // ScheduleTotals: The counts of a schedule's runs.
@@ -3276,7 +3296,8 @@ type ScheduleTotals struct {
 	Failed int64 `json:"failed"`
 	// The number of messages that were sent or published, including triggered ones.
 	Fired int64 `json:"fired"`
-	// The number of times that could not fire within grace, and were not caught up.
+	// The number of times that could not fire within grace and were not caught up, or did not start within
+	// starting_deadline.
 	Missed int64 `json:"missed"`
 	// The number of times at which the previous run was still active.
 	Skipped int64 `json:"skipped"`

@@ -33,6 +33,8 @@ pub fn schedules(count: usize, meter: &mut Meter) {
         catch_up: CatchUp::Last,
         grace: HOUR,
         jitter: Millis(0),
+        starting_deadline: None,
+        max_attempts: None,
     };
     let put = |number: usize| {
         schedule::Operation::Put {

@@ -10,8 +10,8 @@ use super::keys::{INCARNATION_TAGS, QueueKeyKind, QueueKeys};
 use super::state::{Delayed, InFlightMessage, MessageBody, QueueHead};
 use super::txn::QueueTxn;
 use super::{Outcome, Rejection, check_queue, decoded, read, timers};
+use crate::EventCause;
 use crate::event_detail::explain;
-use crate::{EventCause, schedule};
 
 pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
@@ -119,9 +119,7 @@ impl QueueTxn<'_, '_> {
                 if let Some(at) = body.expires {
                     timers::clear_expiry(txn, keys, id, at);
                 }
-                if let Some(name) = body.schedule {
-                    schedule::on_message_removed(txn, name, id, EventCause::Deleted);
-                }
+                self.record_run_end(id, &body, EventCause::Deleted);
             }
             _ => {}
         }

@@ -131,7 +131,7 @@ impl QueueTxn<'_, '_> {
             let (position, mut history) = self.next_ready()?;
             let record = self.record(position.id).expect("a ready message must have a body");
             let body: MessageBody<'_> = decoded(&record.value);
-            if body.expires.is_some_and(|at| at <= self.txn.now()) {
+            if body.expiry(&history).is_some_and(|at| at <= self.txn.now()) {
                 if self.is_over_budget() {
                     self.schedule_continuation();
                     return None;
@@ -169,6 +169,7 @@ impl QueueTxn<'_, '_> {
         in_flight.ticket = None;
         in_flight.since = self.txn.now();
         let id = in_flight.position.id;
+        self.record_attempt_start(&body, &in_flight);
         if terms.at_most_once {
             self.write_in_flight(&in_flight);
             // Build the delivery before the message and its generation are deleted.
@@ -228,10 +229,14 @@ impl QueueTxn<'_, '_> {
         if let Some(reason) = failure.reason.filter(|reason| !reason.is_empty()) {
             history.reason = Some(reason.into());
         }
-        let most = self.config.max_deliveries;
+        // No worker has seen a message that was only assigned.
+        if in_flight.ticket.is_none() {
+            self.record_attempt_end(id, &body, &mut history, failure);
+        }
+        let most = body.max_deliveries.unwrap_or(self.config.max_deliveries);
         // A dead-letter queue normally has no dead-letter queue of its own.
         let mortal = read::dead_letter(&self.config, &self.keys.name()).is_some();
-        if body.expires.is_some_and(|at| at <= self.txn.now()) {
+        if body.expiry(&history).is_some_and(|at| at <= self.txn.now()) {
             self.delete_message(id, &body, ItemOutcome::Dropped, EventCause::Expired);
             self.count_dropped();
             self.leave_group(id, &body);

@@ -254,7 +254,7 @@ pub fn waiting_receivers(view: View<'_>, queue: &str, limit: usize) -> Vec<Waiti
     view.with_prefix(keys.waiters()).take(limit).filter_map(consumer).collect()
 }
 
-fn session_name(view: View<'_>, session: SessionId) -> Option<Box<str>> {
+pub(super) fn session_name(view: View<'_>, session: SessionId) -> Option<Box<str>> {
     Some(view.session(session)?.name.clone()).filter(|name| !name.is_empty())
 }
 
@@ -384,7 +384,7 @@ impl MessageHandle {
             deliveries: self.history.deliveries,
             reason: self.history.reason.clone(),
             sent: body.sent,
-            expires: body.expires,
+            expires: body.expiry(&self.history),
             priority: body.priority,
             group: body.group.map(Into::into),
             headers: body.headers,
@@ -401,7 +401,7 @@ impl MessageHandle {
 }
 
 /// Returns the state of a message that is not in flight.
-fn undelivered_status(
+pub(super) fn undelivered_status(
     view: View<'_>,
     keys: &QueueKeys,
     id: MessageId,

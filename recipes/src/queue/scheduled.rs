@@ -1,14 +1,27 @@
 //! What [schedules](crate::schedule) need from a queue. The runs of a schedule that must not overlap share a group.
+//!
+//! The TTL of a scheduled message is its run's starting deadline, so it no longer applies once the run has started.
 
 use coracle_store::{ContentType, Millis, Rejection as StoreRejection, Txn, Value, View};
 
+use super::delivery::DeliveryFailure;
 use super::groups::SCHEDULE_GROUP_PREFIX;
 use super::keys::QueueKeys;
+use super::state::{DeliveryHistory, InFlightMessage, MessageBody};
 use super::txn::QueueTxn;
 use super::{Header, Kind, Message, MessageId, Rejection, check_queue, read, send};
+use crate::EventCause;
+use crate::schedule::{self, RunState};
+
+#[derive(Clone, Copy)]
+pub(crate) struct SendingSchedule<'s> {
+    pub name: &'s str,
+    pub max_attempts: Option<u32>,
+}
 
 pub(crate) struct ScheduledMessage<'s> {
-    pub schedule: &'s str,
+    pub sender: SendingSchedule<'s>,
+    pub start_within: Option<Millis>,
     /// Whether it must wait for the schedule's earlier messages.
     pub is_serial: bool,
     pub value: Value,
@@ -33,27 +46,75 @@ pub(crate) fn has_scheduled_message(txn: &mut Txn<'_>, queue: &str, schedule: &s
 pub(crate) fn send_scheduled(
     txn: &mut Txn<'_>,
     queue: &str,
-    ScheduledMessage { schedule, is_serial, value, content_type, headers }: ScheduledMessage<'_>,
+    ScheduledMessage { sender, start_within, is_serial, value, content_type, headers }: ScheduledMessage<'_>,
 ) -> Result<MessageId, StoreRejection> {
     check_schedule_target(txn.view(), queue)?;
-    let group = is_serial.then(|| group(schedule).into());
+    let group = is_serial.then(|| group(sender.name).into());
     let message = Message {
         value,
         content_type,
         priority: 0,
         group,
         delay: Millis(0),
-        ttl: None,
+        ttl: start_within,
         dedup_id: None,
         headers,
         item: None,
     };
     let mut queue_txn = QueueTxn::open(txn, queue);
-    let sent = send::send_one(&mut queue_txn, &message, None, Some(schedule))?;
+    let sent = send::send_one(&mut queue_txn, &message, None, Some(sender))?;
     queue_txn.finish();
     Ok(sent.id)
 }
 
 fn group(schedule: &str) -> String {
     format!("{SCHEDULE_GROUP_PREFIX}{schedule}")
+}
+
+impl QueueTxn<'_, '_> {
+    pub fn record_attempt_start(&mut self, body: &MessageBody<'_>, in_flight: &InFlightMessage) {
+        let Some(name) = body.schedule else { return };
+        let worker =
+            in_flight.owner.clone().or_else(|| read::session_name(self.txn.view(), in_flight.session?));
+        let (id, attempts) = (in_flight.position.id, in_flight.history.deliveries);
+        schedule::on_attempt_started(self.txn, name, id, attempts, &worker.unwrap_or_default());
+    }
+
+    pub fn record_attempt_end(
+        &mut self,
+        id: MessageId,
+        body: &MessageBody<'_>,
+        history: &mut DeliveryHistory,
+        failure: &DeliveryFailure<'_>,
+    ) {
+        let Some(name) = body.schedule else { return };
+        // A worker that declines a run has not started it. One that still had it at the deadline has.
+        if body.expires.is_some_and(|at| failure.counted || failure.fatal || at <= self.txn.now()) {
+            history.has_started = Some(true);
+        }
+        let reason = failure.reason.filter(|reason| !reason.is_empty()).unwrap_or(match failure.cause {
+            Some(EventCause::Nacked) => "the worker gave no reason",
+            Some(EventCause::TimedOut) => {
+                "the worker did not renew the delivery within the visibility timeout"
+            }
+            Some(_) => "the worker's session ended",
+            None => "the delivery was revoked",
+        });
+        schedule::on_attempt_ended(self.txn, name, id, history.deliveries, reason);
+    }
+
+    pub fn record_run_end(&mut self, id: MessageId, body: &MessageBody<'_>, cause: EventCause) {
+        let Some(name) = body.schedule else { return };
+        let is_retained = body.sent.after(self.config.retention) > self.txn.now();
+        let (result, reason) = match cause {
+            EventCause::Acked => (RunState::Succeeded, ""),
+            EventCause::Expired if body.expires.is_some() && is_retained => {
+                (RunState::Missed, "no worker started it within the starting deadline")
+            }
+            EventCause::Expired => (RunState::Failed, "it exceeded the queue's retention"),
+            EventCause::DeadLettered => (RunState::Failed, "its message became a dead letter"),
+            _ => (RunState::Cancelled, ""),
+        };
+        schedule::on_message_removed(self.txn, name, id, result, reason);
+    }
 }

@@ -6,7 +6,9 @@ use coracle_store::{Purpose, Rejection as StoreRejection, SessionId, Txn};
 
 use super::state::DeliveryHistory;
 use super::txn::{NewMessage, QueueTxn};
-use super::{Kind, MAX_HEADERS, MAX_SEND_BATCH, Message, Outcome, Rejection, Send, Sent, check_queue};
+use super::{
+    Kind, MAX_HEADERS, MAX_SEND_BATCH, Message, Outcome, Rejection, Send, SendingSchedule, Sent, check_queue,
+};
 use crate::check_bounds;
 
 pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRejection> {
@@ -44,7 +46,7 @@ pub(super) fn send_one(
     queue_txn: &mut QueueTxn<'_, '_>,
     message: &Message,
     session: Option<SessionId>,
-    schedule: Option<&str>,
+    schedule: Option<SendingSchedule<'_>>,
 ) -> Result<Sent, StoreRejection> {
     if let Some(dedup_id) = &message.dedup_id
         && let Some(id) = queue_txn.duplicate_of(dedup_id)

@@ -109,6 +109,16 @@ pub(super) struct MessageBody<'b> {
     /// The schedule that sent the message.
     #[b(9)]
     pub schedule: Option<&'b str>,
+    /// Replaces the queue's `max_deliveries`.
+    #[n(10)]
+    pub max_deliveries: Option<u32>,
+}
+
+impl MessageBody<'_> {
+    /// Returns when the message's TTL ends, unless that no longer applies.
+    pub fn expiry(&self, history: &DeliveryHistory) -> Option<Timestamp> {
+        self.expires.filter(|_| history.has_started.is_none())
+    }
 }
 
 /// The place of a message in a generation.
@@ -150,6 +160,9 @@ pub(super) struct DeliveryHistory {
     /// The reason that the consumer gave for the last failure.
     #[n(1)]
     pub reason: Option<Box<str>>,
+    /// Set if the message is a [run](super::scheduled) that has met its starting deadline.
+    #[n(2)]
+    pub has_started: Option<bool>,
 }
 
 /// The state of a delayed message.

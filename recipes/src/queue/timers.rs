@@ -6,7 +6,7 @@ use super::delivery::DeliveryFailure;
 use super::keys::{MessageId, QueueKeys, Ticket};
 use super::state::{Assignment, MessageBody};
 use super::txn::QueueTxn;
-use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, receive};
+use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, read, receive};
 use crate::EventCause;
 use crate::shared::{names, timer};
 
@@ -95,7 +95,11 @@ fn on_collect_timeout(queue_txn: &mut QueueTxn<'_, '_>, ticket: &[u8]) {
 fn expire(queue_txn: &mut QueueTxn<'_, '_>, id: MessageId) {
     let Some(record) = queue_txn.record(id) else { return };
     let body: MessageBody<'_> = decoded(&record.value);
-    if body.expires.is_some_and(|at| at <= queue_txn.txn.now()) && queue_txn.in_flight(id).is_none() {
+    if queue_txn.in_flight(id).is_some() {
+        return;
+    }
+    let (_, history) = read::undelivered_status(queue_txn.txn.view(), &queue_txn.keys, id, &body);
+    if body.expiry(&history).is_some_and(|at| at <= queue_txn.txn.now()) {
         queue_txn.drop_counted(id, EventCause::Expired);
     }
 }

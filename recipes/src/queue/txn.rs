@@ -7,10 +7,12 @@ use coracle_store::{Cause, ContentType, Key, Millis, Record, Timestamp, Txn, Val
 use super::barrier::ItemOutcome;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::state::{Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead};
-use super::{Config, DeadLetterOrigin, Header, Kind, decoded, encoded, groups, read, timers};
+use super::{
+    Config, DeadLetterOrigin, Header, Kind, SendingSchedule, decoded, encoded, groups, read, timers,
+};
+use crate::EventCause;
 use crate::event_detail::explain;
 use crate::shared::timer;
-use crate::{EventCause, schedule};
 
 /// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
 /// [`QueueTxn::save`].
@@ -32,7 +34,7 @@ pub(super) struct NewMessage<'d> {
     pub headers: Vec<Header>,
     pub death: Option<DeadLetterOrigin>,
     pub dedup_id: Option<&'d str>,
-    pub schedule: Option<&'d str>,
+    pub schedule: Option<SendingSchedule<'d>>,
 }
 
 impl<'t, 'a> QueueTxn<'t, 'a> {
@@ -132,7 +134,8 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             death: draft.death,
             item,
             dedup_id: draft.dedup_id,
-            schedule: draft.schedule,
+            schedule: draft.schedule.map(|it| it.name),
+            max_deliveries: draft.schedule.and_then(|it| it.max_attempts),
         };
         if let Some(at) = body.expires {
             timers::set_expiry(self.txn, &self.keys, id, at);
@@ -291,9 +294,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             self.count_message(body, |totals| &mut totals.acked);
         }
         self.release_dedup_id(id, body);
-        if let Some(name) = body.schedule {
-            schedule::on_message_removed(self.txn, name, id, cause);
-        }
+        self.record_run_end(id, body, cause);
         if let Some(at) = body.expires {
             timers::clear_expiry(self.txn, &self.keys, id, at);
         }

@@ -19,6 +19,9 @@ pub(super) fn put(
     check_bounds("name", name.len(), 1, NAME_BYTES)?;
     check_bounds("schedule_value_bytes", definition.value.len(), 0, MAX_VALUE_BYTES)?;
     check_times(&times)?;
+    if definition.limits_attempts() && !txn.level().tracks_run_attempts() {
+        return Err(StoreRejection::Malformed);
+    }
     match &definition.target {
         Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue)?,
         Target::Topic(topic) => topic::check_topic(topic)?,

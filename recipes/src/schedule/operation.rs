@@ -78,6 +78,12 @@ pub struct Definition {
     /// Each time fires later by a pseudo-random duration below this.
     #[n(7)]
     pub jitter: Millis,
+    /// A run that has not started this long after it should fire is *missed*.
+    #[n(8)]
+    pub starting_deadline: Option<Millis>,
+    /// Replaces the queue's `max_deliveries` for this schedule's messages.
+    #[n(9)]
+    pub max_attempts: Option<u32>,
 }
 
 /// When a schedule is due. The state machine only compares timings.

@@ -4,13 +4,14 @@ use coracle_store::{Revision, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
 use super::state::{self, State};
-use crate::EventCause;
 use crate::queue::MessageId;
 
 /// The number of runs that a schedule keeps.
 const RECENT_RUNS: usize = 10;
+/// The length to which a worker's name and a reason are cut.
+const TEXT_BYTES: usize = 200;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Run {
     /// The due time, or the time of the trigger. Of several skipped or missed times, the last.
     #[n(0)]
@@ -29,6 +30,18 @@ pub struct Run {
     /// The revision of the trigger, if the run was not due.
     #[n(5)]
     pub trigger: Option<Revision>,
+    /// The number of deliveries that count.
+    #[n(6)]
+    pub attempts: Option<u32>,
+    /// When the latest delivery started.
+    #[n(7)]
+    pub started: Option<Timestamp>,
+    /// The receiver of the latest delivery.
+    #[n(8)]
+    pub worker: Option<Box<str>>,
+    /// Why the run or its latest failed delivery did not succeed.
+    #[n(9)]
+    pub reason: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -101,7 +114,18 @@ impl Totals {
 
 impl Run {
     pub(super) fn new(time: Timestamp, state: RunState) -> Self {
-        Self { time, state, count: 1, message: None, ended: None, trigger: None }
+        Self {
+            time,
+            state,
+            count: 1,
+            message: None,
+            ended: None,
+            trigger: None,
+            attempts: None,
+            started: None,
+            worker: None,
+            reason: None,
+        }
     }
 }
 
@@ -110,7 +134,9 @@ impl State {
     pub(super) fn record(&mut self, mut run: Run) {
         *self.totals.of(run.state) += run.count;
         let can_merge = matches!(run.state, RunState::Skipped | RunState::Missed);
-        if let Some(last) = self.runs.pop_if(|last| can_merge && last.state == run.state) {
+        if let Some(last) =
+            self.runs.pop_if(|last| can_merge && last.state == run.state && last.message.is_none())
+        {
             run.count += last.count;
         }
         if self.runs.len() == RECENT_RUNS {
@@ -126,20 +152,58 @@ pub fn run_id(name: &str, time: &str, trigger: Option<Revision>) -> String {
     trigger.map_or_else(|| format!("{name}@{time}"), |revision| format!("{name}@trigger-{revision}"))
 }
 
-/// Ends the run whose message has left its queue.
-pub(crate) fn on_message_removed(txn: &mut Txn<'_>, name: &str, id: MessageId, cause: EventCause) {
-    let record = txn.get(&state::key(name, state::STATE));
-    // The message may be from a deleted schedule of the same name.
-    let Some(record) = record.filter(|record| record.create_revision <= id.revision) else { return };
-    let mut state: State = state::decoded(record);
-    let result = match cause {
-        EventCause::Acked => RunState::Succeeded,
-        EventCause::DeadLettered | EventCause::Expired => RunState::Failed,
-        _ => RunState::Cancelled,
-    };
+/// Records that a worker has received a run's message.
+pub(crate) fn on_attempt_started(txn: &mut Txn<'_>, name: &str, id: MessageId, attempts: u32, worker: &str) {
+    let (now, worker) = (txn.view().calendar_time(), stored_text(txn, worker));
+    update_attempt(txn, name, id, |run| {
+        (run.attempts, run.started, run.worker) = (Some(attempts), Some(now), worker);
+        run.reason.take_if(|_| attempts == 1);
+    });
+}
+
+/// Records that a delivery has ended without an ack. `attempts` includes it only if it counts.
+pub(crate) fn on_attempt_ended(txn: &mut Txn<'_>, name: &str, id: MessageId, attempts: u32, reason: &str) {
+    let reason = stored_text(txn, reason);
+    update_attempt(txn, name, id, |run| (run.attempts, run.reason) = (Some(attempts), reason));
+}
+
+/// Ends the run whose message has left its queue. `reason` is used unless an attempt has left one.
+pub(crate) fn on_message_removed(
+    txn: &mut Txn<'_>,
+    name: &str,
+    id: MessageId,
+    result: RunState,
+    reason: &str,
+) {
+    let Some(mut state) = sender_state(txn, name, id) else { return };
     *state.totals.of(result) += 1;
     if let Some(run) = state.runs.iter_mut().find(|run| run.message == Some(id)) {
         (run.state, run.ended) = (result, Some(txn.view().calendar_time()));
+        if run.reason.is_none() && txn.level().tracks_run_attempts() {
+            run.reason = stored_text(txn, reason);
+        }
     }
     state::write(txn, name, &state);
+}
+
+fn update_attempt(txn: &mut Txn<'_>, name: &str, id: MessageId, change: impl FnOnce(&mut Run)) {
+    if txn.level().tracks_run_attempts()
+        && let Some(mut state) = sender_state(txn, name, id)
+        && let Some(run) = state.runs.iter_mut().find(|run| run.message == Some(id))
+    {
+        change(run);
+        state::write(txn, name, &state);
+    }
+}
+
+/// Reads the state of a schedule, unless the message is from a deleted schedule of the same name.
+fn sender_state(txn: &Txn<'_>, name: &str, id: MessageId) -> Option<State> {
+    let record = txn.get(&state::key(name, state::STATE))?;
+    (record.create_revision <= id.revision).then(|| state::decoded(record))
+}
+
+/// Receives and nacks must work when the store is full, so their texts are then left out.
+fn stored_text(txn: &Txn<'_>, text: &str) -> Option<Box<str>> {
+    let text = &text[..text.floor_char_boundary(TEXT_BYTES)];
+    (!text.is_empty() && txn.has_space_for(text.len())).then(|| text.into())
 }

@@ -75,6 +75,12 @@ impl State {
 }
 
 impl Definition {
+    /// Returns whether it has a setting that needs the rule `tracks_run_attempts`.
+    #[must_use]
+    pub fn limits_attempts(&self) -> bool {
+        self.starting_deadline.is_some() || self.max_attempts.is_some()
+    }
+
     /// Returns a due time plus its jitter. The result is part of the log format, so the hash is written out here.
     #[must_use]
     pub fn fires_at(&self, name: &str, due: Timestamp) -> Timestamp {

@@ -19,13 +19,20 @@ pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Res
         return Ok(Outcome::Stale);
     };
     let fires_at = schedule.definition.fires_at(&name, due);
+    let time_left = schedule.definition.starting_deadline.map(|span| fires_at.after(span).since(now));
     let (run, following) = match action {
+        Action::Fire(_, following) if time_left == Some(Millis(0)) => {
+            (Run::new(due, RunState::Missed), following)
+        }
         Action::Fire(_, following) if is_overlapping(txn, &name, &schedule, fires_at) => {
             (Run::new(due, RunState::Skipped), following)
         }
         Action::Fire(time, following) => {
             let id = run_id(&name, &time, None);
-            (send(txn, principal, &name, &mut schedule, Labels { id: &id, time: &time }, due)?, following)
+            (
+                send(txn, principal, &name, &mut schedule, Labels { id: &id, time: &time }, due, time_left)?,
+                following,
+            )
         }
         Action::Miss { count, last, following } if (due..=now).contains(&last) => {
             (Run { count, ..Run::new(last, RunState::Missed) }, following)
@@ -82,9 +89,10 @@ pub(super) fn trigger(
 ) -> Result<Outcome, StoreRejection> {
     let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
     let (id, now) = (run_id(name, time, Some(txn.revision())), txn.view().calendar_time());
-    let run = send(txn, principal, name, &mut schedule, Labels { id: &id, time }, now)?;
+    let time_left = schedule.definition.starting_deadline;
+    let run = send(txn, principal, name, &mut schedule, Labels { id: &id, time }, now, time_left)?;
     let run = Run { trigger: Some(txn.revision()), ..run };
-    schedule.state.record(run);
+    schedule.state.record(run.clone());
     state::write(txn, name, &schedule.state);
     Ok(Outcome::Triggered(run))
 }
@@ -113,6 +121,7 @@ fn send(
     Schedule { definition, state, .. }: &mut Schedule,
     labels: Labels<'_>,
     time: Timestamp,
+    start_within: Option<Millis>,
 ) -> Result<Run, StoreRejection> {
     let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
     let (value, content_type) = (definition.value.clone(), definition.content_type.clone());
@@ -122,7 +131,8 @@ fn send(
                 headers.map(|(name, value)| queue::Header { name: name.into(), value: value.into() });
             let is_serial = definition.overlap != Overlap::Allow;
             let message = queue::ScheduledMessage {
-                schedule: name,
+                sender: queue::SendingSchedule { name, max_attempts: definition.max_attempts },
+                start_within,
                 is_serial,
                 value,
                 content_type,

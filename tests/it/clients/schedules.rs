@@ -31,6 +31,38 @@ async fn a_schedule_is_defined_triggered_and_run() {
 }
 
 #[tokio::test]
+async fn a_run_has_limits_and_shows_its_attempt() {
+    let set = "quiet schedule set s --at 2200-01-01T00:00:00Z";
+    let failed = r#"c schedule show s -o table | grep -c "failed .*attempts=1 started=2.* worker=.$(uname -n)/.*exit code 7""#;
+    let missed = "timeout 60 sh -c 'until coracle schedule show s | grep -q \"no worker started\"; do sleep 0.1; done'";
+    prints(
+        &Scene::new().await,
+        &[
+            (&format!("{set} --max-attempts 1; quiet schedule trigger s"), ""),
+            ("fails schedule run s --once -- sh -c 'exit 7'", "7\n"),
+            (failed, "1\n"),
+            (&format!("{set} --starting-deadline 1s; quiet schedule trigger s; {missed}"), ""),
+            ("c schedule show s -o table | grep -c '1 failed, .* 1 missed'", "1\n"),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn a_command_gets_the_group_and_headers_of_its_message() {
+    let send = "quiet queue send q m --group 'a b' --header 'trace-id=$x'";
+    let work = "export CORACLE_MESSAGE_HEADER_OLD=1 LC_ALL=C; c queue work q --once -- env | sed -n 's/^CORACLE_MESSAGE_\\([GH]\\)/\\1/p' | sort";
+    prints(
+        &Scene::new().await,
+        &[
+            (send, ""),
+            (work, "GROUP=a b\nHEADERS={\"trace-id\":\"$x\"}\nHEADER_TRACE_ID=$x\n"),
+            ("quiet queue send q plain", ""),
+            (work, "GROUP=\nHEADERS={}\n"),
+        ],
+    );
+}
+
+#[tokio::test]
 async fn schedule_run_leaves_other_messages_in_a_shared_queue() {
     let define = "--at 2200-01-01T00:00:00Z --queue q";
     prints(

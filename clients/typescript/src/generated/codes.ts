@@ -26,7 +26,7 @@ export type ErrorCode = (typeof ERROR_CODES)[number] | (string & {});
 export const DURATION_FIELDS: ReadonlySet<string> = new Set([
   'deadline', 'dedup_window', 'delay', 'deregister_after', 'eject_for', 'every', 'grace', 'history_age', 'jitter',
   'keep_deleted', 'lock_delay', 'max_age', 'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention', 'retry.max',
-  'retry.min', 'slow_start', 'stall_after', 'timeout', 'ttl', 'visibility', 'wait',
+  'retry.min', 'slow_start', 'stall_after', 'starting_deadline', 'timeout', 'ttl', 'visibility', 'wait',
 ]);
 
 /** The settings that responses have beside `config`. */

@@ -2686,6 +2686,16 @@ export interface ScheduleConfig {
   topic?: string;
   /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
   zone?: string;
+  /**
+   * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the queue's
+   * `max_deliveries`.
+   */
+  max_attempts?: number;
+  /**
+   * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+   * a queue. By default, a run waits for as long as the queue retains it.
+   */
+  starting_deadline?: string;
 }
 
 /**
@@ -2720,6 +2730,16 @@ export interface ScheduleConfigRequest {
   topic?: string | undefined;
   /** The IANA time zone of `cron`, such as `Europe/Berlin`. The default is `UTC`. */
   zone?: string | undefined;
+  /**
+   * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the queue's
+   * `max_deliveries`.
+   */
+  max_attempts?: number | undefined;
+  /**
+   * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
+   * a queue. By default, a run waits for as long as the queue retains it.
+   */
+  starting_deadline?: Duration | undefined;
 }
 
 /** The message that a schedule sends. */
@@ -2765,6 +2785,14 @@ export interface ScheduleRun {
   ended?: string;
   /** The ID of the message in the queue. */
   message_id?: string;
+  /** The number of attempts that count towards `max_attempts`, including a running one. */
+  attempts?: number;
+  /** Why the run or its latest failed attempt did not succeed, such as `exit code 1`. At most 200 bytes are kept. */
+  reason?: string;
+  /** When the latest attempt started. */
+  started?: string;
+  /** The `owner` of the latest attempt's receive, or else the name of its session. At most 200 bytes are kept. */
+  worker?: string;
 }
 
 /** The counts of a schedule's runs. */
@@ -2775,7 +2803,10 @@ export interface ScheduleTotals {
   failed: number;
   /** The number of messages that were sent or published, including triggered ones. */
   fired: number;
-  /** The number of times that could not fire within `grace`, and were not caught up. */
+  /**
+   * The number of times that could not fire within `grace` and were not caught up, or did not start within
+   * `starting_deadline`.
+   */
   missed: number;
   /** The number of times at which the previous run was still active. */
   skipped: number;

@@ -30,6 +30,10 @@ impl GoldenCommands for Commands {
                 );
                 for run in &state.runs {
                     let _ = write!(text, "\n- {}s {:?} count={}", run.time.0 / 1_000, run.state, run.count);
+                    if let Some((attempts, started)) = run.attempts.zip(run.started) {
+                        let _ = write!(text, " attempts={attempts} started={}s", started.0 / 1_000);
+                    }
+                    text.extend(run.reason.iter().map(|reason| format!(" reason={reason:?}")));
                 }
                 Some(text)
             }
@@ -87,6 +91,8 @@ pub fn plain_definition(timing: Timing) -> Definition {
         catch_up: CatchUp::Last,
         grace: Millis(60_000),
         jitter: Millis(0),
+        starting_deadline: None,
+        max_attempts: None,
     }
 }
 
@@ -100,6 +106,8 @@ fn definition(words: &mut CommandArgs, timing: Timing) -> Definition {
             Some(_) => Overlap::Allow,
         },
         jitter: span(words, "jitter").unwrap_or(Millis(0)),
+        starting_deadline: span(words, "starting_deadline"),
+        max_attempts: words.number("max_attempts").map(|limit| limit.try_into().unwrap()),
         ..plain
     }
 }

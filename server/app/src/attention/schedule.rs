@@ -42,6 +42,9 @@ fn problem(now: Timestamp, subject: Subject<'_>, state: &State) -> Option<(Kind,
     let run = state.bad_run()?;
     let (times, show) = (quantity(run.count, "time"), subject.command("show"));
     let (kind, text) = match run.state {
+        RunState::Failed if run.reason.is_some() => {
+            (Kind::RunFailed, format!("has failed its latest run. See the cause with {show}."))
+        }
         RunState::Failed => (
             Kind::RunFailed,
             format!(

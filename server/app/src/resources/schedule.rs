@@ -42,6 +42,9 @@ pub async fn put(
     definition: Definition,
 ) -> Result<AppReply<ScheduleSaved>, ApiError> {
     let timetable = timetable(&definition)?;
+    if definition.limits_attempts() {
+        app.require_rule(FeatureLevel::tracks_run_attempts, caller.deadline).await?;
+    }
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);
     // The gaps among the next times vary, and a request that was accepted once must stay repeatable.
     let is_checked = |stored: Schedule| {

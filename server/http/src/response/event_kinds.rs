@@ -40,7 +40,7 @@ pub const FAMILIES: &[(&str, &str, &str)] = &[
     ("rates", "taken refilled", ""),
     (
         "schedules",
-        "configured deleted paused resumed blocked fired succeeded failed cancelled skipped missed",
+        "configured deleted paused resumed blocked fired delivered returned succeeded failed cancelled skipped missed",
         "",
     ),
     ("v2", "set create update delete compareAndSwap compareAndDelete expire", ""),

@@ -250,6 +250,7 @@ impl ConversationRunner {
             ("next_cursor", "<cursor>"),
             ("full_at", "<time>"),
             ("next_delivery", "<time>"),
+            ("started", "<time>"),
             ("ended", "<time>"),
             ("schedule-time", "<time>"),
             ("retry_after", "<span>"),

@@ -49,6 +49,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         catch_up: rng.pick(&[CatchUp::None, CatchUp::Last, CatchUp::All(3)]),
         grace: Millis(rng.pick(&[2_000, 5_000])),
         jitter: Millis(rng.pick(&[0, 300])),
+        starting_deadline: None,
+        max_attempts: None,
     };
     let put = |definition: Definition| {
         async move |app, caller| app::put(&app, caller, NAME, definition.clone()).await.map(drop)

@@ -33,6 +33,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         catch_up: CatchUp::Last,
         grace: Millis(2_000),
         jitter: Millis(0),
+        starting_deadline: None,
+        max_attempts: None,
     };
     let put = async move |app, caller| schedule::put(&app, caller, NAME, definition.clone()).await.map(drop);
     if !call_once_supported(&load_context, NAME, "schedule", put).await {

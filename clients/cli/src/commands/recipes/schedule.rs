@@ -22,9 +22,13 @@ Omitted options are reset to their defaults. The schedule keeps its recent runs,
 const RUN_EXAMPLES: &str = "Examples:
   coracle schedule run nightly -- ./report.sh
   coracle schedule run nightly --cron '12 3 * * *' --zone Europe/Berlin -- ./report.sh
+  coracle schedule run mail --every 1h --max-attempts 1 --starting-deadline 10m -- ./mail.sh
 
 Start this on several machines. One of them runs the command for each due time, and another runs it again if that \
 one dies. With --cron, --every or --at, it first creates or replaces the schedule, as `schedule set` does.
+
+Unlike cron, it tries a failing command up to five times, and starts a run however late. --max-attempts and \
+--starting-deadline change that.
 
 It is a `queue work` on the schedule's queue, with the same exit codes, retries, signals and variables. The \
 command also gets CORACLE_SCHEDULE, CORACLE_SCHEDULE_TIME (the due time) and CORACLE_SCHEDULE_RUN (an ID that is \
@@ -136,8 +140,9 @@ pub async fn run(connection: &Connection, schedule: ScheduleCommand) -> Result<(
 
 /// Implements `schedule run`.
 async fn work(connection: &Connection, args: ScheduleRunArgs) -> Result<(), Failure> {
-    let ScheduleRunArgs { name, definition, worker: options } = args;
+    let ScheduleRunArgs { name, definition, worker: mut options } = args;
     options.check()?;
+    options.owner.get_or_insert_with(super::claim::default_owner);
     if connection.curl {
         return Err(Failure::Usage(
             "there is no curl command for `schedule run`; use --curl with `schedule set` and `queue work`"

@@ -76,12 +76,26 @@ function runTable({ runs, config: { queue } }) {
       cell: ({ message_id: id }) =>
         id && queue && may('read', 'queues', queue) ? h('a', { href: href(['queues', queue, id]) }, id) : id,
     },
+    runs.some((it) => it.started) && {
+      label: 'Started after',
+      kind: 'number',
+      cell: ({ time, started }) => started && duration(Date.parse(started) - Date.parse(time)),
+    },
     runs.some((it) => it.ended) && {
       label: 'Ended after',
       kind: 'number',
       cell: ({ time, ended }) => ended && duration(Date.parse(ended) - Date.parse(time)),
     },
+    runs.some((it) => it.attempts || it.reason) && { label: 'Details', kind: 'wide', cell: runDetails },
   ]);
+}
+
+/** @type {(run: import('./status.js').Run) => View} */
+function runDetails({ state, attempts, worker, reason }) {
+  return [
+    attempts ? [`Attempt ${count(attempts)}`, worker && [' on ', name(worker)], '. '] : null,
+    reason && [state === 'failed' || state === 'missed' ? 'Reason: ' : 'Last failure: ', name(reason, 200)],
+  ];
 }
 
 /** @type {(times: string[]) => View} */
@@ -93,7 +107,8 @@ function nextTable(times) {
 }
 
 /** @type {(config: Schedule['config']) => View} */
-function settings({ on_overlap: overlap, catch_up: catchUp, catch_up_limit: limit, grace, jitter }) {
+function settings(config) {
+  const { on_overlap: overlap, catch_up: catchUp, catch_up_limit: limit, grace, jitter } = config;
   return section(
     'Settings',
     facts([
@@ -101,6 +116,8 @@ function settings({ on_overlap: overlap, catch_up: catchUp, catch_up_limit: limi
       ['Catch up', limit ? `${catchUp}, up to ${count(limit)}` : catchUp],
       ['Grace period', grace],
       ['Jitter', jitter === '0s' ? 'none' : jitter],
+      ['Starting deadline', config.starting_deadline],
+      ['Maximum attempts', config.max_attempts && count(config.max_attempts)],
     ]),
   );
 }

@@ -279,6 +279,8 @@ class ScheduleConfigRequest(TypedDict, total=False):
     queue: str
     topic: str
     zone: str
+    max_attempts: int
+    starting_deadline: Duration
 
 
 class ScheduleMessageRequest(TypedDict, total=False):

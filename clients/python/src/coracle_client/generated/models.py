@@ -1276,6 +1276,8 @@ class ScheduleConfig(Model):
     queue: str | None
     topic: str | None
     zone: str | None
+    max_attempts: int | None
+    starting_deadline: timedelta | None
 
 
 class ScheduleMessage(Model):
@@ -1300,6 +1302,10 @@ class ScheduleRun(Model):
     time: datetime
     ended: datetime | None
     message_id: str | None
+    attempts: int | None
+    reason: str | None
+    started: datetime | None
+    worker: str | None
 
 
 class ScheduleTotals(Model):

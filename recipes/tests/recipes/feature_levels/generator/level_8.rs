@@ -179,6 +179,8 @@ impl Generator {
                     },
                     overlap: self.pick(&[Overlap::Skip, Overlap::Queue, Overlap::Allow]),
                     jitter: self.pick(&[Millis(0), Millis(500)]),
+                    starting_deadline: None,
+                    max_attempts: None,
                     ..plain_definition(timing)
                 };
                 schedule::Operation::Put { name, definition, times: after(now) }

@@ -64,6 +64,8 @@ mod tests {
             catch_up,
             grace: Millis(60_000),
             jitter: Millis(0),
+            starting_deadline: None,
+            max_attempts: None,
         };
         let mut state = State::default();
         state.timing_starts = Timestamp(timing_starts);

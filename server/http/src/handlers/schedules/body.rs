@@ -24,6 +24,9 @@ pub fn run(name: &str, run: &Run) -> api::ScheduleRun {
     (body.id, body.time, body.count) = (run_id(name, run), Instant::from_unix_ms(run.time.0), run.count);
     body.message_id = run.message.map(|id| id.to_string());
     body.ended = run.ended.map(|time| Instant::from_unix_ms(time.0));
+    (body.attempts, body.started) = (run.attempts, run.started.map(|time| Instant::from_unix_ms(time.0)));
+    (body.worker, body.reason) =
+        (run.worker.as_deref().map(Into::into), run.reason.as_deref().map(Into::into));
     body.state = match run.state {
         RunState::Active => ScheduleRunState::Active,
         RunState::Succeeded => ScheduleRunState::Succeeded,

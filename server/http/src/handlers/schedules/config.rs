@@ -20,6 +20,7 @@ const DAY: u64 = 24 * 3_600 * SECOND;
 const DEFAULT_GRACE: Millis = Millis(60 * SECOND);
 const DEFAULT_CATCH_UP_LIMIT: u32 = 10;
 const MAX_CATCH_UP_LIMIT: u32 = 100;
+const MAX_ATTEMPTS: u32 = 1_000;
 
 pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
     let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);
@@ -33,6 +34,18 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         (Target::Queue(_), Some(ScheduleOverlap::Queue)) => Overlap::Queue,
         (Target::Queue(_), _) => Overlap::Skip,
     };
+    if wanted.topic.is_some() && (wanted.starting_deadline.is_some() || wanted.max_attempts.is_some()) {
+        return Err(bad_body(
+            "topic: cannot be combined with starting_deadline or max_attempts, which need a queue",
+        ));
+    }
+    if let Some(given) = wanted.max_attempts.filter(|given| !(1..=MAX_ATTEMPTS).contains(given)) {
+        return Err(bad_body(format!(
+            "max_attempts: must be an integer min=1 max={MAX_ATTEMPTS} actual={given}"
+        )));
+    }
+    let deadline =
+        wanted.starting_deadline.map(|span| duration("starting_deadline", span, SECOND..=366 * DAY));
     let value = wanted.message.map_or_else(|| api::Value::from(""), |message| message.value);
     let (size, max) = (
         value.bytes.len() as u64,
@@ -50,6 +63,8 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         catch_up,
         grace: wanted.grace.map_or(Ok(DEFAULT_GRACE), |grace| duration("grace", grace, SECOND..=DAY))?,
         jitter: duration("jitter", wanted.jitter.unwrap_or_default(), 0..=DAY)?,
+        starting_deadline: deadline.transpose()?,
+        max_attempts: wanted.max_attempts,
     })
 }
 
@@ -112,7 +127,7 @@ fn duration(field: &str, given: Span, range: RangeInclusive<u64>) -> HandlerResu
 }
 
 pub fn to_json(definition: Definition) -> api::ScheduleConfig {
-    let Definition { timing, target, value, content_type, overlap, catch_up, grace, jitter } = definition;
+    let Definition { timing, target, value, content_type, overlap, catch_up, grace, jitter, .. } = definition;
     let span = |span: Millis| Some(Span::from_millis_saturating(span.0));
     let mut body = api::ScheduleConfig::default();
     match timing {
@@ -139,5 +154,7 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
         CatchUp::All(limit) => (Some(ScheduleCatchUp::All), Some(limit)),
     };
     (body.grace, body.jitter) = (span(grace), span(jitter));
+    body.starting_deadline = definition.starting_deadline.and_then(span);
+    body.max_attempts = definition.max_attempts;
     body
 }

@@ -1,6 +1,7 @@
 //! The `queue work` command, which runs a command for each message, up to `--parallel` at a time. `schedule run`
 //! uses the same worker.
 
+mod environment;
 mod job;
 mod receiver;
 mod scheduled;
@@ -33,6 +34,9 @@ pub const EXAMPLES: &str = "Examples:
 The command gets the message on standard input, and the variables CORACLE_QUEUE, CORACLE_MESSAGE_ID, \
 CORACLE_DELIVERIES and CORACLE_RECEIPT. The delivery is renewed while the command runs. If the delivery is lost \
 anyway, the command gets SIGKILL.
+
+CORACLE_MESSAGE_GROUP has the message's group, and CORACLE_MESSAGE_HEADERS its headers as a JSON object. Each \
+header also has a variable, such as CORACLE_MESSAGE_HEADER_TRACE_ID for trace-id.
 
 The command's exit code determines what happens to the message:
   0          acknowledged
@@ -71,9 +75,9 @@ pub struct WorkerArgs {
     /// Time between SIGTERM and SIGKILL for a command that is stopped
     #[arg(long, value_name = "DURATION", default_value = "7s")]
     grace: Span,
-    /// Name of this worker, shown on its messages while they are in flight
+    /// Name of this worker, shown on its messages while they are in flight [default for `schedule run`: host name and process ID]
     #[arg(long, value_name = "TEXT")]
-    owner: Option<String>,
+    pub owner: Option<String>,
     /// Exit after one message, with the command's exit code
     #[arg(long)]
     once: bool,
@@ -201,7 +205,9 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
             "--curl cannot print a time limit; run the command under `timeout` instead".to_owned(),
         ));
     }
-    report!("coracle: the printed command processes one message at a time, and does not renew its delivery");
+    report!(
+        "coracle: the printed command processes one message at a time, does not renew its delivery, and passes neither its group nor its headers"
+    );
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.options.visibility.map(|span| span.to_string()).unwrap_or_default();
     let (delay, once) = (work.options.retry_delay.to_string(), work.options.once.to_string());

@@ -42,6 +42,12 @@ pub struct DefinitionArgs {
     /// Upper bound of a pseudo-random delay of each time, at most the time between two runs [default: 0s]
     #[arg(long, value_name = "DURATION", requires = "timing")]
     jitter: Option<Span>,
+    /// Time after which a run that no worker has started is missed [default: no limit]
+    #[arg(long, value_name = "DURATION", requires = "timing")]
+    starting_deadline: Option<Span>,
+    /// Number of failed attempts after which a run fails; 1 never retries, like cron [default: the queue's setting, normally 5]
+    #[arg(long, value_name = "N", requires = "timing")]
+    max_attempts: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -93,6 +99,8 @@ impl DefinitionArgs {
         config.catch_up_limit = self.catch_up_limit;
         config.grace = self.catch_up_grace;
         config.jitter = self.jitter;
+        config.starting_deadline = self.starting_deadline;
+        config.max_attempts = self.max_attempts;
         Some(config)
     }
 }

@@ -34,6 +34,8 @@ pub fn fields(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("catch up limit", config.catch_up_limit.map(|limit| limit.to_string())),
         ("catch up grace", config.grace.map(|grace| grace.to_string())),
         ("jitter", config.jitter.filter(|jitter| !jitter.is_zero()).map(|jitter| jitter.to_string())),
+        ("starting deadline", config.starting_deadline.map(|span| span.to_string())),
+        ("max attempts", config.max_attempts.map(|limit| limit.to_string())),
     ];
     fields.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
     fields.extend(schedule.next.iter().map(|time| ("next", time.to_string())));
@@ -59,6 +61,10 @@ fn describe_run(run: &ScheduleRun) -> String {
     words.extend((run.count > 1).then(|| format!("({} times in a row)", run.count)));
     words.extend(run.ended.map(|ended| format!("at {ended}")));
     words.extend(run.message_id.as_ref().map(|id| format!("(message {id})")));
+    words.extend(run.attempts.map(|attempts| format!("attempts={attempts}")));
+    words.extend(run.started.map(|started| format!("started={started}")));
+    words.extend(run.worker.as_ref().map(|worker| format!("worker={worker:?}")));
+    words.extend(run.reason.as_ref().map(|reason| format!("reason={reason:?}")));
     words.join(" ")
 }
 

@@ -279,6 +279,8 @@ impl Dataset {
             catch_up: schedule::CatchUp::Last,
             grace: Millis(1_000),
             jitter: Millis(0),
+            starting_deadline: None,
+            max_attempts: None,
         };
         let put = |n| {
             schedule::Operation::Put { name: name("s", n), definition: definition.clone(), times: vec![due] }

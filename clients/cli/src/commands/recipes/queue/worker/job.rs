@@ -7,7 +7,7 @@ use coracle_client::api::ErrorCode;
 use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
-use super::{Work, WorkerStage, scheduled};
+use super::{Work, WorkerStage, environment, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::connection::{may_pass, retry_while};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
@@ -106,7 +106,7 @@ async fn run(
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Result<Option<(CommandExit, bool)>, Failure> {
     let valid_for = || job.valid_for().min(session.map_or(Duration::MAX, Session::valid_for));
-    let mut command = SupervisedCommand::new(&work.options.command);
+    let mut command = environment::describe(SupervisedCommand::new(&work.options.command), job.message());
     if work.schedule.is_some() {
         for (name, value) in scheduled::variables(job.message()) {
             command = command.env(name, value);

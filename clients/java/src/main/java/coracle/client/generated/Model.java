@@ -3778,19 +3778,49 @@ public final class Model {
             @Nullable String zone) implements JsonResponse {
         public static ScheduleConfig fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ScheduleConfig(in.optional("at", Fields.INSTANT), in.optional("catch_up", Fields.STRING),
-                    in.optional("catch_up_limit", Fields.LONG), in.optional("cron", Fields.STRING),
-                    in.optional("every", Fields.DURATION), in.optional("grace", Fields.DURATION),
-                    in.optional("jitter", Fields.DURATION),
+            var decoded = new ScheduleConfig(in.optional("at", Fields.INSTANT),
+                    in.optional("catch_up", Fields.STRING), in.optional("catch_up_limit", Fields.LONG),
+                    in.optional("cron", Fields.STRING), in.optional("every", Fields.DURATION),
+                    in.optional("grace", Fields.DURATION), in.optional("jitter", Fields.DURATION),
                     in.optional("message", Fields.struct(ScheduleMessage::fromJson)),
                     in.optional("on_overlap", Fields.STRING), in.optional("queue", Fields.STRING),
                     in.optional("topic", Fields.STRING), in.optional("zone", Fields.STRING));
+            MAX_ATTEMPTS.set(decoded, in.optional("max_attempts", Fields.LONG));
+            STARTING_DEADLINE.set(decoded, in.optional("starting_deadline", Fields.DURATION));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> MAX_ATTEMPTS = new AddedField<>(null);
+
+        /**
+         * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+         * queue's <code>max_deliveries</code>.
+         * It is not a component of this record.
+         */
+        public @Nullable Long maxAttempts() { return MAX_ATTEMPTS.get(this); }
+
+        private static final AddedField<@Nullable Duration> STARTING_DEADLINE = new AddedField<>(null);
+
+        /**
+         * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
+         * needs a queue. By default, a run waits for as long as the queue retains it.
+         * It is not a component of this record.
+         */
+        public @Nullable Duration startingDeadline() { return STARTING_DEADLINE.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("at", at(), "catch_up", catchUp(), "catch_up_limit", catchUpLimit(),
                     "cron", cron(), "every", every(), "grace", grace(), "jitter", jitter(), "message", message(),
-                    "on_overlap", onOverlap(), "queue", queue(), "topic", topic(), "zone", zone());
+                    "on_overlap", onOverlap(), "queue", queue(), "topic", topic(), "zone", zone(),
+                    "max_attempts", maxAttempts(), "starting_deadline", startingDeadline());
+        }
+
+        @Override public String toString() {
+            return "ScheduleConfig[" + String.join(", ", "at=" + at(), "catchUp=" + catchUp(),
+                    "catchUpLimit=" + catchUpLimit(), "cron=" + cron(), "every=" + every(), "grace=" + grace(),
+                    "jitter=" + jitter(), "message=" + message(), "onOverlap=" + onOverlap(), "queue=" + queue(),
+                    "topic=" + topic(), "zone=" + zone(), "maxAttempts=" + maxAttempts(),
+                    "startingDeadline=" + startingDeadline()) + "]";
         }
     }
 
@@ -3852,14 +3882,60 @@ public final class Model {
             @Nullable String messageId) implements JsonResponse {
         public static ScheduleRun fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ScheduleRun(in.required("count", Fields.LONG), in.required("id", Fields.STRING),
+            var decoded = new ScheduleRun(in.required("count", Fields.LONG), in.required("id", Fields.STRING),
                     in.required("state", Fields.STRING), in.required("time", Fields.INSTANT),
                     in.optional("ended", Fields.INSTANT), in.optional("message_id", Fields.STRING));
+            ATTEMPTS.set(decoded, in.optional("attempts", Fields.LONG));
+            REASON.set(decoded, in.optional("reason", Fields.STRING));
+            STARTED.set(decoded, in.optional("started", Fields.INSTANT));
+            WORKER.set(decoded, in.optional("worker", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> ATTEMPTS = new AddedField<>(null);
+
+        /**
+         * The number of attempts that count towards <code>max_attempts</code>, including a running one.
+         * It is not a component of this record.
+         */
+        public @Nullable Long attempts() { return ATTEMPTS.get(this); }
+
+        private static final AddedField<@Nullable String> REASON = new AddedField<>(null);
+
+        /**
+         * Why the run or its latest failed attempt did not succeed, such as <code>exit code 1</code>. At most 200
+         * bytes are kept.
+         * It is not a component of this record.
+         */
+        public @Nullable String reason() { return REASON.get(this); }
+
+        private static final AddedField<@Nullable Instant> STARTED = new AddedField<>(null);
+
+        /**
+         * When the latest attempt started.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant started() { return STARTED.get(this); }
+
+        private static final AddedField<@Nullable String> WORKER = new AddedField<>(null);
+
+        /**
+         * The <code>owner</code> of the latest attempt's receive, or else the name of its session. At most 200
+         * bytes are kept.
+         * It is not a component of this record.
+         */
+        public @Nullable String worker() { return WORKER.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("count", count(), "id", id(), "state", state(), "time", time(), "ended", ended(),
-                    "message_id", messageId());
+                    "message_id", messageId(), "attempts", attempts(), "reason", reason(), "started", started(),
+                    "worker", worker());
+        }
+
+        @Override public String toString() {
+            return "ScheduleRun[" + String.join(", ", "count=" + count(), "id=" + id(), "state=" + state(),
+                    "time=" + time(), "ended=" + ended(), "messageId=" + messageId(), "attempts=" + attempts(),
+                    "reason=" + reason(), "started=" + started(), "worker=" + worker()) + "]";
         }
     }
 
@@ -3868,7 +3944,8 @@ public final class Model {
      * @param cancelled The number of messages that were deleted.
      * @param failed The number of messages that became dead letters or expired.
      * @param fired The number of messages that were sent or published, including triggered ones.
-     * @param missed The number of times that could not fire within <code>grace</code>, and were not caught up.
+     * @param missed The number of times that could not fire within <code>grace</code> and were not caught up,
+     * or did not start within <code>starting_deadline</code>.
      * @param skipped The number of times at which the previous run was still active.
      * @param succeeded The number of messages that were acknowledged.
      */

@@ -641,6 +641,16 @@ public final class Requests {
          * <code>UTC</code>.
          */
         public ScheduleConfig zone(@Nullable String zone) { set("zone", zone); return this; }
+        /**
+         * The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
+         * queue's <code>max_deliveries</code>.
+         */
+        public ScheduleConfig maxAttempts(long maxAttempts) { set("max_attempts", maxAttempts); return this; }
+        /**
+         * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
+         * needs a queue. By default, a run waits for as long as the queue retains it.
+         */
+        public ScheduleConfig startingDeadline(@Nullable Duration startingDeadline) { set("starting_deadline", startingDeadline); return this; }
     }
 
     /** The message that a schedule sends. */
