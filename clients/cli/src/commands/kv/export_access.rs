@@ -71,7 +71,7 @@ impl FileAccess {
         match (self.mode, replaced) {
             (Some(mode), _) => file.set_permissions(Permissions::from_mode(mode))?,
             (None, Some(replaced)) => {
-                drop(file.set_permissions(Permissions::from_mode(replaced.mode() & 0o777)))
+                drop(file.set_permissions(Permissions::from_mode(replaced.mode() & 0o777)));
             }
             (None, None) => {}
         }
