@@ -180,9 +180,8 @@ impl App {
             _ => None,
         };
         let caught_up = match credentials {
-            // Only a wrong password waits for this node to catch up.
-            RequestCredentials::Password(..) if self.is_auth_enabled() => Ok(()),
-            RequestCredentials::Jwt(_) if self.is_auth_enabled() => Ok(()),
+            // These wait for this node to catch up only if they are rejected.
+            RequestCredentials::Password(..) | RequestCredentials::Jwt(_) if self.is_auth_enabled() => Ok(()),
             _ => self.node.unless_cut_off(self.read_barrier(self.deadline())).await,
         };
         let is_auth_enabled = self.is_auth_enabled();
