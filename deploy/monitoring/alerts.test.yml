@@ -679,6 +679,36 @@ tests:
           - exp_labels: {severity: critical, job: coracle}
             exp_annotations: {summary: "coracle has had no successful backup for more than 26 hours"}
 
+  - name: "CoracleBackupOld: counts a download, also after the node has restarted"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_backup_last_download_timestamp_seconds{job="coracle", instance="a"}', values: 0x179 10800x20 0x1800}
+      - {series: 'coracle_backup_last_download_timestamp_seconds{job="coracle-without-backups", instance="b"}', values: 0x2000}
+    alert_rule_test:
+      - {alertname: CoracleBackupOld, eval_time: 30h, exp_alerts: []}
+      - alertname: CoracleBackupOld
+        eval_time: 32h
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle}
+            exp_annotations: {summary: "coracle has had no successful backup for more than 26 hours"}
+
+  - name: "Clusters in different namespaces can share a job"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_server_has_leader{namespace="shop", job="coracle", instance="a"}', values: 0x5}
+      - {series: 'coracle_server_has_leader{namespace="mail", job="coracle", instance="b"}', values: 1x5}
+      - {series: 'coracle_is_leader{namespace="mail", job="coracle", instance="b"}', values: 1x5}
+      - {series: 'coracle_cluster_info{namespace="shop", job="coracle", instance="a", cluster_id="1"}', values: 1x5}
+      - {series: 'coracle_cluster_info{namespace="mail", job="coracle", instance="b", cluster_id="2"}', values: 1x5}
+    alert_rule_test:
+      - {alertname: CoracleSplitBrain, eval_time: 4m, exp_alerts: []}
+      - {alertname: CoracleNodeCutOff, eval_time: 4m, exp_alerts: []}
+      - alertname: CoracleNoLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, job: coracle}
+            exp_annotations: {summary: "coracle has no leader: writes and session renewals fail"}
+
   - name: "CoracleBackupFails: at the first failure"
     interval: 1m
     input_series:

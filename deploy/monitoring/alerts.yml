@@ -1,31 +1,31 @@
 # Alert rules for Prometheus. docs/operations/alerts.md describes each alert. Every node serves it at /docs/operations/alerts.
 #
-# The rules assume that one job scrapes all nodes of one cluster, and that the job's name contains "coracle".
+# The rules assume that the labels `job` and, if present, `namespace` identify a cluster, and that `job` contains "coracle".
 groups:
   - name: coracle-cluster
     rules:
       - alert: CoracleNoLeader
-        expr: max by (job) (coracle_server_has_leader) == 0
+        expr: max by (namespace, job) (coracle_server_has_leader) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader: writes and session renewals fail"
       - alert: CoracleReplicasDiverge
-        expr: max by (job) (coracle_diverged) == 1
+        expr: max by (namespace, job) (coracle_diverged) == 1
         labels: {severity: critical}
         annotations:
           summary: "Members of {{ $labels.job }} have different data at the same revision"
       - alert: CoracleSplitBrain
         expr: >-
-          count by (job) (count by (job, cluster_id) (coracle_cluster_info)) > 1
-          or count by (job) (count by (job, incarnation) (coracle_cluster_info{incarnation!=""})) > 1
-          or sum by (job) (coracle_is_leader) > 1
+          count by (namespace, job) (count by (namespace, job, cluster_id) (coracle_cluster_info)) > 1
+          or count by (namespace, job) (count by (namespace, job, incarnation) (coracle_cluster_info{incarnation!=""})) > 1
+          or sum by (namespace, job) (coracle_is_leader) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The nodes of {{ $labels.job }} form more than one cluster: a lock can have two holders"
       - alert: CoracleNoNodeAnswers
-        expr: max by (job) (up{job=~".*coracle.*"}) == 0
+        expr: max by (namespace, job) (up{job=~".*coracle.*"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -37,19 +37,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
       - alert: CoracleNodeCutOff
-        expr: coracle_server_has_leader == 0 and on (job) coracle_is_leader == 1
+        expr: coracle_server_has_leader == 0 and on (namespace, job) coracle_is_leader == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has lost contact with the leader, which other nodes still reach"
       - alert: CoracleMemberDown
-        expr: max by (job, name) (coracle_member_up and on (job, instance) coracle_is_leader == 1) == 0
+        expr: max by (namespace, job, name) (coracle_member_up and on (namespace, job, instance) coracle_is_leader == 1) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The leader of {{ $labels.job }} cannot reach member {{ $labels.name }}"
       - alert: CoracleMemberLags
-        expr: max by (job, name) (coracle_member_lag_entries and coracle_member_up == 1) > 10000
+        expr: max by (namespace, job, name) (coracle_member_lag_entries and coracle_member_up == 1) > 10000
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -61,13 +61,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has contacted a second cluster that runs on the same restored data"
       - alert: CoracleLeaderChangesOften
-        expr: max by (job) (increase(coracle_leader_changes_total[1h])) > 12
+        expr: max by (namespace, job) (increase(coracle_leader_changes_total[1h])) > 12
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has changed its leader more than 12 times in an hour"
       - alert: CoracleClockOff
-        expr: max by (job, member) (abs(coracle_clock_ahead_seconds)) > 60
+        expr: max by (namespace, job, member) (abs(coracle_clock_ahead_seconds)) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -107,14 +107,14 @@ groups:
           summary: "{{ $labels.instance }} lacks {{ $value }} changes of the history, and cannot serve those revisions"
       - alert: CoracleQuotaFull
         expr: >-
-          max by (job) (coracle_quota_full) == 1
-          or sum by (job) (increase(coracle_rejected_requests_total{reason="quota_exceeded"}[5m])) > 0
+          max by (namespace, job) (coracle_quota_full) == 1
+          or sum by (namespace, job) (increase(coracle_rejected_requests_total{reason="quota_exceeded"}[5m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} rejects writes because its storage quota is full"
       - alert: CoracleQuotaNearlyUsed
-        expr: max by (job) (coracle_state_bytes / coracle_quota_bytes) > 0.8
+        expr: max by (namespace, job) (coracle_state_bytes / coracle_quota_bytes) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -130,15 +130,15 @@ groups:
     rules:
       - alert: CoracleRequestsFail
         expr: >-
-          sum by (job, instance) (rate(coracle_http_requests_total{status=~"5..", route!~"/livez|/readyz|/metrics"}[5m]))
-          / sum by (job, instance) (rate(coracle_http_requests_total{route!~"/livez|/readyz|/metrics"}[5m])) > 0.05
+          sum by (namespace, job, instance) (rate(coracle_http_requests_total{status=~"5..", route!~"/livez|/readyz|/metrics"}[5m]))
+          / sum by (namespace, job, instance) (rate(coracle_http_requests_total{route!~"/livez|/readyz|/metrics"}[5m])) > 0.05
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests"
       - alert: CoracleRequestsRejected
         expr: >-
-          sum by (job, instance, reason) (
+          sum by (namespace, job, instance, reason) (
             increase(coracle_rejected_requests_total{reason=~"overloaded|no_leader|commit_timeout|disk_full"}[5m])
           ) > 0
         for: 10m
@@ -147,7 +147,7 @@ groups:
           summary: "{{ $labels.instance }} keeps rejecting requests with {{ $labels.reason }}"
       - alert: CoracleLimitReached
         expr: >-
-          sum by (job, instance, reason) (
+          sum by (namespace, job, instance, reason) (
             increase(coracle_rejected_requests_total{reason=~"too_many_waiters|too_many_streams|too_many_in_flight"}[5m])
           ) > 0
         for: 10m
@@ -155,7 +155,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps rejecting requests with {{ $labels.reason }}"
       - alert: CoracleRoleLimitReached
-        expr: sum by (job) (increase(coracle_access_limited_total[5m])) > 0
+        expr: sum by (namespace, job) (increase(coracle_access_limited_total[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -168,7 +168,7 @@ groups:
           summary: "{{ $labels.instance }} is refusing client connections because it has reached its connection limit"
       - alert: CoracleQueueFull
         expr: >-
-          sum by (job, reason) (
+          sum by (namespace, job, reason) (
             increase(coracle_rejected_requests_total{reason=~"queue_full|topic_full"}[5m])
           ) > 0
         for: 10m
@@ -176,7 +176,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} keeps rejecting messages with {{ $labels.reason }}"
       - alert: CoracleQueueStuck
-        expr: max by (job, queue) (coracle_named_queue_problem{kind=~"no_consumer|paused|backlog|hung_delivery"})
+        expr: max by (namespace, job, queue) (coracle_named_queue_problem{kind=~"no_consumer|paused|backlog|hung_delivery"})
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -186,9 +186,9 @@ groups:
     rules:
       - alert: CoracleUnnamedQueueStuck
         expr: >-
-          max by (job) (
+          max by (namespace, job) (
             coracle_problems{family="queues",kind=~"no_consumer|paused|backlog|hung_delivery"}
-            unless on (job, kind) coracle_named_queue_problem
+            unless on (namespace, job, kind) coracle_named_queue_problem
           )
         for: 15m
         labels: {severity: warning}
@@ -196,7 +196,7 @@ groups:
           summary: "Messages are stuck in a queue of {{ $labels.job }}"
       - alert: CoracleNeedsAttention
         expr: >-
-          max by (job, family, kind) (
+          max by (namespace, job, family, kind) (
             coracle_problems{kind=~"full|no_healthy_instance|deadlock|waiters|overdue_hold|stalled|unhealthy_instances|broken_generation"}
           )
         for: 10m
@@ -205,7 +205,7 @@ groups:
           summary: "The {{ $labels.family }} of {{ $labels.job }} have a problem of the kind {{ $labels.kind }}"
       - alert: CoracleQueueBacklogGrows
         expr: >-
-          max by (job) (
+          max by (namespace, job) (
             coracle_queue_messages{state="ready"} > 10000 and deriv(coracle_queue_messages{state="ready"}[10m]) > 0
           )
         for: 15m
@@ -214,7 +214,7 @@ groups:
           summary: "The queues of {{ $labels.job }} fill faster than they are consumed"
       - alert: CoracleDeadLetters
         expr: >-
-          max by (job) (
+          max by (namespace, job) (
             coracle_queue_messages{state="dead"} > coracle_queue_messages{state="dead"} offset 15m
             or coracle_subscription_dead_messages > coracle_subscription_dead_messages offset 15m
           )
@@ -222,19 +222,19 @@ groups:
         annotations:
           summary: "Consumers of {{ $labels.job }} failed on messages, which are now dead letters"
       - alert: CoracleQueueDropsMessages
-        expr: max by (job) (coracle_queue_dropped_messages > coracle_queue_dropped_messages offset 15m)
+        expr: max by (namespace, job) (coracle_queue_dropped_messages > coracle_queue_dropped_messages offset 15m)
         labels: {severity: warning}
         annotations:
           summary: "A queue of {{ $labels.job }} dropped messages that were not consumed"
       - alert: CoracleSubscriptionLags
-        expr: max by (job) (coracle_problems{family="topics",kind=~"no_consumer|backlog"})
+        expr: max by (namespace, job) (coracle_problems{family="topics",kind=~"no_consumer|backlog"})
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "A subscription of {{ $labels.job }} is not keeping up"
       - alert: CoracleSubscriptionLosesMessages
         expr: >-
-          max by (job) (
+          max by (namespace, job) (
             coracle_subscriptions_behind_retention > 0 or coracle_subscription_gaps > coracle_subscription_gaps offset 15m
           )
         labels: {severity: warning}
@@ -254,28 +254,28 @@ groups:
   - name: coracle-schedules
     rules:
       - alert: CoracleScheduleLate
-        expr: min by (job) (coracle_schedule_late_seconds) > 60
+        expr: min by (namespace, job) (coracle_schedule_late_seconds) > 60
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A schedule of {{ $labels.job }} is more than a minute late in firing"
       - alert: CoracleScheduleBlocked
-        expr: max by (job) (coracle_problems{kind="schedule_blocked"} and on (job, instance) coracle_is_leader == 1)
+        expr: max by (namespace, job) (coracle_problems{kind="schedule_blocked"} and on (namespace, job, instance) coracle_is_leader == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A schedule of {{ $labels.job }} is not starting its runs"
       - alert: CoracleScheduleMissed
         expr: >-
-          max by (job) (coracle_schedule_runs{result="missed"})
-          > min_over_time(max by (job) (last_over_time(coracle_schedule_runs{result="missed"}[1d]))[15m:1m])
+          max by (namespace, job) (coracle_schedule_runs{result="missed"})
+          > min_over_time(max by (namespace, job) (last_over_time(coracle_schedule_runs{result="missed"}[1d]))[15m:1m])
         labels: {severity: warning}
         annotations:
           summary: "A schedule of {{ $labels.job }} missed a run"
       - alert: CoracleScheduleFailed
         expr: >-
-          max by (job) (coracle_schedule_runs{result="failed"})
-          > min_over_time(max by (job) (last_over_time(coracle_schedule_runs{result="failed"}[1d]))[15m:1m])
+          max by (namespace, job) (coracle_schedule_runs{result="failed"})
+          > min_over_time(max by (namespace, job) (last_over_time(coracle_schedule_runs{result="failed"}[1d]))[15m:1m])
         labels: {severity: warning}
         annotations:
           summary: "A run of a schedule of {{ $labels.job }} failed"
@@ -288,7 +288,7 @@ groups:
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in less than two weeks or has expired"
       - alert: CoracleTokenExpires
-        expr: max by (job) (coracle_tokens_expiring) > 0
+        expr: max by (namespace, job) (coracle_tokens_expiring) > 0
         labels: {severity: warning}
         annotations:
           summary: "Access tokens of {{ $labels.job }} expire within a week"
@@ -316,7 +316,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails DNS lookups because --dns-role is not set or names no role"
       - alert: CoracleBackupOld
-        expr: time() - max by (job) (coracle_backup_last_success_timestamp_seconds) > 26 * 3600
+        expr: >-
+          time() - max by (namespace, job) (
+            coracle_backup_last_success_timestamp_seconds
+            or max by (namespace, job) (max_over_time(coracle_backup_last_download_timestamp_seconds[7d])) > time() - 7 * 86400 > 0
+          ) > 26 * 3600
         for: 2h
         labels: {severity: critical}
         annotations:

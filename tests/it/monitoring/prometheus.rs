@@ -130,6 +130,13 @@ fn each_alert_has_its_section_and_is_tested_quiet_and_firing() {
 }
 
 #[test]
+fn no_alert_merges_namespaces() {
+    for labels in ALERTS.split(" by (").skip(1).chain(ALERTS.split(" on (").skip(1)) {
+        assert!(labels.starts_with("namespace, job"), "{labels:.60}");
+    }
+}
+
+#[test]
 fn promtool_accepts_the_config_and_alert_tests() {
     if is_installed("promtool") {
         promtool(&["check", "config", "prometheus.yml"], Stdio::null());

@@ -26,12 +26,19 @@ pub struct Backups {
     pub last_success: AtomicU64,
     /// Failed attempts to save a backup in `snapshot_dir`.
     pub failures: AtomicU64,
+    /// When this node last sent a complete backup to a client, in Unix seconds, or 0.
+    pub last_download: AtomicU64,
 }
 
 impl Default for Backups {
     fn default() -> Self {
         let places = Arc::new(Semaphore::new(MAX_CONCURRENT));
-        Self { slots: places, last_success: AtomicU64::new(0), failures: AtomicU64::new(0) }
+        Self {
+            slots: places,
+            last_success: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
+            last_download: AtomicU64::new(0),
+        }
     }
 }
 

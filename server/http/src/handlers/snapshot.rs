@@ -1,5 +1,8 @@
 //! Handler for downloading a backup of the whole state.
 
+use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
+
 use axum::body::Body;
 use coracle_api::OCTET_STREAM;
 use coracle_app::cluster::backup;
@@ -29,7 +32,18 @@ const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 async fn save(Query(freshness): Query<Freshness>, call: Call) -> HandlerResult {
     let backup = backup::open(&call.state, &call.plain_caller(), freshness).await?;
     let (revision, raw_bytes) = (backup.revision, backup.raw_bytes);
-    let pieces = futures::stream::unfold(backup, |mut backup| async { Some((backup.next().await?, backup)) });
+    let pieces = futures::stream::try_unfold(
+        (backup, coracle_app::App::clone(&call.state)),
+        |(mut backup, app)| async {
+            let piece = backup.next().await;
+            if piece.is_none() {
+                app.backups
+                    .last_download
+                    .store(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), Ordering::Relaxed);
+            }
+            piece.transpose().map(|piece| piece.map(|piece| (piece, (backup, app))))
+        },
+    );
     let mut response = Response::new(Body::from_stream(pieces));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));

@@ -85,7 +85,7 @@ pub fn unauthenticated_ports(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     page.gauges("open", "Whether a port listens beyond loopback without authentication", ports)
 }
 
-/// Writes the metrics of scheduled backups, if this node makes them.
+/// Writes the metrics of downloaded backups, and of scheduled ones if this node makes them.
 pub fn backups(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     if app.config.snapshot_dir.is_some() {
         let [saved, failures] =
@@ -97,7 +97,12 @@ pub fn backups(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         )?;
         page.counter("backup_failures", "Failed backup attempts on this node", failures)?;
     }
-    Ok(())
+    let help = "When a client last downloaded a complete backup from this process, 0 if never";
+    page.gauge(
+        "backup_last_download_timestamp_seconds",
+        help,
+        app.backups.last_download.load(Ordering::Relaxed),
+    )
 }
 
 pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
