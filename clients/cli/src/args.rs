@@ -165,6 +165,8 @@ pub enum Command {
     Ready,
     /// Create a new cluster from one member's data, after quorum is permanently lost
     Recover(restore::RecoverArgs),
+    /// Move a stopped node's data aside, so that it can join as a new member
+    Reset(snapshot::in_place::ResetArgs),
     /// Discard the history of old revisions
     Compact(maintenance::CompactArgs),
     /// Print the state hash, which is the same on all nodes at the same revision
@@ -207,6 +209,7 @@ impl Command {
                 )
                 | Self::Token(auth::token::TokenCommand::Generate | auth::token::TokenCommand::Rescue { .. })
                 | Self::Recover(_)
+                | Self::Reset(_)
                 | Self::Completion { .. }
         )
     }

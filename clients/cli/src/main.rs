@@ -97,6 +97,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::ImportEtcd(import) => commands::import_etcd::run(connection, import).await,
         Command::Ready => commands::cluster::ready::run(connection).await,
         Command::Recover(recover) => commands::snapshot::restore::recover(connection, recover).await,
+        Command::Reset(reset) => commands::snapshot::in_place::reset(reset).await,
         Command::Compact(compact) => commands::cluster::maintenance::compact(connection, compact).await,
         Command::Hash => commands::cluster::maintenance::hash(connection).await,
         Command::Bench(bench) => commands::bench::run(connection, bench).await,

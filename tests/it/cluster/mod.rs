@@ -6,6 +6,7 @@ mod identity;
 mod join;
 mod membership;
 mod one_configuration;
+mod scale_down;
 mod scenarios;
 mod settings;
 mod timeouts;

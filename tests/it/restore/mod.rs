@@ -3,6 +3,7 @@
 mod bootstrap;
 mod damaged;
 mod guarantees;
+mod in_place;
 mod numbers;
 mod recover;
 mod repeated;

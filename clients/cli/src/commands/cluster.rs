@@ -5,6 +5,7 @@ pub(crate) mod maintenance;
 pub mod members;
 pub(crate) mod ready;
 pub(crate) mod replace;
+mod scale_down;
 pub(crate) mod settings;
 pub(crate) mod summary;
 
@@ -54,6 +55,8 @@ pub enum ClusterCommand {
         /// ID or name of the member
         member: String,
     },
+    /// Remove the numbered members beyond a replica count, as on Kubernetes
+    ScaleDown(scale_down::ScaleDownArgs),
     /// Promote a learner to a voter
     #[command(after_help = "Example:\n  coracle cluster promote n4")]
     Promote {
@@ -117,6 +120,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
             client.cluster().transfer(&id).await?;
             connection.output().item(&json!({"leader": id}), &[("leader", id.clone())])
         }
+        ClusterCommand::ScaleDown(args) => scale_down::run(connection, args).await,
         ClusterCommand::Set(set) => settings::run(connection, set).await,
         ClusterCommand::Health => health::run(connection).await,
     }

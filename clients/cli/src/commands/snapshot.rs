@@ -1,5 +1,6 @@
 //! The `snapshot` command, which saves, verifies and restores backups of the whole state.
 
+pub(crate) mod in_place;
 mod owner;
 pub(crate) mod restore;
 mod save;

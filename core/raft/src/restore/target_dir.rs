@@ -71,6 +71,6 @@ fn check_empty(data: &Path) -> Result<(), StartError> {
             Some(name) => name,
             None => return Ok(()),
         };
-    let advice = "Move the contents away, or choose another directory with --data";
+    let advice = "Move the contents away, or choose another directory with --data. --in-place moves a node's data aside";
     Err(data_error(data, &format_args!("the directory is not empty: it contains {held}. {advice}")))
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use coracle_api::auth::Secret;
@@ -12,6 +12,10 @@ use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
 pub const FILE: &str = "ADMIN";
+
+/// Lets the node read a file that another user creates. The node itself passes `None`: the systemd unit's system call
+/// filter would kill it for calling `fchown`.
+type GrantAccess<'a> = Option<&'a dyn Fn(&File) -> io::Result<()>>;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,8 +42,8 @@ impl AdminTokenRequest {
         Ok(Some(serde_json::from_slice(&fs::read(path)?)?))
     }
 
-    pub fn write(&self, data: &Path, owner: Option<u32>) -> io::Result<()> {
-        write_private(&data.join(FILE), &serde_json::to_string(self)?, owner)
+    pub fn write(&self, data: &Path, access: GrantAccess<'_>) -> io::Result<()> {
+        write_private(&data.join(FILE), &serde_json::to_string(self)?, access)
     }
 
     /// Deletes the file, unless another request has replaced this one.
@@ -54,14 +58,11 @@ impl AdminTokenRequest {
 
 /// Atomically writes one line to a file of mode 0600. The temporary name is fixed, so a crash leaves no permanent
 /// litter.
-pub fn write_private(path: &Path, line: &str, owner: Option<u32>) -> io::Result<()> {
+pub fn write_private(path: &Path, line: &str, access: GrantAccess<'_>) -> io::Result<()> {
     let temp = path.with_added_extension("new");
     drop(fs::remove_file(&temp));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp)?;
-    // The systemd unit's system call filter kills a node that calls `fchown`, even without a change.
-    if owner.is_some() {
-        std::os::unix::fs::fchown(&file, owner, None)?;
-    }
+    access.map_or(Ok(()), |grant| grant(&file))?;
     writeln!(file, "{line}")?;
     file.sync_all()?;
     fs::rename(&temp, path)?;
@@ -77,19 +78,27 @@ pub fn request_admin_token(data: &Path, token: &Secret) -> Result<(), String> {
     let failed = |error: io::Error| {
         format!("{error}: run this as the node's user, or as root data={}", data.display())
     };
-    let owner = match data.join("IDENTITY").metadata() {
+    let identity = match data.join("IDENTITY").metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(format!("this is not the data directory of a node data={}", data.display()));
         }
-        found => found.map_err(failed)?.uid(),
+        found => found.map_err(failed)?,
     };
-    if !geteuid().is_root() && geteuid().as_raw() != owner {
+    // A node makes its own files private. So this one uses another user's files through their group, as on a
+    // Kubernetes volume after a change of the user ID, and its user is unknown.
+    let is_shared = identity.mode() & 0o020 != 0;
+    if !is_shared && !geteuid().is_root() && geteuid().as_raw() != identity.uid() {
         return Err(failed(io::ErrorKind::PermissionDenied.into()));
     }
     NodeIdentity::read(data)?;
     let request =
         AdminTokenRequest { is_bootstrap: false, digest: Some(*admin::digest(token)), is_drawn: false };
-    request.write(data, Some(owner)).map_err(failed)
+    let access = |file: &File| match (is_shared, geteuid().is_root()) {
+        (true, true) => file.set_permissions(fs::Permissions::from_mode(0o644)),
+        (false, true) => std::os::unix::fs::fchown(file, Some(identity.uid()), None),
+        (_, false) => Ok(()),
+    };
+    request.write(data, Some(&access)).map_err(failed)
 }
 
 /// Whether the data directory has a request that its node has not applied yet.

@@ -25,6 +25,10 @@ impl DirectoryOwner {
     /// Gives the directory's contents to its owner. Prints the command to run if the node may be unable to read them.
     pub fn hand_over(&self) {
         let path = quote(&self.path.display().to_string());
+        // A member of the directory's group has replaced it with one of its own.
+        if !geteuid().is_root() && Self::of(&self.path).other.is_none() {
+            return;
+        }
         match self.other {
             Some((uid, gid)) => {
                 if let Err(error) = chown_tree(&self.path, uid, gid) {

@@ -1,6 +1,8 @@
 //! The `snapshot restore` and `recover` commands, which bootstrap a new cluster from a backup or from one member's
 //! data directory.
 
+use std::io::{self, IsTerminal};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -9,8 +11,9 @@ use coracle_client::quote;
 use coracle_server::backup::family_word;
 use coracle_server::{Config, Replacement, RestoreParameters, RestoreReport, RestoreSummary, config};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
-use super::owner::DirectoryOwner;
+use super::in_place;
 use super::start_command::StartCommand;
 use crate::support::connection::Connection;
 use crate::support::exit::{ERROR, Failure};
@@ -30,10 +33,10 @@ Examples:
       --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each node, with its name"
 )]
 pub struct RestoreArgs {
-    /// Backup file from `snapshot save`
+    /// Backup file from `snapshot save`, or - for standard input
     #[arg(value_parser = PathBufValueParser::new().try_map(config::path))]
     file: PathBuf,
-    /// Data directory to create for the node; it must be empty
+    /// Data directory to create for the node; it must be empty, unless you pass --in-place
     #[arg(long, value_name = "DIR")]
     data: Option<String>,
     /// Name of the node
@@ -61,7 +64,7 @@ pub struct RestoreArgs {
 #[command(
     after_help = "Use this when a majority of the members is permanently lost, or their data directories are inconsistent with \
 each other. Choose the member whose last log entry has the highest term, and then the highest index; the command \
-prints both. The --from directory is not modified. Writes that only other members acknowledged are lost. The \
+prints both. The old files are not modified. Writes that only other members acknowledged are lost. The \
 new cluster has one member; start the others with empty directories and --join.
 
 Disable the lost members first: if they restart, they can form a majority and serve as a second cluster. Run the \
@@ -78,7 +81,8 @@ pub struct RecoverArgs {
     from: PathBuf,
     /// Data directory to create for the new single-node cluster; it must be empty
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
-    data: PathBuf,
+    #[arg(required_unless_present = "in_place", conflicts_with = "in_place")]
+    data: Option<PathBuf>,
     /// Use only the checkpoint, and lose all writes after it; a last resort if the log is damaged
     #[arg(long)]
     without_log: bool,
@@ -97,6 +101,9 @@ struct NewClusterArgs {
     /// Make a copy that never stops a member of the old cluster
     #[arg(long)]
     trial: bool,
+    /// Replace the node's data directory, and keep the old one beside it as DIR.old-N
+    #[arg(long, conflicts_with = "trial")]
+    in_place: bool,
 }
 
 impl NewClusterArgs {
@@ -121,9 +128,9 @@ fn parse_counter_advance(text: &str) -> Result<(String, i64), &'static str> {
 pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file, data, name, initial_cluster, cluster_token, config, alone, replace, begin } =
         restore;
-    if file == Path::new("-") {
+    if file == Path::new("-") && io::stdin().is_terminal() {
         return Err(Failure::Usage(
-            "cannot restore from standard input, because the snapshot is read twice: specify a file".into(),
+            "cannot read a snapshot from a terminal: specify a file, or pipe one in".into(),
         ));
     }
     let flags = [
@@ -135,17 +142,27 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
     let config_file = config;
     let config = Config::load(flags, std::env::vars_os(), config_file.as_deref());
-    let config = config.map_err(|error| Failure::Usage(error.to_string()))?;
-    if !alone && config.joins() && config.initial_cluster.0.len() < 2 {
+    let mut config = config.map_err(|error| Failure::Usage(error.to_string()))?;
+    if alone && config.joins() {
+        config.initial_cluster.0.clear();
+    } else if config.joins() && (config.initial_cluster.0.len() < 2 || begin.epoch.is_none()) {
         let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
         return Err(abort("restored", reason));
     }
+    let in_place = begin.in_place;
     let beginning = begin.into_options(replace);
     let replacement = beginning.replacement;
-    let owner = DirectoryOwner::of(&config.data);
-    let restored = coracle_server::restore(&file, &config, beginning).await;
+    let fill = async |data: &Path| {
+        let copy = copy_pipe(&file, data)
+            .map_err(|error| format!("cannot copy the backup from the pipe: {error}"))?;
+        let source = copy.as_ref().map_or(&*file, NamedTempFile::path);
+        let mut config = config.clone();
+        data.clone_into(&mut config.data);
+        let restored = Box::pin(coracle_server::restore(source, &config, beginning)).await;
+        restored.map_err(|reason| reason.replace(&*source.to_string_lossy(), &file.to_string_lossy()))
+    };
+    let restored = in_place::create(&config.data, in_place, fill).await;
     let restored = restored.map_err(|reason| abort("restored", &reason))?;
-    owner.hand_over();
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
     let mut start = StartCommand::new(&restored.cluster.name, &config.data);
@@ -172,21 +189,38 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     Ok(())
 }
 
+/// Copies `file` if it is a pipe, because a backup is read twice. The copy is beside `data` if possible, because a
+/// container may have no other writable directory.
+fn copy_pipe(file: &Path, data: &Path) -> io::Result<Option<NamedTempFile>> {
+    let mut pipe: Box<dyn io::Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else if file.metadata().is_ok_and(|it| it.file_type().is_fifo()) {
+        Box::new(std::fs::File::open(file)?)
+    } else {
+        return Ok(None);
+    };
+    let beside = NamedTempFile::with_prefix_in("coracle-unfinished-", data.parent().unwrap_or(data));
+    let mut copy = beside.or_else(|_| NamedTempFile::new())?;
+    io::copy(&mut pipe, &mut copy)?;
+    Ok(Some(copy))
+}
+
 pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<(), Failure> {
+    let (data, in_place) = (recover.data.as_ref().unwrap_or(&recover.from), recover.begin.in_place);
     let beginning = recover.begin.into_options(true);
     let replacement = beginning.replacement;
-    let owner = DirectoryOwner::of(&recover.data);
-    let restored =
-        coracle_server::recover(&recover.from, &recover.data, recover.without_log, beginning).await;
+    let fill = async |data: &Path| {
+        Box::pin(coracle_server::recover(&recover.from, data, recover.without_log, beginning)).await
+    };
+    let restored = in_place::create(data, in_place, fill).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
-    owner.hand_over();
     let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
-    let mut start = StartCommand::new(name, &recover.data);
+    let mut start = StartCommand::new(name, data);
     let replaced = old_members.iter().find(|it| it.name == *name && replacement != Replacement::Trial);
     if let Some(old) = replaced {
         start = start.in_place_of(&old.peer, &old.client, &recover.from);
     }
-    print_summary(connection, &restored, &recover.data, 1, start)?;
+    print_summary(connection, &restored, data, 1, start)?;
     if recover.without_log {
         report!(
             "coracle: warning: the log was not read, so all writes after {} are lost, including changes to authentication",
@@ -207,7 +241,7 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
             last_write_time(&restored.cluster)
         );
         warn_of_old_members(&others.join(" and "), replacement);
-        if replacement != Replacement::Trial {
+        if replacement != Replacement::Trial && !in_place {
             report!(
                 "coracle: never start {} again: it counts towards a majority of the old cluster",
                 quote(&recover.from.display().to_string())

@@ -84,7 +84,9 @@ impl FileSystem for NativeFileSystem {
             .create(true)
             .truncate(false)
             .mode(OWNER_ONLY_MODE)
-            .open(path)?;
+            .open(path)
+            // A recovery only reads its source, which may be read-only or belong to another user.
+            .or_else(|error| fs::File::open(path).map_err(|_| error))?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }

@@ -1,0 +1,112 @@
+//! Replaces a stopped node's data directory without changing its path: `--in-place` and the `reset` command.
+//!
+//! The new directory is completed beside the old one first. The old one is then renamed, and is never deleted.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use coracle_server::config;
+use rustix::fs::{FlockOperation, flock};
+use tempfile::TempDir;
+
+use super::owner::DirectoryOwner;
+use crate::support::exit::Failure;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:
+  coracle reset --data /var/lib/coracle
+
+Use this on the other members after `recover` or `snapshot restore`, and then start them with --join. The old \
+directory is kept as DIR.old-N. Its files peer.secret and admin.token are copied to the new one.")]
+pub struct ResetArgs {
+    /// Data directory of a node that is not running
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
+    data: PathBuf,
+}
+
+pub async fn reset(ResetArgs { data }: ResetArgs) -> Result<(), Failure> {
+    if !has_node_files(&data).map_err(Failure::Other)? {
+        report!("coracle: nothing was moved, because there is no node's data in {}", data.display());
+        return Ok(());
+    }
+    create(&data, true, async |_| Ok(())).await.map_err(Failure::Other)
+}
+
+/// Creates the data directory `data` with `fill`. With `in_place`, a node's files in it are no obstacle.
+pub async fn create<T>(
+    data: &Path,
+    in_place: bool,
+    fill: impl AsyncFnOnce(&Path) -> Result<T, String>,
+) -> Result<T, String> {
+    let owner = DirectoryOwner::of(data);
+    let failed = |error: io::Error| format!("cannot replace the directory: {error} data={}", data.display());
+    let filled = if in_place && has_node_files(data)? {
+        let data = data.canonicalize().map_err(failed)?;
+        let new = prepare(&data).map_err(failed)?;
+        let filled = fill(new.path()).await?;
+        swap(&data, &new).map_err(failed)?;
+        filled
+    } else {
+        fill(data).await?
+    };
+    owner.hand_over();
+    Ok(filled)
+}
+
+/// A node that only waited to join has a key, and a damaged directory may lack any of these files.
+fn has_node_files(data: &Path) -> Result<bool, String> {
+    ["IDENTITY", "KEY", "HIGH-WATER", "log/lock", "peer.secret"]
+        .iter()
+        .try_fold(false, |found, name| data.join(name).try_exists().map(|exists| found || exists))
+        .map_err(|error| format!("cannot read the directory: {error} data={}", data.display()))
+}
+
+fn prepare(data: &Path) -> io::Result<TempDir> {
+    // Not held yet, because `recover` takes the same lock.
+    lock(data)?;
+    let parent = data.parent().unwrap_or(data);
+    if parent.metadata()?.dev() != data.metadata()?.dev() {
+        return Err(io::Error::other("a mount point cannot be renamed, so move its contents away yourself"));
+    }
+    tempfile::Builder::new()
+        .prefix("coracle-unfinished-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+}
+
+fn swap(data: &Path, new: &TempDir) -> io::Result<()> {
+    let (_lock, new) = (lock(data)?, new.path());
+    for name in ["peer.secret", "admin.token"].iter().filter(|name| data.join(name).exists()) {
+        // Root must not copy a link's target into a file that the node's user can read.
+        if let Ok(target) = data.join(name).read_link() {
+            std::os::unix::fs::symlink(target, new.join(name))?;
+        } else {
+            fs::copy(data.join(name), new.join(name))?;
+            File::open(new.join(name))?.sync_all()?;
+        }
+    }
+    File::open(new)?.sync_all()?;
+    let mut names = (1..u32::MAX).map(|number| data.with_added_extension(format!("old-{number}")));
+    let old = names.find(|name| name.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists)?;
+    fs::rename(data, &old)?;
+    report!("coracle: the previous data is now in {}. Never start a node on it", old.display());
+    fs::rename(new, data)?;
+    File::open(data.join(".."))?.sync_all()
+}
+
+/// Takes the lock that a running node holds.
+fn lock(data: &Path) -> io::Result<Option<File>> {
+    let file = match File::options().write(true).open(data.join("log/lock")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            Err(io::Error::other("a node is running on it, so stop that first"))
+        }
+        locked => Ok(locked.map(|()| Some(file))?),
+    }
+}
