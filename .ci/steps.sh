@@ -18,7 +18,7 @@ extended=(
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:75m celery_suites:90m
 	company:60m generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
-	doc_links:20m other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
+	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:90m release_artifacts:45m'
 )
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
@@ -58,6 +58,7 @@ step_lint_scripts() {
 	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators
 	with_tool actionlint 1.7.12 actionlint
 	with_tool just 1.48.1 just --summary
+	with_tool kubernetes-helm 4.2 deploy/kubernetes/generate --check
 	clients/check tools
 }
 
@@ -173,6 +174,11 @@ step_packages() {
 	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
 }
 
+step_kubernetes() {
+	install_packages iproute2 nftables procps openssl binutils buildah busybox haproxy prometheus bind9-dnsutils &&
+		with_release deploy/checks/run kubernetes
+}
+
 step_release_artifacts() {
 	install_packages dpkg-dev xz-utils && rm -rf target/artifacts && with_release deploy/release target/artifacts
 }
@@ -186,7 +192,7 @@ need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages py
 with_tool() {
 	local cache=${CORACLE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/coracle}
 	local PATH=$PATH:$cache/$1-$2/bin
-	command -v "$1" >/dev/null || MAMBA_ROOT_PREFIX=$cache/mamba micromamba create --yes --quiet --prefix "$cache/$1-$2" \
+	command -v "${1#kubernetes-}" >/dev/null || MAMBA_ROOT_PREFIX=$cache/mamba micromamba create --yes --quiet --prefix "$cache/$1-$2" \
 		--override-channels --channel conda-forge "$1=$2"
 	"${@:3}"
 }

@@ -52,6 +52,12 @@ jobs:
         run: |
           deploy/release target/artifacts debian
           clients/server-packages/check
+      - name: Build the container image, for `docker load`
+        if: runner.os == 'Linux'
+        run: |
+          version=$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)
+          docker build -f deploy/container/Dockerfile --build-arg "CORACLE_COMMIT=$GITHUB_SHA" -t "coracle:$version" .
+          docker save "coracle:$version" | gzip >"target/artifacts/coracle-image-$version-$(uname -m).tar.gz"
       - name: Start a node from the wheel
         run: |
           pip install --no-index target/artifacts/*.whl
@@ -96,10 +102,11 @@ jobs:
           pattern: server-*
           merge-multiple: true
           path: target/artifacts
-      - name: Build the npm launcher, the client libraries and the checksums
+      - name: Build the Helm chart, the npm launcher, the client libraries and the checksums
         run: |
           tar -xzf target/artifacts/coracle-*-linux-x86_64.tar.gz --strip-components 1 -C "$RUNNER_TEMP"
           export CORACLE_BIN=$RUNNER_TEMP/coracle CORACLE_NOTICES=$RUNNER_TEMP/THIRD-PARTY-NOTICES
+          helm package deploy/helm --destination target/artifacts
           deploy/release target/artifacts launcher python typescript go java
       - uses: actions/upload-artifact@v4
         with:

@@ -1,46 +1,47 @@
-# A three-node cluster for any namespace. Clients use http://coracle:7070.
-# docs/operations/kubernetes.md describes what to do after the first start.
-# A new cluster needs the Secret `coracle` first, with the keys admin.token and peer.secret.
-apiVersion: v1
-kind: Service
-metadata:
-  name: coracle
-  labels: {app.kubernetes.io/name: coracle}
-spec:
-  selector: {app.kubernetes.io/name: coracle}
-  ports:
-    - {name: client, port: 7070, targetPort: client}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: coracle-peers
-  labels: {app.kubernetes.io/name: coracle}
-spec:
-  clusterIP: None
-  # Pods must be able to find each other before they can become ready.
-  publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: coracle}
-  ports:
-    - {name: client, port: 7070, targetPort: client}
-    - {name: peer, port: 7071, targetPort: peer}
-    - {name: metrics, port: 7072, targetPort: metrics}
+# Generated from deploy/helm by deploy/kubernetes/generate. See docs/operations/kubernetes.md.
+# A three-node cluster for any namespace. It needs the Secret `coracle`, with the keys admin.token and peer.secret.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: coracle
-  labels: {app.kubernetes.io/name: coracle}
+  labels: {app.kubernetes.io/name: "coracle"}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: coracle}
+    matchLabels: {app.kubernetes.io/name: "coracle"}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: coracle
+  labels: {app.kubernetes.io/name: "coracle"}
+spec:
+  selector: {app.kubernetes.io/name: "coracle"}
+  ports:
+    # With `tcp`, a service mesh neither retries requests nor times out streams.
+    - {name: client, port: 7070, targetPort: client, appProtocol: tcp}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: coracle-peers
+  labels: {app.kubernetes.io/name: "coracle"}
+spec:
+  clusterIP: None
+  # Pods must find each other before they are ready, and operators must reach them without a leader.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: "coracle"}
+  ports:
+    - {name: client, port: 7070, targetPort: client, appProtocol: tcp}
+    - {name: peer, port: 7071, targetPort: peer, appProtocol: tcp}
+    - {name: metrics, port: 7072, targetPort: metrics}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: coracle
-  labels: {app.kubernetes.io/name: coracle}
+  labels: {app.kubernetes.io/name: "coracle"}
 spec:
   replicas: 3
   serviceName: coracle-peers
@@ -49,14 +50,14 @@ spec:
   # With Parallel, some Kubernetes versions ignore this in a rollout. CORACLE_SHUTDOWN_DELAY does not depend on it.
   minReadySeconds: 5
   selector:
-    matchLabels: {app.kubernetes.io/name: coracle}
+    matchLabels: {app.kubernetes.io/name: "coracle"}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: coracle}
+      labels: {app.kubernetes.io/name: "coracle"}
     spec:
       automountServiceAccountToken: false
       # Longer than CORACLE_SHUTDOWN_DELAY plus CORACLE_SHUTDOWN_GRACE.
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -70,16 +71,16 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app.kubernetes.io/name: coracle}
+                matchLabels: {app.kubernetes.io/name: "coracle"}
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: topology.kubernetes.io/zone
                 labelSelector:
-                  matchLabels: {app.kubernetes.io/name: coracle}
+                  matchLabels: {app.kubernetes.io/name: "coracle"}
       containers:
         - name: coracle
-          image: coracle:0.1.4
+          image: "coracle:0.1.4"
           args: [serve]
           env:
             - name: POD_NAME
@@ -88,26 +89,30 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: PEERS
               value: coracle-peers.$(POD_NAMESPACE).svc
-            - name: CORACLE_NAME
-              value: $(POD_NAME)
-            - name: CORACLE_ADVERTISE_PEER
-              value: $(POD_NAME).$(PEERS):7071
-            - name: CORACLE_INITIAL_CLUSTER
-              value: coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071
-            - name: CORACLE_ALLOWED_HOST
-              value: coracle,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local
-            # The first admin token. Pods also join with it, until you replace it with a join token (docs/operations/kubernetes.md).
             - name: CORACLE_ADMIN_TOKEN_FILE
-              value: /etc/coracle/admin.token
+              value: "/etc/coracle/admin.token"
+            - name: CORACLE_ADVERTISE_PEER
+              value: "$(POD_NAME).$(PEERS):7071"
+            - name: CORACLE_ADVERTISE_URL
+              value: "http://$(POD_NAME).$(PEERS).cluster.local:7070"
+            - name: CORACLE_ALLOWED_HOST
+              value: "coracle,coracle-peers,coracle.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.cluster.local"
+            - name: CORACLE_AUTO_REPLACE
+              value: "true"
             - name: CORACLE_DEFAULT_PEER_SECRET_FILE
-              value: /etc/coracle/peer.secret
-            # A terminating pod receives requests until every proxy has removed it.
-            - name: CORACLE_SHUTDOWN_DELAY
-              value: 5s
-            - name: CORACLE_SHUTDOWN_GRACE
-              value: 10s
+              value: "/etc/coracle/peer.secret"
+            - name: CORACLE_INITIAL_CLUSTER
+              value: "coracle-0=coracle-0.$(PEERS):7071,coracle-1=coracle-1.$(PEERS):7071,coracle-2=coracle-2.$(PEERS):7071"
+            - name: CORACLE_JOIN
+              value: "http://$(PEERS).cluster.local:7070"
             - name: CORACLE_LOG_FORMAT
-              value: json
+              value: "json"
+            - name: CORACLE_NAME
+              value: "$(POD_NAME)"
+            - name: CORACLE_SHUTDOWN_DELAY
+              value: "5s"
+            - name: CORACLE_SHUTDOWN_GRACE
+              value: "10s"
           ports:
             - {name: client, containerPort: 7070}
             - {name: peer, containerPort: 7071}
@@ -131,10 +136,12 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 3
-          # A new cluster uses a quarter of the memory as its quota. A CPU limit would delay heartbeats.
           resources:
-            requests: {cpu: 500m, memory: 2Gi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -145,8 +152,8 @@ spec:
       volumes:
         # Optional, so that a cluster bootstrapped without this Secret keeps running. Any other cluster requires it. The mode is 0440.
         - name: secrets
-          secret: {secretName: coracle, optional: true, defaultMode: 288}
-  # Cannot be changed in place: see "More memory and storage" in docs/operations/kubernetes.md.
+          secret: {secretName: "coracle", optional: true, defaultMode: 288}
+  # Cannot be changed in place: see "Upgrade and scale" in docs/operations/kubernetes.md.
   volumeClaimTemplates:
     - metadata:
         name: data
