@@ -161,6 +161,7 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
             "completion",
             "recover",
             "reset",
+            "apply",
             "cluster scale-down",
             "snapshot verify",
             "snapshot restore",
