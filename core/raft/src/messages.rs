@@ -97,6 +97,9 @@ pub enum PeerQuery {
     /// entry of that term.
     #[n(17)]
     ReadIndexWithTerm(#[n(0)] u64),
+    /// Asks whether the peer sees that the process of this term's leader has exited.
+    #[n(19)]
+    LeaderExited(#[n(0)] u64),
 }
 
 /// The response to a [`PeerRequest`].
@@ -141,6 +144,9 @@ pub enum PeerResponse {
     /// Consecutive changes that end where the requested range does, encoded. `None` if the peer lacks the last one.
     #[n(16)]
     Changes(#[n(0)] Option<ChangesPart>),
+    /// If it does, the term and the index of the peer's last log entry.
+    #[n(17)]
+    LeaderExited(#[n(0)] Option<(u64, u64)>),
 }
 
 /// State hash at a revision.

@@ -2,6 +2,7 @@
 
 mod crash;
 mod deposed_leader;
+mod failover;
 mod mixed;
 mod no_quorum;
 mod pause;

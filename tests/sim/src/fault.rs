@@ -51,6 +51,7 @@ pub const ALL: &[FaultKind] = kinds! {
     network::partition,
     network::unrest,
     network::reset,
+    network::refusals,
     network::slow_callers,
     process::kill,
     process::restart,

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::messages::{PeerFailure, PeerResponse};
 use crate::runtime;
-use crate::runtime::batch::ALL;
 use crate::state::inner::NodeInner;
 use crate::state::queues::PendingRenewal;
+use crate::state::read_barrier::ROUND_SPACING;
 use crate::state::session_deadlines::RenewalOutcome;
 
 /// How soon to retry the renewal of a session whose expiry is being decided.
@@ -23,16 +23,17 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Processes batches of renewals until the node stops.
 pub async fn run(node: Arc<NodeInner>) {
-    loop {
-        let batch = node.renewals.next_batch(ALL).await;
-        if InjectedBug::RenewalWithoutRound.is_on() || confirm(&node).await {
-            apply_renewals(&node, batch);
+    let node = &node;
+    let round = |batch: Vec<PendingRenewal>| async move {
+        if InjectedBug::RenewalWithoutRound.is_on() || confirm(node).await {
+            apply_renewals(node, batch);
         } else {
             for renewal in batch {
                 (renewal.done)(PeerResponse::Failed(PeerFailure::NotLeader));
             }
         }
-    }
+    };
+    node.renewals.run_rounds(ROUND_SPACING, round).await;
 }
 
 /// Returns whether this node is the leader and has applied everything that was committed when the round began.

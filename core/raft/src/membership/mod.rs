@@ -3,6 +3,7 @@
 pub mod addresses;
 mod change;
 mod event_log;
+pub mod failover;
 pub mod gossip;
 pub mod hints;
 pub mod no_leader;

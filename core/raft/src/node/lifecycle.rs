@@ -147,6 +147,7 @@ impl NodeInner {
         tasks.push(succession::run(self.clone()).boxed());
         tasks.push(housekeeping::sweep(self.clone()).boxed());
         tasks.push(membership::round_trip::run(self.clone()).boxed());
+        tasks.push(membership::failover::run(self.clone()).boxed());
         tasks.push(membership::gossip::run(self.clone()).boxed());
         tasks.push(membership::hints::save(self.clone(), data.to_owned()).boxed());
         tasks.push(membership::finish_joint_consensus(self.clone()).boxed());

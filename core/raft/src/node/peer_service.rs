@@ -241,6 +241,9 @@ impl NodeInner {
                 return PeerResponse::FeatureLevel(leader::feature_level::offered(self));
             }
             PeerQuery::VotedTerm => return self.report_voted_term(),
+            PeerQuery::LeaderExited(term) => {
+                return PeerResponse::LeaderExited(self.log_end_if_leader_exited(term).await);
+            }
             PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
             PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
             PeerQuery::Health => return PeerResponse::Health(Box::new(self.health_report().await)),
@@ -283,6 +286,7 @@ impl NodeInner {
             PeerQuery::Hashes
             | PeerQuery::FeatureLevel
             | PeerQuery::VotedTerm
+            | PeerQuery::LeaderExited(_)
             | PeerQuery::WallClock
             | PeerQuery::Health
             | PeerQuery::Retention(_)

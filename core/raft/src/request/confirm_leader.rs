@@ -74,7 +74,7 @@ impl NodeInner {
         if leader == self.id {
             return self.confirm_leadership().await;
         }
-        // The leader may have to finish one quorum round and then run another.
+        // A leader up to 0.1.3 may have to finish one quorum round and then run another.
         let timeout = self.timing.read_round_timeout();
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
@@ -207,7 +207,7 @@ impl NodeInner {
 }
 
 /// Returns whether `these` contains a majority of each voter set.
-fn is_quorum(voters: &[BTreeSet<NodeId>], these: &BTreeSet<NodeId>) -> bool {
+pub fn is_quorum(voters: &[BTreeSet<NodeId>], these: &BTreeSet<NodeId>) -> bool {
     voters.iter().all(|set| 2 * set.intersection(these).count() > set.len())
 }
 

@@ -5,10 +5,12 @@
 //! tenth of the CPU time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How often the consumer yields to producers before it takes the batch regardless.
 const MAX_YIELDS: usize = 8;
@@ -37,6 +39,32 @@ impl<T> BatchQueue<T> {
                 return together;
             }
             self.arrived.notified().await;
+        }
+    }
+
+    /// Runs `round` on each batch, forever. A batch waits for the previous round to end, but for at most `spacing` from its
+    /// start. So short rounds run one at a time, and long ones overlap.
+    pub async fn run_rounds<F: Future<Output = ()>>(&self, spacing: Duration, round: impl Fn(Vec<T>) -> F) {
+        let (mut running, mut due) = (FuturesUnordered::new(), Instant::now());
+        loop {
+            let is_busy = !running.is_empty();
+            let next = async move {
+                while self.len() == 0 {
+                    self.arrived.notified().await;
+                }
+                if is_busy && Instant::now() < due {
+                    sleep_until(due).await;
+                }
+                self.next_batch(ALL).await
+            };
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                batch = next => {
+                    due = Instant::now() + spacing;
+                    running.push(round(batch));
+                }
+            }
         }
     }
 
@@ -92,7 +120,6 @@ pub async fn yield_while_growing(enough: usize, count: impl Fn() -> usize) {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use super::*;
 

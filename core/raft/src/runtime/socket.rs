@@ -35,6 +35,14 @@ impl Socket {
         }
     }
 
+    /// The source port of an outgoing connection. It is 0 in the simulation.
+    pub(crate) fn local_port(&self) -> io::Result<u16> {
+        match self {
+            Self::Native(tcp) => Ok(tcp.local_addr()?.port()),
+            Self::Simulated(_) => Ok(0),
+        }
+    }
+
     /// Runs the TLS negotiation `shake` on a real socket. A simulated one is returned as it is.
     pub(crate) async fn secure<S, F>(self, shake: impl FnOnce(TcpStream) -> F) -> io::Result<Connection>
     where

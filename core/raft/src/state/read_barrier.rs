@@ -1,14 +1,18 @@
 //! The read barrier, which lets all waiting linearizable reads share one read-index round.
 //!
 //! A read that arrives during a round waits for the next one, because only a round that *began* after the read
-//! arrived is valid for it. On a follower, a round is one query to the leader.
+//! arrived is valid for it. On a follower, a round is one query to the leader. Rounds overlap on a slow network.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coracle_store::InjectedBug;
 use tokio::sync::oneshot;
 
-use crate::runtime::batch::{ALL, BatchQueue};
+use crate::runtime::batch::BatchQueue;
+
+/// The next round begins once a round has run for this long. On a local network it has ended by then.
+pub const ROUND_SPACING: Duration = Duration::from_millis(2);
 
 /// The result of a round: the log index that must be applied before reading.
 pub type RoundResult<E> = Result<u64, E>;
@@ -41,19 +45,19 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
         self.waiting.push(Box::new(done));
     }
 
-    /// Runs rounds one at a time, forever. The closure obtains the read index for all reads queued before it was
-    /// called.
+    /// Runs rounds forever. The closure obtains the read index for the reads queued before it was called.
     pub async fn serve<F: Future<Output = RoundResult<E>>>(&self, query: impl Fn() -> F) {
-        loop {
-            let mut batch = self.waiting.next_batch(ALL).await;
-            let round = query().await;
-            if InjectedBug::ReadByOldRound.is_on() {
+        let (query, has_bug) = (&query, InjectedBug::ReadByOldRound.is_on());
+        let round = |mut batch: Vec<RoundCallback<E>>| async move {
+            let result = query().await;
+            if has_bug {
                 batch.extend(self.waiting.take());
             }
             for read in batch {
-                read(round.clone());
+                read(result.clone());
             }
-        }
+        };
+        self.waiting.run_rounds(if has_bug { Duration::from_mins(1) } else { ROUND_SPACING }, round).await;
     }
 }
 

@@ -19,6 +19,7 @@ use super::handshake::hello::{ConnectionClass, FirstFrame, Hello};
 use super::handshake::inbound::request_fresh_hello;
 use super::handshake::reject::{FALLBACK, RejectReason};
 use super::peer_addresses::PeerAddresses;
+use super::presence::Endpoints;
 use super::service::LocalNode;
 use super::tls::keyring::Keyring;
 use super::tls::negotiation::{Connector, FallbackReason};
@@ -55,6 +56,7 @@ pub struct PeerConnection {
     pub reader: FrameReader<Connection>,
     pub address: Arc<PeerAddress>,
     pub process: u64,
+    pub ends: Endpoints,
 }
 
 /// Opens connections to peers, with this node's identity and credentials.
@@ -95,11 +97,11 @@ impl PeerDialer {
         class: ConnectionClass,
     ) -> Result<PeerConnection, Vec<DialError>> {
         let greet = |address| async move {
-            let mut reader = self.connect(peer_address, address).await?;
+            let (mut reader, ends) = self.connect(peer_address, address).await?;
             let theirs = self.handshake(&mut reader, peer_address, member, class).await?;
             peer_address.mark_working(address);
             member.mark_reached(peer_address, address.ip());
-            Ok(PeerConnection { reader, address: peer_address.clone(), process: theirs.process })
+            Ok(PeerConnection { reader, ends, address: peer_address.clone(), process: theirs.process })
         };
         try_sockets(peer_address, member, greet).await
     }
@@ -110,7 +112,7 @@ impl PeerDialer {
         &self,
         peer_address: &PeerAddress,
         address: SocketAddr,
-    ) -> Result<FrameReader<Connection>, DialError> {
+    ) -> Result<(FrameReader<Connection>, Endpoints), DialError> {
         let credentials = self.keyring.current();
         let mut failure = None;
         for connector in &credentials.connectors {
@@ -138,13 +140,14 @@ impl PeerDialer {
         connector: &Connector,
         peer_address: &PeerAddress,
         address: SocketAddr,
-    ) -> Result<FrameReader<Connection>, DialError> {
+    ) -> Result<(FrameReader<Connection>, Endpoints), DialError> {
         let socket = self.with_step_timeout(async { Ok(Socket::connect(address).await?) }).await?;
+        let ends = Endpoints { local_port: socket.local_port()?, remote: address };
         let secured = socket.secure(|tcp| async {
             Ok(self.keyring.watch(connector.connect(&peer_address.address, tcp).await?))
         });
         let stream = self.with_step_timeout(async { Ok(secured.await?) }).await?;
-        Ok(FrameReader::new(stream))
+        Ok((FrameReader::new(stream), ends))
     }
 
     /// Exchanges hellos and validates the peer.

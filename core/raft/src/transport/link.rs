@@ -20,6 +20,7 @@ use super::handshake::hello::ConnectionClass;
 use super::handshake::reject::RejectReason;
 use super::link_state::{LinkPhase, LinkState, PendingRequest, ResponseCallback};
 use super::peer_addresses::PeerAddresses;
+use super::presence::Endpoints;
 use super::service::LocalNode;
 use super::tls::negotiation::describe_error;
 use super::wire::{FrameKind, PeerFrame, Reader, put_frame};
@@ -176,7 +177,7 @@ impl Link {
 
     /// Connects, then exchanges frames until the connection ends.
     async fn connect_and_serve(&self, dial: &PeerDialer, stop: &Arc<Notify>) -> CallError {
-        let PeerConnection { reader, address: peer_address, process } =
+        let PeerConnection { reader, address: peer_address, process, ends } =
             match dial.dial(&self.to, self.class).await {
                 Ok(reached) => reached,
                 Err(DialError::Refused(reject) | DialError::Rejected(reject)) => {
@@ -197,7 +198,7 @@ impl Link {
         };
         tokio::select! {
             biased;
-            error = self.read(&mut reader, &dial.local) => error,
+            error = self.read(&mut reader, &dial.local, ends) => error,
             () = self.to.replaced(process) => CallError::Unreachable("the peer was restarted".into()),
             end = drain(&mut writer, &self.wake, || lock(&self.state).buffer.len(), take) => match end {
                 Ok(()) => unreachable(&io::ErrorKind::BrokenPipe.into()),
@@ -206,7 +207,7 @@ impl Link {
         }
     }
 
-    async fn read(&self, reader: &mut Reader, local: &Arc<dyn LocalNode>) -> CallError {
+    async fn read(&self, reader: &mut Reader, local: &Arc<dyn LocalNode>, ends: Endpoints) -> CallError {
         loop {
             match reader.next().await {
                 Ok(Some(PeerFrame { kind: FrameKind::Reject, body, .. })) => {
@@ -220,6 +221,9 @@ impl Link {
                 }
                 Ok(Some(frame)) => {
                     self.counters.received();
+                    if frame.kind == FrameKind::Pong {
+                        self.to.presence.record_pong(&frame.body, ends);
+                    }
                     self.receive(frame);
                 }
                 Ok(None) => return CallError::Unreachable("the peer closed the connection".into()),

@@ -25,6 +25,7 @@ mod link;
 mod link_state;
 mod log_throttle;
 mod peer_addresses;
+mod presence;
 mod raft;
 mod server;
 mod service;

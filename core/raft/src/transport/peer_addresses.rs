@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 use super::address::PeerAddress;
+use super::presence::Presence;
 use crate::types::NodeId;
 
 /// How many addresses are kept in addition to the one from the membership. The newest ones are kept.
@@ -17,6 +18,7 @@ const MAX_EXTRA_ADDRESSES: usize = 4;
 /// The addresses and the process ID of one member, shared by all connections to it.
 pub struct PeerAddresses {
     pub id: NodeId,
+    pub presence: Presence,
     known: Mutex<AddressList>,
     /// The process that last completed a handshake, or 0 if none has reported an ID.
     process: watch::Sender<u64>,
@@ -40,7 +42,12 @@ impl PeerAddresses {
             hints: Vec::new(),
             is_legacy_version: false,
         };
-        Arc::new(Self { id, known: Mutex::new(known), process: watch::Sender::default() })
+        Arc::new(Self {
+            id,
+            presence: Presence::default(),
+            known: Mutex::new(known),
+            process: watch::Sender::default(),
+        })
     }
 
     fn known(&self) -> MutexGuard<'_, AddressList> {

@@ -215,7 +215,8 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
     {
         let this = &*self;
         let mut first = true;
-        let answers = pipelined(input, move |request| {
+        let round_trip = || this.peers.round_trip(this.target).unwrap_or_default();
+        let answers = pipelined(input, round_trip, move |request| {
             let span = append_range(&request);
             // An empty append asserts only a log position that this stream has already sent, and those responses
             // come first. A lost commit index is sent again with the next append or heartbeat.

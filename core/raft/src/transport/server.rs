@@ -190,7 +190,7 @@ impl<S: PeerService> PeerServerShared<S> {
         let work = pin!(async {
             match hello.class {
                 ConnectionClass::Snapshot => snapshot::receive(&mut reader, &out.0, &self.service).await,
-                _ => self.serve_requests(&mut reader, &out.0, &hello).await,
+                _ => self.serve_requests(&mut reader, &out.0, &hello, address).await,
             }
         });
         let work = pin!(async {
@@ -217,7 +217,10 @@ impl<S: PeerService> PeerServerShared<S> {
         reader: &mut Reader,
         out: &Arc<ResponseBuffer>,
         hello: &Hello,
+        from: SocketAddr,
     ) -> io::Result<()> {
+        let count = || Some(self.handshake.peers.addresses(hello.from)?.presence.count_inbound());
+        let mut counted = count();
         let mut responses = FuturesUnordered::new();
         let mut silence = interval(self.limits.silence);
         let mut still_member = interval(MEMBERSHIP_CHECK_INTERVAL);
@@ -235,8 +238,10 @@ impl<S: PeerService> PeerServerShared<S> {
                 frame = reader.next(), if responses.len() < MAX_IN_FLIGHT => {
                     let Some(frame) = frame? else { return Ok(()) };
                     has_received = true;
+                    // A new member may connect before this node knows of it.
+                    counted = counted.or_else(count);
                     self.counters.received();
-                    if let Some(response) = self.dispatch(frame, out, hello)? {
+                    if let Some(response) = self.dispatch(frame, out, hello, from)? {
                         responses.push(response);
                     }
                     out.wait_for_capacity().await;
@@ -264,6 +269,7 @@ impl<S: PeerService> PeerServerShared<S> {
         frame: PeerFrame,
         out: &Arc<ResponseBuffer>,
         peer: &Hello,
+        from: SocketAddr,
     ) -> io::Result<Option<PendingResponse>> {
         let PeerFrame { kind, id, body } = frame;
         let raft = self.service.raft();
@@ -297,7 +303,7 @@ impl<S: PeerService> PeerServerShared<S> {
                 return Ok(None);
             }
             FrameKind::Ping => {
-                out.put(FrameKind::Pong, id, |_| {});
+                out.put(FrameKind::Pong, id, |out| out.extend(from.port().to_le_bytes()));
                 return Ok(None);
             }
             FrameKind::RepeatHello => {

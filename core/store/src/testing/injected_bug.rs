@@ -39,6 +39,10 @@ injected_bugs! {
     LostDiskBootstrapsLate,
     /// An empty node replaces a member without having asked to.
     ReplacedWithoutOption,
+    /// One follower's evidence that the leader has exited starts an election.
+    OneWitnessElects,
+    /// A leader counts as exited once its connections have closed, although it still accepts new ones.
+    ClosedConnectionElects,
     /// A node follows a leader whose log contradicts its own committed entries.
     ForkedLogIgnored,
     /// The newest rules are applied regardless of the feature level.

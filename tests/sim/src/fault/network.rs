@@ -109,6 +109,25 @@ pub async fn reset(injection: &FaultContext) {
     }
 }
 
+/// Briefly shows some of the signs of an exited leader to all followers, or all of them to one follower.
+pub async fn refusals(injection: &FaultContext) {
+    let Some(leader) = injection.cluster.leader() else { return };
+    let (part, mut followers) = (injection.part(50..=150), injection.others(&leader));
+    let is_mutual = injection.rng.chance(0.5);
+    if is_mutual {
+        followers.truncate(1);
+    }
+    for follower in &followers {
+        part.impair(&leader, follower, Impairment::Refusal);
+        if is_mutual {
+            part.impair(follower, &leader, Impairment::Refusal);
+        }
+    }
+    let what =
+        if is_mutual { "the leader and one follower refuse each other" } else { "the leader cannot connect" };
+    injection.part(300..=600).wait_without_election(what).await;
+}
+
 pub async fn slow_callers(injection: &FaultContext) {
     injection
         .cluster

@@ -47,12 +47,19 @@ pub(super) fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
+fn noop() -> Command {
+    Command {
+        principal: Principal("probe".into()),
+        idempotency: None,
+        guards: Vec::new(),
+        action: Action::Noop,
+    }
+}
+
 /// Whether a write and a linearizable read through this machine succeed.
 pub(super) async fn serves(machine: &Machine) -> bool {
     let probe = async |node: Node, _| {
-        let principal = Principal("probe".into());
-        let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
-        node.propose(&command, deadline()).await.is_ok() && node.read_barrier(deadline()).await.is_ok()
+        node.propose(&noop(), deadline()).await.is_ok() && node.read_barrier(deadline()).await.is_ok()
     };
     machine.operate(probe).await == Ok(true)
 }
@@ -79,9 +86,13 @@ pub(super) async fn renew(machine: &Machine) -> Result<Duration, RenewError> {
     machine.operate(async |node: Node, _| node.renew(SESSION, deadline()).await).await.expect("the node runs")
 }
 
-/// Kills the leader and returns how long the cluster takes to elect another one.
+/// Cuts the power of the leader and returns how long the cluster takes to elect another one.
 pub(super) async fn fail_over(cluster: &Cluster, leader: &Rc<Machine>) -> Duration {
     let killed = Instant::now();
+    for other in cluster.machines() {
+        let way = (leader.host.address.get(), other.host.address.get());
+        cluster.world.network.impair(way, Impairment::Loss(1.0), Duration::from_mins(5));
+    }
     cluster.switch_off(leader);
     until(|| cluster.leader().is_some()).await;
     killed.elapsed()
@@ -97,6 +108,58 @@ fn failover_time_follows_the_election_timeout() {
             assert!(expected.contains(&took), "{took:?} with {timing:?}");
         });
     }
+}
+
+#[test]
+fn killed_leader_is_replaced_in_one_election_without_a_timeout() {
+    let steps = async |cluster: Rc<Cluster>| {
+        for _ in 0..4 {
+            let leader = ready(&cluster).await;
+            sleep(Duration::from_secs(2)).await;
+            let (term, killed) = (leader.status().unwrap().term, Instant::now());
+            leader.hold_down();
+            until(|| cluster.leader().is_some()).await;
+            let next = cluster.leader().unwrap();
+            assert!(
+                serves(&next).await && killed.elapsed() < Duration::from_millis(150),
+                "{:?}",
+                killed.elapsed()
+            );
+            assert_eq!(next.status().unwrap().term, term + 1);
+            leader.allow_start();
+        }
+    };
+    run([Timing::DEFAULT; 3], Duration::ZERO, steps);
+    run([Timing::DEFAULT; 5], Duration::ZERO, steps);
+}
+
+#[test]
+fn concurrent_reads_renewals_and_writes_take_one_round_trip() {
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
+    async fn check(what: &str, request: impl AsyncFn() -> bool) {
+        let timed = async |client: u32| {
+            sleep(ROUND_TRIP / 12 * client).await;
+            let began = Instant::now();
+            assert!(
+                request().await && began.elapsed() < ROUND_TRIP * 13 / 10,
+                "{what}: {:?}",
+                began.elapsed()
+            );
+        };
+        futures::future::join_all((0..12).map(timed)).await;
+    }
+    run([Timing::DEFAULT; 3], ROUND_TRIP, async |cluster| {
+        let leader = ready(&cluster).await;
+        open_session(&leader).await;
+        sleep(Duration::from_secs(5)).await;
+        for machine in cluster.machines() {
+            let read = async |node: Node, _| node.read_barrier(deadline()).await.is_ok();
+            check("read", async || machine.operate(read).await == Ok(true)).await;
+        }
+        check("renewal", async || renew(&leader).await.is_ok()).await;
+        let write = async |node: Node, _| node.propose(&noop(), deadline()).await.is_ok();
+        check("write", async || leader.operate(write).await == Ok(true)).await;
+    });
 }
 
 /// The timings are those that the operations guide recommends: one round trip, and five heartbeat intervals.

@@ -33,6 +33,8 @@ pub enum Impairment {
     Delay(u64),
     /// Each packet is delayed by exactly this many milliseconds.
     Latency(u64),
+    /// Connections between the two machines are reset, and new ones in this direction are refused.
+    Refusal,
 }
 
 /// A source and a destination address.
@@ -80,6 +82,11 @@ impl Network {
         let (mut wires, now) = (self.wires(), Instant::now());
         wires.harms.retain(|(.., until)| *until > now);
         wires.harms.push((way, harm, now + lasts));
+        if matches!(harm, Impairment::Refusal) {
+            for (_, end) in wires.open.iter().filter(|(on, _)| [way, (way.1, way.0)].contains(on)) {
+                let _ = end.send((now, Err(ErrorKind::ConnectionReset)));
+            }
+        }
     }
 
     /// Adds a constant time to every round trip between machines.
@@ -134,6 +141,12 @@ impl Network {
         let (there, back) = ((from, to.ip()), (to.ip(), from));
         sleep_until(self.arrival(there)).await;
         sleep_until(self.arrival(back)).await;
+        let refuses = |(on, harm, until): &(Route, Impairment, Instant)| {
+            *on == there && matches!(harm, Impairment::Refusal) && Instant::now() < *until
+        };
+        if self.wires().harms.iter().any(refuses) {
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
         let port = self.wires().ports.get(&to).cloned().ok_or(ErrorKind::ConnectionRefused)?;
         let ((to_them, theirs), (to_us, ours)) = (unbounded_channel(), unbounded_channel());
         let accepted = (self.end(back, to_us, theirs), SocketAddr::new(from, 0));

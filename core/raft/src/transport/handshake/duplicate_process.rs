@@ -79,7 +79,7 @@ impl PeerDialer {
     /// peer does not probe back.
     async fn probe_process(&self, peer_address: &Arc<PeerAddress>, member: &PeerAddresses) -> Option<u64> {
         let query = |address| async move {
-            let mut reader = self.connect(peer_address, address).await?;
+            let (mut reader, _) = self.connect(peer_address, address).await?;
             let anonymous = || Hello {
                 process: 0,
                 ..Hello::new(self.local.local_info(), member.id, ConnectionClass::Control)

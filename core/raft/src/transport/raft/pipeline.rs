@@ -2,7 +2,8 @@
 //!
 //! Few appends are in flight, so that entries gather into large batches. A follower acknowledges an append only after
 //! its fsync, but applies committed entries before that. While its disk stalls, the window therefore grows slowly: the
-//! follower keeps receiving entries, and its reads and watches stay current.
+//! follower keeps receiving entries, and its reads and watches stay current. A distant follower gets a larger window,
+//! so that an entry does not wait for an earlier round trip.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -15,8 +16,10 @@ use tokio::time::{Instant, sleep};
 use crate::codec;
 use crate::types::RaftTypes;
 
-/// Appends in flight to a follower that keeps up.
+/// Appends in flight to a nearby follower that keeps up.
 const WINDOW: usize = 4;
+/// A distant follower may have one append in flight for each such part of its round trip.
+const DISTANT_INTERVAL: Duration = Duration::from_millis(1);
 /// Beyond the window, one more append is sent per this interval.
 const STALLED_INTERVAL: Duration = Duration::from_millis(100);
 /// Below the number of open requests at which a listener stops reading from a connection.
@@ -27,16 +30,21 @@ const STALLED_BYTES: usize = 16 << 20;
 /// Sends each request as soon as the window allows, and yields the results in the same order.
 pub fn pipelined<F: Future>(
     requests: impl Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
+    round_trip: impl Fn() -> Duration,
     mut send: impl FnMut(AppendEntriesRequest<RaftTypes>) -> F,
 ) -> impl Stream<Item = F::Output> {
     let mut requests = requests.fuse();
     let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
     let mut stalled = Box::pin(sleep(STALLED_INTERVAL));
+    let fits_round_trip = move |appends: usize| {
+        appends < STALLED_APPENDS / 2
+            && DISTANT_INTERVAL.as_micros() * (appends as u128) < round_trip().as_micros()
+    };
     stream::poll_fn(move |context| {
         while in_flight.len() < WINDOW
             || (in_flight.len() < STALLED_APPENDS
                 && bytes < STALLED_BYTES
-                && stalled.poll_unpin(context).is_ready())
+                && (fits_round_trip(in_flight.len()) || stalled.poll_unpin(context).is_ready()))
         {
             let Poll::Ready(Some(request)) = requests.poll_next_unpin(context) else { break };
             let size: usize = request.entries.iter().map(codec::entry_length).sum();
