@@ -51,6 +51,7 @@ macro_rules! words {
     ($type:ty { $($word:literal => $variant:ident),+ $(,)? }) => {
         impl Field for $type {
             const KIND: Kind = Kind::Word(&[$($word),+]);
+            const IS_SCALAR: bool = true;
 
             fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
                 Ok(input.query.one_of(param.name, &[$($word),+])?.map(|index| [$(Self::$variant),+][index]))
@@ -67,6 +68,8 @@ pub type Parsed<T> = HandlerResult<Option<T>>;
 /// The type of a field in [`params!`].
 pub trait Field: Sized {
     const KIND: Kind = param().kind;
+    /// Whether `parse` reads only its own parameter, and returns `None` without it. It is then not even called.
+    const IS_SCALAR: bool = false;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self>;
 
@@ -117,6 +120,12 @@ impl<'a> Input<'a> {
     pub fn read<T: Field>(&mut self, param: &Param) -> HandlerResult<T> {
         let (mut no_query, no_headers);
         let input = if self.accepts(param)? {
+            if T::IS_SCALAR
+                && let Some(absent) = T::absent()
+                && self.skip_if_absent(param)
+            {
+                return Ok(absent);
+            }
             &mut Input { query: self.query, ..*self }
         } else if let Some(absent) = T::absent() {
             return Ok(absent);
@@ -136,6 +145,16 @@ impl<'a> Input<'a> {
             return Err(bad_query(param.name, why));
         }
         Ok(!is_excluded && param.when.is_none_or(|applies| applies(self)))
+    }
+
+    /// Most parameters of most requests are absent.
+    fn skip_if_absent(&mut self, param: &Param) -> bool {
+        let is_absent =
+            param.default.is_none() && !self.query.has(&[param.name]) && self.header_of(param).is_none();
+        if is_absent {
+            self.query.record_known(param.name);
+        }
+        is_absent
     }
 
     /// Returns the name of the parameter's header, if the request has that header.
@@ -158,6 +177,7 @@ impl<T: FromParams> Field for T {
 
 impl<T: Field> Field for Option<T> {
     const KIND: Kind = T::KIND;
+    const IS_SCALAR: bool = T::IS_SCALAR;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         T::parse(param, input).map(Some)
@@ -174,6 +194,8 @@ impl<T: Field> Field for Option<T> {
 
 /// A parameter and its header must be equal if both are present.
 impl Field for String {
+    const IS_SCALAR: bool = true;
+
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let mut text = input.query.text(param.name)?;
         if let Some(name) = input.header_of(param)
@@ -196,6 +218,8 @@ impl Field for String {
 
 /// Text that is empty by default.
 impl Field for Box<str> {
+    const IS_SCALAR: bool = true;
+
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Ok(<String as Field>::parse(param, input)?.map(Into::into))
     }
@@ -222,6 +246,8 @@ impl Field for Vec<String> {
 
 /// Bytes that need not be UTF-8.
 impl Field for Vec<u8> {
+    const IS_SCALAR: bool = true;
+
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Ok(input.query.bytes(param.name))
     }
@@ -229,6 +255,7 @@ impl Field for Vec<u8> {
 
 impl Field for bool {
     const KIND: Kind = Kind::Flag;
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         input.query.flag(param.name)
@@ -242,6 +269,7 @@ impl Field for bool {
 /// One of the words in the definition.
 impl Field for &'static str {
     const KIND: Kind = Kind::Word(&[]);
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Kind::Word(words) = param.kind else { unreachable!("checked by for_field") };
@@ -251,6 +279,7 @@ impl Field for &'static str {
 
 impl Field for u64 {
     const KIND: Kind = Kind::Number(0, Self::MAX);
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Kind::Number(min, max) = param.kind else { unreachable!("checked by for_field") };
@@ -260,6 +289,7 @@ impl Field for u64 {
 
 impl Field for i64 {
     const KIND: Kind = Kind::Integer(Self::MIN, Self::MAX);
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Kind::Integer(min, max) = param.kind else { unreachable!("checked by for_field") };
@@ -270,6 +300,7 @@ impl Field for i64 {
 /// The header of a duration is `Prefer`. A preference that cannot be honored is ignored (RFC 7240).
 impl Field for Span {
     const KIND: Kind = Kind::Duration(Self::ZERO, Self::MAX);
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Kind::Duration(min, max) = param.kind else { unreachable!("checked by for_field") };
@@ -284,6 +315,7 @@ impl Field for Span {
 
 impl Field for SessionId {
     const KIND: Kind = Kind::Session;
+    const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let id = input.query.text(param.name)?.map(|text| text.parse()).transpose();
@@ -295,6 +327,7 @@ macro_rules! converted_fields {
     ($($type:ty: $from:ty = $convert:expr;)+) => {$(
         impl Field for $type {
             const KIND: Kind = <$from>::KIND;
+            const IS_SCALAR: bool = true;
 
             fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
                 Ok(<$from as Field>::parse(param, input)?.map($convert))

@@ -76,6 +76,7 @@ impl RawQuery {
     }
 
     /// Whether one of these parameters was given.
+    #[inline]
     pub fn has(&self, names: &[&str]) -> bool {
         self.params.iter().any(|param| names.contains(&&*param.name))
     }
@@ -95,7 +96,8 @@ impl RawQuery {
     }
 
     /// Records a name that the handler accepts, for the error about an unknown parameter.
-    fn record_known(&mut self, name: impl Into<Cow<'static, str>>) {
+    #[inline]
+    pub fn record_known(&mut self, name: impl Into<Cow<'static, str>>) {
         if !self.params.is_empty() {
             self.known.push(name.into());
         }

@@ -193,7 +193,7 @@ pub fn raw(revision: Revision, record: &Record) -> Response {
     };
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
-    headers.reserve(12);
+    headers.reserve(16);
     headers.insert(header::CONTENT_TYPE, content_type(&record.content_type));
     add_sandbox_headers(headers);
     headers.insert(REVISION, number(revision.0));
