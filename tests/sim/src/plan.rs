@@ -73,7 +73,7 @@ pub struct Setup {
     pub network_millis: u64,
     pub disk_millis: u64,
     checkpoint_interval: Duration,
-    segment_bytes: u64,
+    pub segment_bytes: u64,
     keep_entries: u64,
     history_count: Option<u64>,
     history_bytes: Option<u64>,

@@ -30,6 +30,8 @@ pub(super) fn run<const NODES: usize>(
         ..Plan::generate(0, &PlanOverrides::default())
     };
     (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
+    // Each new segment takes further fsyncs, which add up on a slow disk.
+    plan.setup.segment_bytes = 256 << 10;
     let life = crate::run::run(&plan, true, |cluster| {
         cluster.world.network.set_round_trip(round_trip);
         for (machine, timing) in cluster.machines().iter().zip(timings) {
