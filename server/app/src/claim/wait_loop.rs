@@ -59,6 +59,11 @@ impl WaitLoop {
         Ok(false)
     }
 
+    /// Whether the wait has a private session, and this node has applied its end.
+    pub fn has_session_ended(&self, app: &App) -> bool {
+        self.renewal.as_ref().is_some_and(|it| app.node.read(|store| store.session(it.session).is_none()))
+    }
+
     /// The error for a wait that has ended with its session. It is permanent only if the client named that session.
     pub fn session_ended_error(&self, session: SessionId) -> ApiError {
         if self.renewal.is_some() { private_session_lost(session) } else { session_expired(session) }

@@ -80,6 +80,10 @@ impl<C: Claim> ClaimWaiter<C> {
         loop {
             // Read before the first sleep too, because the status may have changed since the log replied.
             match self.status().await {
+                // A barrier finds a party by its ID, so this position may be that of a later attempt.
+                ClaimState::Waiting(_) if self.wait_loop.has_session_ended(&self.app) => {
+                    return Ok(Some(ClaimState::Gone));
+                }
                 ClaimState::Waiting(_) => {}
                 status => return Ok(Some(status)),
             }

@@ -245,11 +245,50 @@ mod tests {
     use coracle_app::resources::session;
     use coracle_app::{App, generate_session_id};
     use coracle_store::Attach;
-    use coracle_store::{Epoch, command::OpenSession};
+    use coracle_store::{Epoch, IdempotencyKey, command::OpenSession};
 
     use super::*;
     use crate::rng::SeededRng;
     use crate::scripted::script;
+
+    /// Regression: the third attempt kept renewing the ended session of the first, without a pause.
+    #[test]
+    fn retry_waits_with_the_session_of_the_latest_attempt() {
+        let request = async |app: App, mut caller: Caller| {
+            let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
+            barrier::create(
+                &app,
+                caller.clone(),
+                Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None },
+            )
+            .await?;
+            caller.idempotency = Some(IdempotencyKey { key: "enter".into(), fingerprint: 0 });
+            let enter = async || {
+                let (id, second) = (generate_session_id(Epoch::FIRST), Duration::from_secs(1).into());
+                let attach = Attach::Private(OpenSession::new(id, Millis(1000)));
+                let claim =
+                    barrier::BarrierClaim::new(NAME.into(), Some("ann".into()), attach.clone(), true, None)?;
+                let options =
+                    WaitOptions { attach, private: Some((id, second)), wait: Some(second), keep: false };
+                let mut caller = caller.clone();
+                caller.received = tokio::time::Instant::now();
+                awaited(app.claim(caller, options, claim).await?).await.map(drop)
+            };
+            let first = enter().await;
+            let (_, third) =
+                futures::join!(tokio::time::timeout(Duration::from_millis(300), enter()), async {
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                    enter().await
+                });
+            Ok([first, third].map(|result| result.err().map(|error| error.code)))
+        };
+        script(1, async move |cluster| {
+            let client = Client::new(cluster, "party", SeededRng::new(0));
+            let call = client.call(NAME, "enter", Duration::from_secs(5), request).await;
+            ensure!(call.success() == Some(&[Some(ErrorCode::BarrierWaiting); 2]), "B1", NAME, "{call:?}");
+            Ok(())
+        });
+    }
 
     /// Regression: the client was told that its live session had expired.
     #[test]
