@@ -14,6 +14,7 @@ use crate::types::{Fingerprint, Member, NodeId};
 
 /// The configuration with which a node starts.
 #[derive(Debug, Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct Options {
     /// The data directory, which holds the log, the checkpoints and the identity. Created if it does not exist.
     pub data: PathBuf,

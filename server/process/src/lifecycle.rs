@@ -193,13 +193,7 @@ impl Server {
             warn_of_bootstrap(&config.data);
         }
         check_quota(&config, &node);
-        let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
-        let advertised = [host_of_url(&client), config.advertise_peer.clone(), own];
-        let hosts = if config.is_from_etcd() {
-            AllowedHosts::exactly(&config.allowed_host)
-        } else {
-            AllowedHosts::new(&config.allowed_host, advertised.into_iter().flatten())
-        };
+        let hosts = allowed_hosts(&config, &node, &client);
         tracing::info!(
             name = config.name, id = node.id(), listen = %address, peers = %config.peer_listen,
             data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
@@ -413,6 +407,15 @@ fn log_how_to_add_members(config: &Config, node: &Node, client: &str) {
             "single-node cluster: to add a member, run `coracle serve --join {here}` on another machine"
         );
     }
+}
+
+fn allowed_hosts(config: &Config, node: &Node, client: &str) -> AllowedHosts {
+    if config.is_from_etcd() {
+        return AllowedHosts::exactly(&config.allowed_host);
+    }
+    let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
+    let advertised = [host_of_url(client), config.advertise_peer.clone(), own];
+    AllowedHosts::new(&config.allowed_host, advertised.into_iter().flatten())
 }
 
 fn host_of_url(url: &str) -> Option<String> {

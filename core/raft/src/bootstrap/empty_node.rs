@@ -98,11 +98,11 @@ impl EmptyNode {
                     Ok(report) if report.knows_of_data => self.note_existing_cluster(),
                     Ok(report) if report.cluster == self.report.cluster => empty.push(report.directory),
                     Ok(_) => {
-                        obstacles.push(format!("{name} has another --initial-cluster or --cluster-token"))
+                        obstacles.push(format!("{name} has another --initial-cluster or --cluster-token"));
                     }
                     Err(_) if InjectedBug::SilentMemberCountsAsEmpty.is_on() => {}
                     Err(cause) => {
-                        obstacles.push(format!("{name} at {} may have data: {cause}", peer.address))
+                        obstacles.push(format!("{name} at {} may have data: {cause}", peer.address));
                     }
                 }
             }

@@ -92,7 +92,7 @@ impl JoiningNode<'_> {
                         causes.push(format!("{url}: {cause}"));
                     }
                     Err(JoinFailure::Permanent(cause) | JoinFailure::CertificateRejected(cause)) => {
-                        causes.push(format!("{url}: {cause}"))
+                        causes.push(format!("{url}: {cause}"));
                     }
                 }
             }
