@@ -96,9 +96,13 @@ class Installation:
             assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
 
     def lose_volumes(self, *ordinals: int) -> None:
+        # The volumes are lost together, so no new pod may meet an old one that is still stopping.
+        machines = "--selector kubernetes.io/hostname!=clients"
+        self.shell(f"kubectl cordon {machines}")
         for line in manual("Replace a lost volume"):
             name = re.findall(r"\S*coracle-0", line)[0]
             self.shell(line.replace(name, " ".join(f"{name[:-1]}{it}" for it in ordinals)))
+        self.shell(f"kubectl uncordon {machines}")
         for ordinal in ordinals:
             self.wait_for_new_pod(ordinal)
 
