@@ -277,6 +277,14 @@ impl Node {
         self.0.host.record_rejection(code, crate::runtime::wall_clock());
     }
 
+    /// Checks that a removed member's data is no longer needed.
+    ///
+    /// # Errors
+    /// A message for operators, if no member responds, or the cluster was bootstrapped again without that data.
+    pub async fn confirm_removal(&self) -> Result<(), &'static str> {
+        self.0.confirm_removal().await
+    }
+
     /// Whether a leader has contacted this process.
     #[must_use]
     pub fn has_had_leader(&self) -> bool {

@@ -91,10 +91,12 @@ pub(crate) async fn run_with(
                 return Err(RunError::Stopped(reason));
             }
             if rejoins {
+                node.confirm_removal().await.map_err(|reason| RunError::Stopped(reason.into()))?;
                 removed::mark(&data).map_err(RunError::Rejoin)?;
                 if !node.has_had_leader() {
                     return Err(RunError::Stopped(REJOINS.into()));
                 }
+                drop(timeout_at(Instant::now() + NODE_CLOSE_RESERVE, node.shutdown()).await);
                 // Kubernetes and Compose restart a node whatever its exit code, which would undo the removal.
                 tracing::warn!("{REJOINS}; it is idle until it is stopped");
                 tokio::select! { () = shutdown => {}, () = signals.stop(|| {}) => {} }

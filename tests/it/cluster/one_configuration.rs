@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::{program, wait};
+use coracle_tests::{ports, program, wait};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::json;
 
@@ -129,6 +129,40 @@ async fn member_that_joined_later_prevents_a_bootstrap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_listed_member_does_not_bootstrap_after_losing_its_credentials() {
+    let mut cluster = with_data(&[]).await;
+    let (url, node) = (cluster.nodes[1].url(), &mut cluster.nodes[0]);
+    lose_disk(node);
+    node.clear_arguments();
+    node.add_args(&["--initial-cluster", &format!("n1={}", node.peer_address()), "--join", &url]);
+    node.start();
+    assert_waits(node, "the cluster exists").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_copy_of_the_data_does_not_join_a_cluster_that_was_bootstrapped_again() {
+    let mut cluster = with_data(&["--auto-replace"]).await;
+    start(&mut cluster.nodes[3..]).await;
+    cluster.nodes[3].terminate().await;
+    cluster.nodes[..3].iter_mut().for_each(lose_disk);
+    start(&mut cluster.nodes[..3]).await;
+    // A membership that is newer than the survivor's admission, and lacks it.
+    let http = cluster.nodes[0].http();
+    for n in 0..50 {
+        http.put(&format!("/v1/kv/{n}"), "").expect(201).await;
+    }
+    http.post(
+        "/v1/members",
+        json!({"name": "n5", "peer": format!("127.0.0.1:{}", ports::reserve())}).to_string(),
+    )
+    .expect(201)
+    .await;
+    for _ in 0..2 {
+        assert!(cluster.nodes[3].expect_start_failure().await.contains("Keep this data directory"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_member_replaces_itself_only_with_the_option() {
     let mut cluster = with_data(&[]).await;
     lose_disk(&mut cluster.nodes[0]);
@@ -175,7 +209,7 @@ async fn removed_member_joins_again_at_its_next_start() {
         http.delete(&format!("/v1/members/{old}")).expect(200).await;
         if is_running {
             wait_for_log(node, "idle until it is stopped").await;
-            assert!(node.is_running());
+            assert!(node.is_running() && std::net::TcpStream::connect(node.peer_address()).is_err());
             node.terminate().await;
         } else {
             assert!(node.expect_start_failure().await.contains("at its next start"));

@@ -81,7 +81,7 @@ pub fn report(identity: &NodeIdentity, options: &Options, key: &MemberKey) -> Di
         cluster: identity.cluster.to_be_bytes(),
         knows_of_data: !identity.is_initial_member,
         initial_directories: identity.initial_directories.clone(),
-        replaces: false,
+        ..DirectoryReport::default()
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use coracle_store::InjectedBug;
+use coracle_store::{Incarnation, InjectedBug};
+use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::errors::MemberError;
 use crate::messages::PeerQuery;
 use crate::state::inner::NodeInner;
+use crate::state::peer_tracker::BOOTSTRAPPED_AGAIN;
 use crate::transport::PeerAddress;
 use crate::transport::inquiry;
 use crate::types::{Fingerprint, Member, NodeId};
@@ -37,6 +39,24 @@ impl NodeInner {
                 add().await
             }
             result => result,
+        }
+    }
+
+    /// Checks that the cluster that reports this member as removed is the one whose data it has.
+    pub async fn confirm_removal(&self) -> Result<(), &'static str> {
+        let own = self.peer_tracker.incarnation(&self.shared.read().store);
+        let others = self.members().into_iter().filter(|it| it.id != self.id).map(|it| it.member);
+        let ask = |it: Member| async move {
+            inquiry::inquire(self.peers.keyring(), &it.name, &PeerAddress::new(&it.peer)).await
+        };
+        let mut theirs =
+            join_all(others.map(ask)).await.into_iter().flatten().filter_map(|it| it.incarnation).peekable();
+        if own.is_some() && theirs.peek().is_none() {
+            Err("this member seems to have been removed, but no member confirms that now")
+        } else if theirs.any(|theirs| Incarnation::conflict(own, Some(theirs))) {
+            Err(BOOTSTRAPPED_AGAIN)
+        } else {
+            Ok(())
         }
     }
 

@@ -152,7 +152,9 @@ impl PeerService for PeerHandler {
     }
 
     fn directory(&self) -> Option<DirectoryReport> {
-        let mut report = self.node.upgrade()?.directory.clone();
+        let node = self.node.upgrade()?;
+        let mut report = node.directory.clone();
+        report.incarnation = self.raft.seen.incarnation(&node.shared.read().store);
         report.knows_of_data |= self.raft.seen.has_data();
         Some(report)
     }

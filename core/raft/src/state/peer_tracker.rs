@@ -193,7 +193,7 @@ impl PeerTracker {
         self.epoch.or_else(|| store.restored_epoch())
     }
 
-    fn incarnation(&self, store: &Store) -> Option<Incarnation> {
+    pub fn incarnation(&self, store: &Store) -> Option<Incarnation> {
         store.incarnation().or(self.incarnation)
     }
 

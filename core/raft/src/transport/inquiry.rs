@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coracle_store::Incarnation;
 use futures::future::select_ok;
 use futures::stream::{FuturesUnordered, StreamExt};
 use minicbor::{Decode, Encode};
@@ -41,6 +42,8 @@ pub struct DirectoryReport {
     /// Whether the node is empty, and asks to replace the member that has its name and peer address.
     #[n(5)]
     pub replaces: bool,
+    #[n(6)]
+    pub incarnation: Option<Incarnation>,
 }
 
 /// Returns the report of the node `name`, or a message for operators.

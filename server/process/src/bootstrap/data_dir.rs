@@ -91,6 +91,9 @@ impl DataDirState {
             Self::New if config.joins() => {
                 let empty = EmptyNode::new(options.clone(), config.auto_replace)?;
                 let joining = join::JoiningNode { config, own, empty: &empty };
+                if config.initial_cluster.0.len() == 1 {
+                    joining.look_for_cluster().await;
+                }
                 tokio::select! {
                     directories = empty.wait_to_bootstrap(), if config.waits_on_peer_port() => options.initial_directories = directories?,
                     admitted = joining.join() => (options.member.name, options.start) = admitted.map_err(RunError::Join)?,

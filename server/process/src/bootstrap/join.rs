@@ -74,6 +74,19 @@ pub async fn own_address(config: &Config) -> IpAddr {
 }
 
 impl JoiningNode<'_> {
+    /// The only initial member has no other to ask before it bootstraps. So any server at a URL in `--join` counts as its
+    /// cluster, also one that rejects it because its credentials were lost with its disk.
+    pub async fn look_for_cluster(&self) {
+        for client in JoinClient::all(self.config).await.into_iter().filter_map(|(_, client)| client.ok()) {
+            if !matches!(
+                client.request(&Method::GET, "/v1/members", &Bytes::new()).await,
+                Err(JoinFailure::Temporary(_))
+            ) {
+                return self.empty.note_existing_cluster();
+            }
+        }
+    }
+
     /// Retries until the cluster admits this node. Returns its name in the cluster and its start parameters.
     ///
     /// # Errors

@@ -1,6 +1,5 @@
 //! Lets a removed member with `--auto-replace` join again at its next start.
-//!
-//! Its files are moved and not deleted, because a cluster that was bootstrapped again also reports a member as removed.
+//! Its files are moved, and not deleted.
 
 use std::path::Path;
 use std::{fs, io};
