@@ -159,9 +159,11 @@ async fn a_mistake_names_its_line_and_prevents_every_change() {
 async fn limits_that_would_delete_data_are_rejected() {
     let fixture = example().await;
     run(&fixture, "for n in 1 2; do admin queue send a $n; admin topic pub a $n --key k; done");
+    run(&fixture, "admin queue send later 1 --delay 2h");
     // The messages must be older than the shortest retention.
     run(&fixture, "admin kv versioning set a --keep 30; sleep 1.1; admin kv put tick 1");
     for text in [
+        "queues.later.retention='1h'",
         "queues.a.retention='1s'",
         "queues.a={max_length=1, overflow='drop_oldest'}",
         "topics.a.max_age='1s'",

@@ -25,11 +25,17 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
         if stored.length > 0 && (before.kind == QueueKind::Barrier) != (after.kind == QueueKind::Barrier) {
             return Err(Usage("kind: cannot change to or from barrier while the queue has messages".into()));
         }
+        // The status does not tell how long a delayed message must still wait.
+        let age_at_delivery = if stored.delayed > 0 {
+            coracle_client::api::Span::MAX
+        } else {
+            stored.oldest_age.unwrap_or_default()
+        };
         let drops_at = |it: &QueueSpec| it.max_length.filter(|_| it.overflow == Overflow::DropOldest);
         keep_data(
             "queue config",
             &[
-                ("retention", cuts(before.retention, after.retention, stored.oldest_age.unwrap_or_default())),
+                ("retention", cuts(before.retention, after.retention, age_at_delivery)),
                 ("max_length", cuts(drops_at(&before), drops_at(&after), stored.length)),
             ],
         )?;
