@@ -6,6 +6,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coracle_host::file_limit::MAX_RECURSOR_QUERIES;
@@ -21,13 +22,20 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Recursors {
     servers: Vec<SocketAddr>,
+    /// The index of the server that answered last, which is asked first.
+    preferred: AtomicUsize,
     sockets: Semaphore,
     warning: Once,
 }
 
 impl Recursors {
     pub fn new(servers: Vec<SocketAddr>) -> Self {
-        Self { servers, sockets: Semaphore::new(MAX_RECURSOR_QUERIES), warning: Once::new() }
+        Self {
+            servers,
+            preferred: AtomicUsize::new(0),
+            sockets: Semaphore::new(MAX_RECURSOR_QUERIES),
+            warning: Once::new(),
+        }
     }
 
     /// Returns the addresses for an A or AAAA question, or none if no recursor is configured.
@@ -38,11 +46,13 @@ impl Recursors {
             });
         }
         let mut result = Ok(Vec::new());
-        for server in &self.servers {
+        let servers = self.servers.iter().enumerate().cycle().skip(self.preferred.load(Ordering::Relaxed));
+        for (index, server) in servers.take(self.servers.len()) {
             result = timeout(TIMEOUT, self.query(*server, &question))
                 .await
                 .unwrap_or_else(|late| Err(late.into()));
             if result.is_ok() {
+                self.preferred.store(index, Ordering::Relaxed);
                 break;
             }
         }
@@ -78,5 +88,32 @@ impl Recursors {
             ResponseCode::NoError | ResponseCode::NXDomain => Ok(addresses),
             code => Err(io::Error::other(code.to_string())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failing_recursor_is_not_asked_first_again() {
+        let bind = async || UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let (failing, working) = (bind().await, bind().await);
+        let recursors = Recursors::new(vec![failing.local_addr().unwrap(), working.local_addr().unwrap()]);
+        let respond = async |server: &UdpSocket, code: ResponseCode| {
+            let mut buffer = [0; 512];
+            let (length, from) = server.recv_from(&mut buffer).await.unwrap();
+            let mut message = Message::from_vec(&buffer[..length]).unwrap();
+            (message.metadata.message_type, message.metadata.response_code) = (MessageType::Response, code);
+            server.send_to(&message.to_vec().unwrap(), from).await.unwrap();
+        };
+        let resolve = async || assert!(recursors.resolve(Query::default()).await.is_ok());
+        tokio::join!(
+            resolve(),
+            respond(&failing, ResponseCode::ServFail),
+            respond(&working, ResponseCode::NoError)
+        );
+        tokio::join!(resolve(), respond(&working, ResponseCode::NoError));
+        assert!(failing.try_recv(&mut [0; 512]).is_err());
     }
 }
