@@ -48,6 +48,21 @@ async fn a_run_has_limits_and_shows_its_attempt() {
 }
 
 #[tokio::test]
+async fn a_run_whose_worker_is_stopped_has_met_its_starting_deadline() {
+    let fixture = Scene::new().await;
+    for (name, options, attempts) in [("a", "--starting-deadline 1h", "2\n"), ("b", "", "1\n")] {
+        let set = format!(
+            "quiet schedule set {name} --at 2200-01-01T00:00:00Z {options}; quiet schedule trigger {name}"
+        );
+        let stop = format!(
+            "coracle schedule run {name} -- sh -c 'touch {name}; exec sleep 60' & until [ -e {name} ]; do sleep 0.1; done; kill $!; wait"
+        );
+        let retry = format!("c schedule run {name} --once -- printenv CORACLE_DELIVERIES");
+        prints(&fixture, &[(&set, ""), (&stop, ""), (&retry, attempts)]);
+    }
+}
+
+#[tokio::test]
 async fn a_command_gets_the_group_and_headers_of_its_message() {
     let send = "quiet queue send q m --group 'a b' --header 'trace-id=$x'";
     let work = "export CORACLE_MESSAGE_HEADER_OLD=1 LC_ALL=C; c queue work q --once -- env | sed -n 's/^CORACLE_MESSAGE_\\([GH]\\)/\\1/p' | sort";

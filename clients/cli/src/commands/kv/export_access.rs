@@ -12,7 +12,7 @@ use nix::unistd::{Group, User};
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct FileAccess {
-    /// Octal mode of the files, such as 0640 [default: 0600, or the mode of an existing file]
+    /// Octal mode of the files, such as 0640 [default: 0600, which the group cannot read, or the mode of an existing file]
     #[arg(long, value_name = "MODE", value_parser = parse_mode)]
     mode: Option<u32>,
     /// Owner of the files, by name or number: USER, USER:GROUP or :GROUP [default: this user, or the owner of an existing file]

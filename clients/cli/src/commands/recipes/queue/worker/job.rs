@@ -161,7 +161,9 @@ async fn nack_for_failure(
 ) -> Nack {
     let doubt = if end.got_sigterm { STOP_SIGNAL_WAIT_AFTER_SIGTERM } else { STOP_SIGNAL_WAIT };
     if tokio::time::timeout(doubt, stopped(stages)).await.is_ok() {
-        return uncounted("the worker was stopped");
+        // Only an attempt that counts tells the server that a run has met its starting deadline.
+        let has_deadline = job.message().expires.is_some() && scheduled::variables(job.message()).count() > 0;
+        return Nack { uncounted: !has_deadline, ..uncounted("the worker was stopped") };
     }
     let (id, deliveries) = (&job.message().id, job.message().deliveries);
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
