@@ -9,6 +9,8 @@ initialMembers: 3
 autoReplace: true
 # Runs a Job before and after each upgrade, which requires healthy members and removes those beyond `replicas`.
 upgradeHooks: true
+# Changes reach a pod only when you delete it. Use it to repair a pod without restarting the healthy ones first.
+manualRollout: false
 
 # An existing Secret with the keys admin.token and peer.secret. Empty means the name of the release.
 secret: ""
@@ -82,6 +84,8 @@ networkPolicy:
 recovery:
   # Setting it stops all servers, creates a new cluster on this pod's volume, and moves the other pods' data aside.
   pod: ""
+  # The directory to recover instead of the current one, such as /var/lib/coracle/data.old-1. It needs a new env.CORACLE_DATA.
+  from: ""
   # A file in backup.destination to restore. Empty means that the pod's own data is recovered.
   backup: ""
   # Further arguments of `coracle recover` or `coracle snapshot restore`, such as --advance-counter=order-ids=1000000.

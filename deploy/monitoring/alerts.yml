@@ -318,7 +318,7 @@ groups:
       - alert: CoracleBackupOld
         expr: >-
           time() - max by (namespace, job) (
-            coracle_backup_last_success_timestamp_seconds
+            max by (namespace, job) (coracle_backup_last_success_timestamp_seconds)
             or max by (namespace, job) (max_over_time(coracle_backup_last_download_timestamp_seconds[7d])) > time() - 7 * 86400 > 0
           ) > 26 * 3600
         for: 2h

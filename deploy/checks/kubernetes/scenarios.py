@@ -26,6 +26,7 @@ def chart(site: Installation) -> None:
     for value, message in {
         "replica=5": "replica",
         "replicas=2": "initialMembers",
+        "initialMembers=1": "could bootstrap again",
         "backup.destination=bucket/coracle": "REMOTE:PATH",
         "recovery.pod=coracle-3": "must be one of",
         "recovery.backup=a.snap": "need recovery.pod",

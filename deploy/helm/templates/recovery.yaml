@@ -10,7 +10,10 @@
 {{- end }}
 {{- $args := list "recover" "--from" $data }}
 {{- $target := list "--in-place" }}
-{{- if $recovery.backup }}
+{{- if $recovery.from }}
+{{- $args = list "recover" "--from" $recovery.from }}
+{{- $target = list "--data" $data }}
+{{- else if $recovery.backup }}
 {{- $args = list "snapshot" "restore" "/scratch/backup.snap" "--name" $recovery.pod }}
 {{- $target = list "--in-place" "--replace" "--data" $data }}
 {{- end }}

@@ -1,5 +1,7 @@
 {{- if lt (int .Values.replicas) (int .Values.initialMembers) }}
 {{- fail "replicas is less than initialMembers: lower initialMembers for a new cluster, or set it to 0 for an existing one" }}
+{{- else if and (eq (int .Values.initialMembers) 1) (gt (int .Values.replicas) 1) }}
+{{- fail "a single initial member could bootstrap again after losing its volume: set initialMembers to 0 for an existing cluster, or to 3" }}
 {{- end -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -7,7 +9,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{ include "coracle.labels" . }}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: {{ eq (int .Values.replicas) 2 | ternary 0 1 }}
   selector:
     matchLabels: {{ include "coracle.labels" . }}
 ---
@@ -21,6 +23,9 @@ spec:
   serviceName: {{ .Release.Name }}-peers
   # The first pod cannot become ready alone. An update still replaces one pod at a time, even while another is down.
   podManagementPolicy: Parallel
+  {{- if .Values.manualRollout }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- end }}
   # With Parallel, some Kubernetes versions ignore this in a rollout. CORACLE_SHUTDOWN_DELAY does not depend on it.
   minReadySeconds: 5
   selector:

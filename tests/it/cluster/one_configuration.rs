@@ -163,6 +163,28 @@ async fn last_copy_of_the_data_does_not_join_a_cluster_that_was_bootstrapped_aga
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reset_members_wait_for_the_recovered_one() {
+    let mut cluster = prepare(&[]);
+    for node in &mut cluster.nodes[..3] {
+        coracle(&["reset", "--data", node.data().to_str().unwrap()]);
+        node.start();
+    }
+    assert_waits(&mut cluster.nodes[0], "the cluster exists").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovered_member_stops_an_old_majority() {
+    let mut cluster = with_data(&[]).await;
+    cluster.nodes[0].terminate().await;
+    coracle(&["recover", "--in-place", "--from", cluster.nodes[0].data().to_str().unwrap()]);
+    cluster.nodes[0].restart().await;
+    for node in &mut cluster.nodes[1..3] {
+        assert!(!node.wait_for_exit(wait::TIMEOUT).await.success());
+    }
+    assert_have_data(&cluster.nodes[..1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_member_replaces_itself_only_with_the_option() {
     let mut cluster = with_data(&[]).await;
     lose_disk(&mut cluster.nodes[0]);

@@ -29,6 +29,7 @@ async fn only_surplus_members_are_removed_and_only_while_the_others_are_up() {
     };
     assert_eq!(run("scale-down other --replicas 2").0, 3);
     assert_eq!(run("scale-down db --replicas 0").0, 2);
+    assert!(run("scale-down db --replicas 4 --timeout 0s").1.contains("not a voter yet member=db-3"));
     nodes[2].kill9();
     wait::until("the member counts as down", TIMEOUT, || async {
         let (code, text) = run("scale-down db --replicas 11 --timeout 0s");
@@ -37,6 +38,7 @@ async fn only_surplus_members_are_removed_and_only_while_the_others_are_up() {
     })
     .await;
     assert_eq!(run("scale-down db --replicas 3 --timeout 0s").0, 5);
+    assert_eq!(run("scale-down db --replicas 11 --if-surplus").0, 0);
     assert!(run("members").1.contains("db-10"));
     for _ in 0..2 {
         assert_eq!(run("scale-down db --replicas 2 --if-resolves localhost").0, 0);

@@ -53,7 +53,7 @@ async fn reset_moves_only_the_data_of_a_stopped_node() {
     for directory in [cluster.folder(), &data, &data] {
         assert!(coracle(["reset", "--data", text(directory)]).status.success());
     }
-    assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
+    assert!(fs::read_dir(&data).unwrap().map(|it| it.unwrap().file_name()).eq(["removed"]));
     assert!(data.with_extension("old-1").join("IDENTITY").exists() && !data.with_extension("old-2").exists());
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use coracle_host::addresses;
 use coracle_host::config::{self, Config};
+use coracle_raft::storage::REMOVED;
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::prevents_first_start;
 use coracle_raft::types::Member;
@@ -91,7 +92,9 @@ impl DataDirState {
             Self::New if config.joins() => {
                 let empty = EmptyNode::new(options.clone(), config.auto_replace)?;
                 let joining = join::JoiningNode { config, own, empty: &empty };
-                if config.initial_cluster.0.len() == 1 {
+                if config.data.join(REMOVED).exists() {
+                    empty.note_existing_cluster();
+                } else if config.initial_cluster.0.len() == 1 {
                     joining.look_for_cluster().await;
                 }
                 tokio::select! {
@@ -99,6 +102,8 @@ impl DataDirState {
                     admitted = joining.join() => (options.member.name, options.start) = admitted.map_err(RunError::Join)?,
                 }
             }
+            // With settings that never change, `--join` may lead to old members. A recovered node must run to stop them.
+            Self::Initialized(identity) if identity.origin != 0 && config.waits_on_peer_port() => {}
             // The directory may be left over from an earlier trial as a single-node cluster.
             Self::Initialized(identity) if identity.is_initial_member && identity.members.len() == 1 => {
                 if let Some(conflict) = join::data_dir_conflict(config, identity).await {

@@ -24,6 +24,9 @@ pub struct ScaleDownArgs {
     /// Do nothing if this host name does not exist, such as that of a headless Service without pods
     #[arg(long, value_name = "HOST")]
     if_resolves: Option<String>,
+    /// Succeed if there is no member to remove, even if some are down
+    #[arg(long)]
+    if_surplus: bool,
 }
 
 pub async fn run(connection: &Connection, args: ScaleDownArgs) -> Result<(), Failure> {
@@ -86,6 +89,9 @@ impl ScaleDownArgs {
             let (name, last) = (&self.name, self.replicas - 1);
             return Err(Failure::Coded(NOT_FOUND, format!("no member is named {name}-0 to {name}-{last}")));
         }
+        if self.if_surplus && surplus.is_empty() {
+            return Ok(None);
+        }
         if let Some(down) = kept.iter().find(|it| it.role == Role::Voter && it.state != MemberState::Up) {
             let reason = format!("a voter that must remain is not known to be up member={}", down.name);
             return Err(Failure::Coded(UNAVAILABLE, reason));
@@ -93,6 +99,14 @@ impl ScaleDownArgs {
         // Members that are down go first, because the others are needed for a majority.
         let next = surplus.into_iter().min_by_key(|member| (member.state == MemberState::Up, member.leader));
         let Some(next) = next else { return Ok(None) };
+        let votes = |ordinal: &u32| {
+            kept.iter().any(|it| it.role == Role::Voter && self.ordinal(it) == Some(*ordinal))
+        };
+        if let Some(missing) = (0..self.replicas).find(|ordinal| !votes(ordinal)) {
+            let reason =
+                format!("a member that must remain is not a voter yet member={}-{missing}", self.name);
+            return Err(Failure::Coded(UNAVAILABLE, reason));
+        }
         client.cluster().remove(&next.id).await?;
         Ok(Some(next.name.clone()))
     }

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use coracle_server::config;
+use coracle_server::{REMOVED, config};
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
@@ -28,11 +28,18 @@ pub struct ResetArgs {
 }
 
 pub async fn reset(ResetArgs { data }: ResetArgs) -> Result<(), Failure> {
-    if !has_node_files(&data).map_err(Failure::Other)? {
+    let is_empty = fs::read_dir(&data).into_iter().flatten().flatten().all(|it| it.file_name() == REMOVED);
+    if is_empty || !has_node_files(&data).map_err(Failure::Other)? {
         report!("coracle: nothing was moved, because there is no node's data in {}", data.display());
-        return Ok(());
+        if !is_empty {
+            return Ok(());
+        }
     }
-    create(&data, true, async |_| Ok(())).await.map_err(Failure::Other)
+    // This folder keeps the reset members from bootstrapping an empty cluster before the recovered one has started.
+    let mark = async |data: &Path| {
+        fs::create_dir_all(data.join(REMOVED)).map_err(|error| format!("{error} data={}", data.display()))
+    };
+    create(&data, !is_empty, mark).await.map_err(Failure::Other)
 }
 
 /// Creates the data directory `data` with `fill`. With `in_place`, a node's files in it are no obstacle.
@@ -58,7 +65,7 @@ pub async fn create<T>(
 
 /// A node that only waited to join has a key, and a damaged directory may lack any of these files.
 fn has_node_files(data: &Path) -> Result<bool, String> {
-    ["IDENTITY", "KEY", "HIGH-WATER", "log/lock", "peer.secret"]
+    ["IDENTITY", "KEY", "HIGH-WATER", "log/lock", "peer.secret", REMOVED]
         .iter()
         .try_fold(false, |found, name| data.join(name).try_exists().map(|exists| found || exists))
         .map_err(|error| format!("cannot read the directory: {error} data={}", data.display()))
