@@ -1,7 +1,9 @@
 """The result backend. Celery's own suite, in `upstream`, covers the shapes of canvases."""
 
 import itertools
+import os
 import pickle
+import signal
 
 import pytest
 from celery import Celery, chord, exceptions, group
@@ -12,6 +14,8 @@ from conftest import Deployment
 from kombu.exceptions import EncodeError
 
 from coracle_client import Coracle
+from coracle_client.celery.store import Store
+from coracle_client.errors import CoracleError
 from coracle_client.transport.retry import Transport
 
 
@@ -130,3 +134,52 @@ def test_only_the_brokers_cluster_gets_its_credentials(
     deployment.configure("coracles://a:1/shop", {"token": "t"}, result_backend=url)
     assert deployment.app.backend.as_uri() == expected
     assert deployment.app.backend._settings.client_options.get("token") == token
+
+
+def test_a_timeout_of_zero_reads_once_as_with_redis(app: Celery) -> None:
+    with pytest.raises(exceptions.TimeoutError):
+        app.AsyncResult("t").get(timeout=0)
+    app.backend.mark_as_done("t", 7)
+    assert app.AsyncResult("t").get(timeout=0) == 7
+
+
+def test_a_stale_index_entry_deletes_no_live_value(
+    coracle: Coracle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Store, "keep_sweeping", lambda *_: None)
+    store = Store(coracle, "n")
+    store.put_many([f"n.k/{it}" for it in [*range(40), "deleted"]], b"old", -5)
+    coracle.kv.delete("n.k/deleted")
+    for key, ttl in {"n.k/later": 999, "n.k/never": None, "n.k/twice": -1}.items():
+        store.update(key, lambda _: b"old", -5)
+        coracle.kv.delete(key)
+        store.update(key, lambda _: b"new", ttl)
+    store.sweep()
+    assert coracle.kv.keys("n.k/") == ["n.k/later", "n.k/never"]
+    assert coracle.kv.count("n.expiry/") == 1
+
+
+def test_only_a_worker_retries_beyond_the_timeout(
+    cluster: Cluster, deployment: Deployment, broker_url: str
+) -> None:
+    cluster.start(1)
+    node = wait_for(cluster.leader)
+    deployment.configure(
+        broker_url,
+        result_backend=f"coracle://{node}",
+        result_backend_transport_options={"timeout": 2},
+    )
+    worker, app, pid = deployment.worker(), deployment.app, cluster.nodes[node].process.pid
+    header = app.signature("workload.hold", ["a"], ignore_result=False)
+    result = chord([header], app.signature("workload.echo"))()
+    deployment.wait_for_lines("start a")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        deployment.finish("a")
+        with pytest.raises(CoracleError):
+            result.ready()
+        wait_for(lambda: "Traceback" in worker.log())
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert "Failed operation _store_result. Retrying" in worker.log()
+    assert result.get(DEADLINE) == [None]

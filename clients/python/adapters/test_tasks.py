@@ -1,5 +1,6 @@
 """Countdowns, groups, revocations, schedules and the deadline of `delay()`."""
 
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -9,6 +10,7 @@ from conftest import Deployment
 from kombu.exceptions import OperationalError
 
 from coracle_client import Coracle, Value
+from coracle_client.celery import outages
 from coracle_client.celery.advice import warn_once
 
 
@@ -139,3 +141,57 @@ def test_too_many_revocations_do_not_fail_mingle(
         site.app.control.mailbox.get_queue("other")(connection).declare()
     assert not site.app.control.inspect(timeout=0.1).hello("w", ["x" * 36] * 50_000)
     assert "too many revocations" in caplog.text
+
+
+def trigger(coracle: Coracle, name: str, queue: str = "celery.celery", **settings: str) -> None:
+    message = {"value": Value.from_json({"task": "workload.note", "args": [name]})}
+    coracle.schedule(name).configure(cron="0 0 29 2 *", queue=queue, message=message, **settings)
+    coracle.schedule(name).trigger()
+
+
+def test_a_starting_deadline_applies_to_a_prefetched_task(
+    site: Deployment, coracle: Coracle
+) -> None:
+    worker = site.worker("-c", "1")
+    site.send("hold", "a")
+    site.wait_for_lines("start a")
+    trigger(coracle, "late", starting_deadline="4s")
+    deadline = datetime.now(UTC) + timedelta(seconds=5)
+    trigger(coracle, "in-time", starting_deadline="1h")
+    wait_for(lambda: worker.log().count("] received") == 3 and datetime.now(UTC) > deadline)
+    site.finish("a")
+    site.wait_for_lines("in-time")
+    assert "late" not in site.journal()
+
+
+def test_a_schedule_with_its_own_queue_passes_a_backlog(
+    site: Deployment, broker_url: str, coracle: Coracle
+) -> None:
+    site.configure(broker_url, {"priority_order": "lowest_first"})
+    for number in range(60):
+        site.send("note", number)
+    trigger(coracle, "report", "celery.periodic")
+    site.worker("-c", "1", "-Q", "celery,periodic")
+    site.wait_for_lines("report", "59")
+    assert site.journal()[-1] == "59"
+
+
+def test_the_wait_for_the_pool_counts_toward_the_deadline(
+    cluster: Cluster, deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = f"coracle://{cluster.reserve_address()}"
+    # The test would time out if the hour started only after the wait.
+    deployment.configure(url, {"publish_timeout": "1h"})
+    pool, now = deployment.app.producer_pool, outages.now
+    producers = [pool.acquire(block=True) for _ in range(pool.limit)]
+    with ThreadPoolExecutor(3) as threads:
+        task = deployment.app.tasks["workload.note"].si("a")
+        calls = [threads.submit(it.delay) for it in (task, task.clone(), group(task, task))]
+        waiting = [it._resource.not_empty._waiters for it in (pool, pool.connections)]
+        wait_for(lambda: sum(map(len, waiting)) == len(calls))
+        monkeypatch.setattr(outages, "now", lambda: now() + 3600)
+        for producer in producers:
+            producer.release()
+        for call in calls:
+            with pytest.raises(OperationalError, match="publish_timeout"):
+                call.result(DEADLINE)

@@ -51,7 +51,8 @@ class Backend(Results):
     def on_chord_part_return(self, request: Any, state: str, result: Any, **options: Any) -> None:
         if not (request.group and request.id):
             return
-        if not (parts := self._ensure_retryable(self._add_part, request, state, result)):
+        parts = self._ensure_retryable(self._add_part, request=request, state=state, result=result)
+        if not parts:
             return
         callback = maybe_signature(request.chord, app=self.app)
         try:
@@ -61,7 +62,8 @@ class Backend(Results):
             is_explained = isinstance(error, ChordError)
             failure = error if is_explained else ChordError(f"Join error: {error!r}")
             self.chord_error_from_stack(callback, failure)
-        self._store.delete_entries(self._store.client.kv.list(self._prefix(request.group)))
+        store, prefix = self._store, self._prefix(request.group)
+        self._ensure_retryable(lambda: store.delete_entries(store.client.kv.list(prefix)))
 
     def _add_part(self, request: Any, state: str, result: Any) -> list[Entry]:
         """Returns all parts if this one has completed the header."""
@@ -85,7 +87,7 @@ class Backend(Results):
         return parts if 0 < len(parts) == total and parts[-1].key == prefix + name else []
 
     def _join(self, group_id: str, entries: list[Entry]) -> Any:
-        if shape := self.get(f"{self._prefix(group_id)}shape"):
+        if shape := self._ensure_retryable(self.get, f"{self._prefix(group_id)}shape"):
             with allow_join_result():
                 header = result_from_tuple(json.loads(shape), self.app)
                 return header.join_native(timeout=self.app.conf.result_chord_join_timeout)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import hashlib
 import re
 from dataclasses import asdict, replace
+from datetime import datetime
 from urllib.parse import unquote
 
 from ..client import Coracle
-from ..errors import ProblemError, has_code
+from ..errors import CoracleError, ProblemError, has_code
 from ..generated import codes, models
+from ..generated.models import QueueMessage
 from ..queue.handle import Queue
+from ..runtime.background import log
 from ..topic import Topic
 from ..value import Value
 from .advice import warn_once
@@ -102,6 +105,17 @@ class Broker:
                 )
                 place = replace(place, delay=0)
             self._send(queue, value, place, ttl)
+
+    def starting_deadline(self, queue: str, run: object) -> datetime | None:
+        """Reads the message of a schedule's run, because a delivery does not have its expiry."""
+        if not isinstance(run, QueueMessage):
+            return None
+        try:
+            message = self.client.api.queues_messages_get(self.queue(queue).name, run.id)
+        except CoracleError as error:
+            log.warning("cannot read a task's starting_deadline, so it may start late: %s", error)
+            return None
+        return message.expires if message else None
 
     def _send(self, queue: str, value: Value, place: Placement, ttl: float | None) -> None:
         self.queue(queue).send(

@@ -196,8 +196,10 @@ class Channel(Topology):
         try:
             payload = loads(received.value.data)
             run = delivery and (delivery.message.headers or {}).get("schedule-run")
-            if run and "properties" not in payload:
-                payload = from_plain_task(payload, received.consumer.queue, run)
+            if delivery and run and "properties" not in payload:
+                queue = received.consumer.queue
+                expires = self.broker.starting_deadline(queue, delivery.message)
+                payload = from_plain_task(payload, queue, run, expires)
             properties = payload["properties"]
             # The sender's tag is the same in every copy and every delivery of the message.
             properties["delivery_tag"] = received.tag

@@ -70,7 +70,9 @@ def _delay(task: dict[str, Any]) -> float:
     return max(due - time.time(), 0)
 
 
-def from_plain_task(task: dict[str, Any], queue: str, run: str) -> dict[str, Any]:
+def from_plain_task(
+    task: dict[str, Any], queue: str, run: str, expires: datetime | None
+) -> dict[str, Any]:
     """Makes kombu's message from a schedule's. Each delivery of a `run` has the same task ID."""
     name, args, kwargs = task["task"], task.get("args", []), task.get("kwargs", {})
     is_valid = isinstance(name, str) and isinstance(args, list) and isinstance(kwargs, dict)
@@ -78,6 +80,8 @@ def from_plain_task(task: dict[str, Any], queue: str, run: str) -> dict[str, Any
         raise InvalidError('expected only "task" (a name), "args" (a list), "kwargs" (an object)')
     task_id = str(uuid5(NAMESPACE_URL, run))
     headers = {"lang": "py", "task": name, "id": task_id, "root_id": task_id}
+    if expires:
+        headers["expires"] = expires.isoformat()
     route = {"exchange": "", "routing_key": queue}
     return {
         "body": dumps([args, kwargs, {}]),

@@ -15,6 +15,7 @@ from typing import Any, TypeVar, cast
 from amqp.exceptions import RecoverableConnectionError
 from celery import current_task
 from kombu.exceptions import OperationalError
+from kombu.pools import ProducerPool
 
 from ..call_timeout import call_timeout, current_timeout
 from ..clock import now
@@ -29,10 +30,29 @@ _PUBLISH_TIMEOUT = ATTEMPT_TIMEOUT + 2
 _DEFAULT_RETRIES = 3
 
 
+def _records_wait(acquire: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(acquire)
+    def wrapper(*args: Any, **options: Any) -> Any:
+        start = now()
+        producer = acquire(*args, **options)
+        producer.coracle_wait = now() - start
+        return producer
+
+    return wrapper
+
+
+# The wait for the pool counts toward the deadline, and no signal or transport call precedes it.
+ProducerPool.acquire = _records_wait(ProducerPool.acquire)
+
+
+def is_in_task() -> bool:
+    return bool(current_task and not current_task.request.called_directly)
+
+
 @contextlib.contextmanager
 def publish_deadline(settings: Settings, start: float | None = None) -> Iterator[None]:
     """Does not apply within a task, which would lose its retry or the rest of its chain."""
-    if current_task and not current_task.request.called_directly:
+    if is_in_task():
         yield
         return
     limit = current_timeout.get() or settings.publish_timeout or settings.timeout
@@ -59,7 +79,8 @@ def _callers_deadline(settings: Settings) -> contextlib.AbstractContextManager[N
         policy = call["options"].get("retry_policy") or call["self"].conf.task_publish_retry_policy
         retries = policy.get("max_retries", _DEFAULT_RETRIES)
         if settings.publish_timeout or (retries is not None and retries <= _DEFAULT_RETRIES):
-            return publish_deadline(settings, call.setdefault("coracle_start", now()))
+            waited = vars(call["P"]).pop("coracle_wait", 0) if "P" in call else 0
+            return publish_deadline(settings, call.setdefault("coracle_start", now() - waited))
     return contextlib.nullcontext()
 
 

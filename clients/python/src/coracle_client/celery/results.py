@@ -20,6 +20,7 @@ from ..client import Coracle
 from ..clock import now
 from ..errors import CoracleError, ProblemError
 from ..transport.retry import is_transient
+from .outages import is_in_task
 from .settings import load_backend_settings
 from .store import Store
 from .waiting import Values, follow
@@ -54,6 +55,9 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
         super().__init__(app, *args, **options)
         self.thread_safe = True  # Celery would otherwise make a client for each thread.
         self._settings = load_backend_settings(app, self.url)
+        self._retries_only_in_workers = not app.conf.value_set_for("result_backend_always_retry")
+        if self._retries_only_in_workers:
+            self.always_retry = True
         for name in ("task_keyprefix", "group_keyprefix", "chord_keyprefix"):
             setattr(self, name, f"{self._settings.namespace}.results/{getattr(self, name)}")
 
@@ -71,6 +75,12 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
         return isinstance(exc, CoracleError) and is_transient(exc)
+
+    def _ensure_retryable(self, func: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        """A worker that gave up would report a success as a failure. Others must not hang."""
+        if self._retries_only_in_workers and not (is_in_task() or options.get("request")):
+            options.update(max_retries=0, fallback_exc=None)
+        return super()._ensure_retryable(func, *args, **options)
 
     def get(self, key: str) -> bytes | None:
         watched = _watched.get() or {}

@@ -96,15 +96,24 @@ class Store:
 
     def delete_entries(self, entries: Sequence[Entry]) -> bool:
         """Returns `False` if some remain, because one has changed since it was read."""
-        return self._delete([(it, self._index_key(it)) for it in entries])
+        return self._delete([(it.key, it.mod_revision, self._index_key(it)) for it in entries])
 
     def sweep(self) -> None:
         """Deletes the expired keys. It yields to another process that does the same."""
         end = self._index + _timestamp()
-        while page := self.client.api.kv_list(start=self._index, end=end):
-            pairs = [(it, it.key.split("/", 2)[2]) for it in page.items]
-            if not (pairs and self._delete(pairs)):
+        while page := self.client.api.kv_list(start=self._index, end=end, limit=_BATCH):
+            # A value has the revision of its index entry, unless an operator has changed either.
+            due = {it.key.split("/", 2)[2]: it for it in page.items}
+            if not due:
                 return
+            if self._delete([(key, it.mod_revision, it.key) for key, it in due.items()]):
+                continue
+            for key, indexed in due.items():
+                entry = self.client.kv.get(key)
+                if entry and self._index_key(entry) == indexed.key:
+                    self.delete_entries([entry])
+                elif not self.client.kv.delete(indexed.key):
+                    return
 
     def keep_sweeping(self, interval: float = _SWEEP_INTERVAL) -> None:
         if self._sweeping_pid != os.getpid():
@@ -129,14 +138,11 @@ class Store:
     def _index_key(self, entry: Entry) -> str:
         return f"{self._index}{entry.value.data.partition(b' ')[0].decode()}/{entry.key}"
 
-    def _delete(self, pairs: Sequence[tuple[Entry, str]]) -> bool:
-        for batch in _batches(pairs):
+    def _delete(self, values: Sequence[tuple[str, int, str]]) -> bool:
+        for batch in _batches(values):
             txn = self.client.txn()
-            for entry, _ in batch:
-                txn.when_revision(entry.key, entry.mod_revision).delete(entry.key)
-            # A key that an operator has deleted, and that was written again, is indexed twice.
-            for key in {key for _, key in batch}:
-                txn.delete(key)
+            for key, revision, index_key in batch:
+                txn.when_revision(key, revision).delete(key).delete(index_key)
             if not txn.commit().succeeded:
                 return False
         return True
