@@ -10,6 +10,7 @@ import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
@@ -27,10 +28,13 @@ import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
 import org.springframework.cloud.context.config.annotation.RefreshScope;
+import org.springframework.cloud.context.properties.ConfigurationPropertiesBeans;
+import org.springframework.cloud.context.properties.ConfigurationPropertiesRebinder;
 import org.springframework.cloud.context.refresh.ContextRefresher;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Profile;
 
 /** Tests {@code spring.config.import=coracle:}. */
 @ExtendWith({CoracleExtension.class, OutputCaptureExtension.class})
@@ -40,6 +44,19 @@ class ConfigTest {
     @EnableConfigurationProperties(Limits.class)
     static class Shop {
         private final List<String> ranges = new CopyOnWriteArrayList<>();
+
+        /** Like Spring Cloud 4, it binds over the old values. */
+        @Bean
+        @Profile("cloud4")
+        ConfigurationPropertiesRebinder rebinder(ConfigurationPropertiesBeans beans, ApplicationContext context) {
+            return new ConfigurationPropertiesRebinder(beans) {
+                @Override
+                public void rebind() {
+                    getBeanNames().forEach(name -> context.getAutowireCapableBeanFactory()
+                            .initializeBean(context.getBean(name), name));
+                }
+            };
+        }
 
         @Bean
         @RefreshScope
@@ -52,7 +69,22 @@ class ConfigTest {
     /** Spring rebinds this in place. */
     @ConfigurationProperties
     static class Limits {
-        private volatile int low;
+        private final Map<String, Limits> byRegion = new ConcurrentSkipListMap<>();
+        private final List<String> tags = new CopyOnWriteArrayList<>(List.of("all"));
+        private volatile int low = 7;
+
+        public Map<String, Limits> getByRegion() {
+            return byRegion;
+        }
+
+        public List<String> getTags() {
+            return tags;
+        }
+
+        @Override
+        public String toString() {
+            return "" + low + tags + byRegion;
+        }
 
         public void setLow(int low) {
             this.low = low;
@@ -83,7 +115,7 @@ class ConfigTest {
                         "my-shop-eu.yaml",
                         "c: eu",
                         "mail.yml",
-                        "d: mail",
+                        "d: mail\na: mail",
                         "other-dev.yml",
                         "d: other",
                         "db/url",
@@ -93,8 +125,42 @@ class ConfigTest {
                 server, "coracle:shop/", "--spring.profiles.active=prod,eu", "--spring.application.name=my-shop")) {
             assertThat(Stream.of("a", "b", "c", "d", "max-size", "list[0]", "list[1]", "db.url")
                             .map(context.getEnvironment()::getProperty))
-                    .containsExactly("both", "Zoë 🙂", "eu", "mail", "2", "z", null, "key");
-            eventually(() -> assertThat(log).contains("key=shop/other-dev.yml"));
+                    .containsExactly("both", "Zoë 🙂", "eu", null, "2", "z", null, "key");
+            eventually(() -> assertThat(log).contains("key=shop/other-dev.yml", "key=shop/mail.yml"));
+        }
+    }
+
+    @Test
+    void mergesMapsWithNumericKeys(TestServer server, Coracle coracle) {
+        coracle.kv().put("shop/application.yml", "errors: {0: z, 404: a, 500: a}\nports: {80: [a, b], 81: [c]}");
+        coracle.kv().put("shop/application-prod.yml", "errors: {500: b}\nports: {80: [d]}");
+        try (var context = start(server, "coracle:shop/", "--spring.profiles.active=prod")) {
+            assertThat(Stream.of(
+                                    "errors[0]",
+                                    "errors[404]",
+                                    "errors[500]",
+                                    "ports[80][0]",
+                                    "ports[80][1]",
+                                    "ports[81][0]")
+                            .map(context.getEnvironment()::getProperty))
+                    .containsExactly("z", "a", "b", "d", null, "c");
+        }
+    }
+
+    @Test
+    void aRemovedOrRejectedKeyRestoresTheDefault(TestServer server, Coracle coracle, CapturedOutput log) {
+        String key = "shop/application.yml";
+        for (String profile : List.of("cloud4", "current")) {
+            coracle.kv().put(key, "low: 1\ntags: [x]\nby-region: {eu: {low: 2, tags: [y]}, 44: {low: 3}}");
+            try (var context = start(server, "coracle:shop/", "--spring.profiles.active=" + profile)) {
+                var limits = context.getBean(Limits.class);
+                assertThat(limits).hasToString("1[x]{44=3[all]{}, eu=2[y]{}}");
+                coracle.kv().put(key, "by-region.eu.low: 2");
+                eventually(() -> assertThat(limits).hasToString("7[all]{eu=2[all]{}}"));
+                coracle.kv().put(key, "by-region.eu.low: 2\nlow: 9\nhigh: " + profile);
+                eventually(() -> assertThat(log).contains("For input string: \"" + profile));
+                eventually(() -> assertThat(limits).hasToString("7[all]{eu=2[all]{}}"));
+            }
         }
     }
 

@@ -18,6 +18,7 @@ final class BeanRefresh {
         }
         synchronized (refresher) {
             change.run();
+            names.forEach(name -> new RemovedProperty(context, name).resetBeans());
             context.publishEvent(new EnvironmentChangeEvent(context, names));
             context.getBean(RefreshScope.class).refreshAll();
             // These beans would otherwise fail only when a request uses them.

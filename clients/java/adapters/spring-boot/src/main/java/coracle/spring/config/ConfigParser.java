@@ -9,10 +9,12 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
@@ -22,13 +24,12 @@ import org.springframework.boot.env.YamlPropertySourceLoader;
 import org.springframework.core.env.EnumerablePropertySource;
 import org.springframework.core.env.Profiles;
 import org.springframework.core.io.ByteArrayResource;
-import org.springframework.util.StringUtils;
 
 /** Merges the documents and the plain keys of an import into one map, so that they can be replaced at once. */
 final class ConfigParser {
     private static final List<String> EXTENSIONS = List.of(".yaml", ".yml", ".properties");
     private static final String ON_PROFILE = "spring.config.activate.on-profile";
-    private static final Pattern LIST_ITEM = Pattern.compile("\\[\\d+].*");
+    private static final Pattern INDEX = Pattern.compile("\\[\\d+]");
     private static final Pattern STARTUP_ONLY = Pattern.compile(
             "spring\\.(config\\.(import|activate\\..*)|profiles(\\.(active|include|default|group\\..*))?)");
 
@@ -52,14 +53,11 @@ final class ConfigParser {
             }
         });
         var names = new LinkedHashSet<>(List.of("application", origin.application()));
-        documents.stream()
-                .filter(key -> key.matches("[^-/]*"))
-                .forEach(key -> names.add(StringUtils.stripFilenameExtension(key)));
         for (String key : documents) {
             if (key.contains("/")
                     || names.stream().noneMatch(name -> key.matches(Pattern.quote(name) + "(-.+)?\\.\\w+"))) {
-                warn.accept("ignoring a document that is not named like application-PROFILE.yml: key=" + origin.prefix()
-                        + key);
+                warn.accept("ignoring a document that is not named after " + String.join(" or ", names) + ": key="
+                        + origin.prefix() + key);
             }
         }
         Stream.concat(Stream.of(""), origin.profiles().stream().map("-"::concat))
@@ -113,17 +111,19 @@ final class ConfigParser {
 
     /** As between Spring's own sources, a list is replaced as a whole, and {@code maxSize} overrides {@code max-size}. */
     private void override(Map<String, Object> properties) {
+        var newLists = lists(properties.keySet());
+        var oldLists = lists(merged.keySet());
         var roots = new HashMap<ConfigurationPropertyName, String>();
         for (String name : properties.keySet()) {
             if (STARTUP_ONLY.matcher(root(name).toString()).matches()) {
                 throw new IllegalArgumentException(
                         name + " is not supported here; set it in the application's own files");
             }
-            roots.put(root(name), name);
+            roots.put(ConfigurationPropertyName.adapt(newLists.getOrDefault(name, name), '.'), name);
         }
         for (String name : List.copyOf(merged.keySet())) {
-            String newer = roots.get(root(name));
-            if (newer != null && LIST_ITEM.matcher(name + newer).find()) {
+            String newer = roots.get(ConfigurationPropertyName.adapt(oldLists.getOrDefault(name, name), '.'));
+            if (newer != null && (oldLists.containsKey(name) || newLists.containsKey(newer))) {
                 merged.remove(name);
             } else if (newer != null) {
                 merged.put(name, properties.get(newer));
@@ -132,8 +132,29 @@ final class ConfigParser {
         merged.putAll(properties);
     }
 
+    /** Maps each name in a list to its outermost list. Numeric map keys look like indexes, but do not count up from 0. */
+    private static Map<String, String> lists(Set<String> names) {
+        var indexes = new HashMap<String, Set<String>>();
+        for (String name : names) {
+            INDEX.matcher(name).results().forEach(it -> indexes.computeIfAbsent(
+                            name.substring(0, it.start()), parent -> new TreeSet<>())
+                    .add(it.group()));
+        }
+        indexes.values().removeIf(it -> IntStream.range(0, it.size()).anyMatch(at -> !it.contains("[" + at + "]")));
+        var lists = new HashMap<String, String>();
+        for (String name : names) {
+            INDEX.matcher(name)
+                    .results()
+                    .map(it -> name.substring(0, it.start()))
+                    .filter(indexes::containsKey)
+                    .findFirst()
+                    .ifPresent(list -> lists.put(name, list));
+        }
+        return lists;
+    }
+
     private static ConfigurationPropertyName root(String name) {
-        return ConfigurationPropertyName.adapt(LIST_ITEM.matcher(name).replaceFirst(""), '.');
+        return ConfigurationPropertyName.adapt(INDEX.split(name, 2)[0], '.');
     }
 
     private void naming(String key, Runnable parsing) {
