@@ -86,7 +86,7 @@ impl FileSystem for NativeFileSystem {
             .mode(OWNER_ONLY_MODE)
             .open(path)
             // A recovery only reads its source, which may be read-only or belong to another user.
-            .or_else(|error| fs::File::open(path).map_err(|_| error))?;
+            .or_else(|error| fs::File::open(path).ok().filter(|_| path.is_file()).ok_or(error))?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }
