@@ -72,7 +72,8 @@ async fn handshake_matches_golden_bytes() {
     stream.write_all(&frame(20, 77, b"hi")).await.unwrap();
     assert_eq!(read_frame(&mut stream).await, frame(32, 77, b"hi")[4..]);
     stream.write_all(&frame(4, 5, b"")).await.unwrap();
-    assert_eq!(read_frame(&mut stream).await, frame(5, 5, b"")[4..]);
+    let source_port = stream.local_addr().unwrap().port().to_le_bytes();
+    assert_eq!(read_frame(&mut stream).await, frame(5, 5, &source_port)[4..]);
 }
 
 #[tokio::test]
