@@ -32,7 +32,7 @@ pub async fn run(node: Arc<NodeInner>) {
         let leader = node.shared.leader().filter(|leader| *leader != node.id);
         tokio::select! {
             biased;
-            changed = changes.changed() => if changed.is_err() { return },
+            result = changes.changed() => if result.is_err() { return },
             () = watch(&node, leader) => {}
         }
     }
