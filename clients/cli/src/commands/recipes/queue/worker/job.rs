@@ -162,7 +162,8 @@ async fn nack_for_failure(
     let doubt = if end.got_sigterm { STOP_SIGNAL_WAIT_AFTER_SIGTERM } else { STOP_SIGNAL_WAIT };
     if tokio::time::timeout(doubt, stopped(stages)).await.is_ok() {
         // Only an attempt that counts tells the server that a run has met its starting deadline.
-        let has_deadline = job.message().expires.is_some() && scheduled::variables(job.message()).count() > 0;
+        let has_deadline = scheduled::variables(job.message()).count() > 0
+            && matches!(tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.message_info(&job.message().id)).await, Ok(Ok(info)) if info.message.expires.is_some());
         return Nack { uncounted: !has_deadline, ..uncounted("the worker was stopped") };
     }
     let (id, deliveries) = (&job.message().id, job.message().deliveries);
