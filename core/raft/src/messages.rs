@@ -75,7 +75,7 @@ pub enum PeerQuery {
     /// Gets the time on the peer's wall clock.
     #[n(11)]
     WallClock,
-    /// Gets the leader's log time, as [`PeerResponse::WallClock`].
+    /// Gets the log time from a leader, or from a member that has learned it, as [`PeerResponse::WallClock`].
     #[n(18)]
     LogTime,
     /// Gets the cluster settings that the peer's flags set. With a change, asks the leader to make that change.

@@ -83,6 +83,20 @@ pub async fn learn_log_time(node: Arc<NodeInner>) {
     }
 }
 
+/// A node can be elected before it has learned the log time. Any member that has kept running knows it.
+async fn learn_log_time_from_peers(node: &NodeInner) {
+    let query = PeerRequest::Query(PeerQuery::LogTime);
+    let deadline = Instant::now() + node.timing.with_round_trips(DISAGREEMENT_WAIT, 2);
+    let peers = node.peers.ids().into_iter().filter(|_| can_correct(node));
+    let mut responses: FuturesUnordered<_> =
+        peers.map(|peer| node.call_peer(peer, &query, deadline)).collect();
+    while let Some(response) = responses.next().await {
+        if let Ok(PeerResponse::WallClock(now)) = response {
+            return node.shared.clock.set(now);
+        }
+    }
+}
+
 /// Runs before a new leader accepts requests, and waits until a majority has reported its clocks. This costs no
 /// availability, because nothing could be committed without a majority.
 pub async fn on_elected(node: &NodeInner) {
@@ -91,6 +105,7 @@ pub async fn on_elected(node: &NodeInner) {
         // The length of the downtime depends on the corrections that are not applied yet.
         let last = node.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         let _ = node.shared.index.wait(last, deadline(node)).await;
+        learn_log_time_from_peers(node).await;
     }
     loop {
         if let Some(poll) = poll_clocks(node, &membership(node), true).await {

@@ -246,6 +246,9 @@ impl NodeInner {
             PeerQuery::LeaderExited(term) => {
                 return PeerResponse::LeaderExited(self.log_end_if_leader_exited(term).await);
             }
+            PeerQuery::LogTime if self.shared.clock.is_set() => {
+                return PeerResponse::WallClock(self.shared.clock.stamp());
+            }
             PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
             PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
             PeerQuery::Health => return PeerResponse::Health(Box::new(self.health_report().await)),
