@@ -56,6 +56,9 @@ pub struct ScheduleConfig {
     /// `max_deliveries`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u32>,
+    /// The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
 }
 
 /// What a due time does while an earlier message of its schedule is still waiting or in flight.

@@ -7,7 +7,7 @@ use super::{golden, rejected};
 #[test]
 fn configuration() {
     golden::<ScheduleConfig>(
-        r#"{"cron":"12 3 * * *","zone":"Europe/Berlin","queue":"reports","message":{"value":{"kind":"full"},"content_type":"application/json"},"on_overlap":"queue","catch_up":"all","catch_up_limit":3,"grace":"1m","jitter":"5s","starting_deadline":"1h","max_attempts":2}"#,
+        r#"{"cron":"12 3 * * *","zone":"Europe/Berlin","queue":"reports","message":{"value":{"kind":"full"},"content_type":"application/json"},"on_overlap":"queue","catch_up":"all","catch_up_limit":3,"grace":"1m","jitter":"5s","starting_deadline":"1h","max_attempts":2,"priority":9}"#,
     );
     golden::<ScheduleConfig>(
         r#"{"every":"15m","topic":"ticks","message":{"value_base64":"AP8=","content_type":"application/octet-stream"},"on_overlap":"allow","catch_up":"none"}"#,

@@ -143,10 +143,11 @@ def test_too_many_revocations_do_not_fail_mingle(
     assert "too many revocations" in caplog.text
 
 
-def trigger(coracle: Coracle, name: str, queue: str = "celery.celery", **settings: str) -> None:
+def trigger(coracle: Coracle, name: str, **settings: object) -> None:
     message = {"value": Value.from_json({"task": "workload.note", "args": [name]})}
-    coracle.schedule(name).configure(cron="0 0 29 2 *", queue=queue, message=message, **settings)
-    coracle.schedule(name).trigger()
+    schedule = coracle.schedule(name)
+    schedule.configure(cron="0 0 29 2 *", queue="celery.celery", message=message, **settings)
+    schedule.trigger()
 
 
 def test_a_starting_deadline_applies_to_a_prefetched_task(
@@ -164,14 +165,15 @@ def test_a_starting_deadline_applies_to_a_prefetched_task(
     assert "late" not in site.journal()
 
 
-def test_a_schedule_with_its_own_queue_passes_a_backlog(
+def test_a_schedule_with_a_priority_is_not_overtaken(
     site: Deployment, broker_url: str, coracle: Coracle
 ) -> None:
     site.configure(broker_url, {"priority_order": "lowest_first"})
     for number in range(60):
         site.send("note", number)
-    trigger(coracle, "report", "celery.periodic")
-    site.worker("-c", "1", "-Q", "celery,periodic")
+        if number == 0:
+            trigger(coracle, "report", priority=9)
+    site.worker("-c", "1")
     site.wait_for_lines("report", "59")
     assert site.journal()[-1] == "59"
 

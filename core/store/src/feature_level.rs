@@ -287,8 +287,8 @@ rules! {
         /// Clocks that are set change only calendar time, which schedules follow. Below, log time catches up with them
         /// if they are ahead, and ignores them if they are behind.
         corrects_clocks,
-        /// A schedule can limit when and how often a run starts, and its runs record their attempts. Below, they record
-        /// only their result.
+        /// A schedule can have a priority and limit when and how often a run starts, and its runs record their attempts.
+        /// Below, they record only their result.
         tracks_run_attempts,
     }
 }

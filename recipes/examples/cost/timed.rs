@@ -35,6 +35,7 @@ pub fn schedules(count: usize, meter: &mut Meter) {
         jitter: Millis(0),
         starting_deadline: None,
         max_attempts: None,
+        priority: None,
     };
     let put = |number: usize| {
         schedule::Operation::Put {

@@ -21,6 +21,7 @@ pub(crate) struct SendingSchedule<'s> {
 
 pub(crate) struct ScheduledMessage<'s> {
     pub sender: SendingSchedule<'s>,
+    pub priority: Option<u8>,
     pub start_within: Option<Millis>,
     /// Whether it must wait for the schedule's earlier messages.
     pub is_serial: bool,
@@ -30,10 +31,15 @@ pub(crate) struct ScheduledMessage<'s> {
 }
 
 /// Rejects a queue that a schedule cannot send to.
-pub(crate) fn check_schedule_target(view: View<'_>, queue: &str) -> Result<(), StoreRejection> {
+pub(crate) fn check_schedule_target(
+    view: View<'_>,
+    queue: &str,
+    priority: Option<u8>,
+) -> Result<(), StoreRejection> {
     check_queue(queue)?;
     match read::config(view, &QueueKeys::new(queue), queue).kind {
         Kind::Barrier => Err(Rejection::WrongKind(Kind::Barrier, "schedule".into()).into()),
+        Kind::Fifo if priority.is_some() => Err(Rejection::WrongKind(Kind::Fifo, "priority".into()).into()),
         Kind::Fifo | Kind::Priority => Ok(()),
     }
 }
@@ -46,14 +52,16 @@ pub(crate) fn has_scheduled_message(txn: &mut Txn<'_>, queue: &str, schedule: &s
 pub(crate) fn send_scheduled(
     txn: &mut Txn<'_>,
     queue: &str,
-    ScheduledMessage { sender, start_within, is_serial, value, content_type, headers }: ScheduledMessage<'_>,
+    ScheduledMessage { sender, priority, start_within, is_serial, value, content_type, headers }: ScheduledMessage<'_>,
 ) -> Result<MessageId, StoreRejection> {
-    check_schedule_target(txn.view(), queue)?;
+    check_schedule_target(txn.view(), queue, None)?;
+    let mut queue_txn = QueueTxn::open(txn, queue);
     let group = is_serial.then(|| group(sender.name).into());
     let message = Message {
         value,
         content_type,
-        priority: 0,
+        // The schedule keeps running if its queue is deleted or changes its kind.
+        priority: priority.filter(|_| queue_txn.config.kind == Kind::Priority).unwrap_or(0),
         group,
         delay: Millis(0),
         ttl: start_within,
@@ -61,7 +69,7 @@ pub(crate) fn send_scheduled(
         headers,
         item: None,
     };
-    let mut queue_txn = QueueTxn::open(txn, queue);
+
     let sent = send::send_one(&mut queue_txn, &message, None, Some(sender))?;
     queue_txn.finish();
     Ok(sent.id)

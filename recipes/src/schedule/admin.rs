@@ -19,11 +19,11 @@ pub(super) fn put(
     check_bounds("name", name.len(), 1, NAME_BYTES)?;
     check_bounds("schedule_value_bytes", definition.value.len(), 0, MAX_VALUE_BYTES)?;
     check_times(&times)?;
-    if definition.limits_attempts() && !txn.level().tracks_run_attempts() {
+    if definition.has_run_settings() && !txn.level().tracks_run_attempts() {
         return Err(StoreRejection::Malformed);
     }
     match &definition.target {
-        Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue)?,
+        Target::Queue(queue) => queue::check_schedule_target(txn.view(), queue, definition.priority)?,
         Target::Topic(topic) => topic::check_topic(topic)?,
     }
     let before = state::read(txn.view(), name);

@@ -84,6 +84,9 @@ pub struct Definition {
     /// Replaces the queue's `max_deliveries` for this schedule's messages.
     #[n(9)]
     pub max_attempts: Option<u32>,
+    /// Applies while the target is a priority queue. Never 0.
+    #[n(10)]
+    pub priority: Option<u8>,
 }
 
 /// When a schedule is due. The state machine only compares timings.

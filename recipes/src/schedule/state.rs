@@ -77,8 +77,8 @@ impl State {
 impl Definition {
     /// Returns whether it has a setting that needs the rule `tracks_run_attempts`.
     #[must_use]
-    pub fn limits_attempts(&self) -> bool {
-        self.starting_deadline.is_some() || self.max_attempts.is_some()
+    pub fn has_run_settings(&self) -> bool {
+        self.starting_deadline.is_some() || self.max_attempts.is_some() || self.priority.is_some()
     }
 
     /// Returns a due time plus its jitter. The result is part of the log format, so the hash is written out here.

@@ -132,6 +132,7 @@ fn send(
             let is_serial = definition.overlap != Overlap::Allow;
             let message = queue::ScheduledMessage {
                 sender: queue::SendingSchedule { name, max_attempts: definition.max_attempts },
+                priority: definition.priority,
                 start_within,
                 is_serial,
                 value,

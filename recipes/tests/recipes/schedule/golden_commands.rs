@@ -93,6 +93,7 @@ pub fn plain_definition(timing: Timing) -> Definition {
         jitter: Millis(0),
         starting_deadline: None,
         max_attempts: None,
+        priority: None,
     }
 }
 
@@ -108,6 +109,7 @@ fn definition(words: &mut CommandArgs, timing: Timing) -> Definition {
         jitter: span(words, "jitter").unwrap_or(Millis(0)),
         starting_deadline: span(words, "starting_deadline"),
         max_attempts: words.number("max_attempts").map(|limit| limit.try_into().unwrap()),
+        priority: words.number("priority").map(|priority| priority.try_into().unwrap()),
         ..plain
     }
 }

@@ -42,7 +42,7 @@ pub async fn put(
     definition: Definition,
 ) -> Result<AppReply<ScheduleSaved>, ApiError> {
     let timetable = timetable(&definition)?;
-    if definition.limits_attempts() {
+    if definition.has_run_settings() {
         app.require_rule(FeatureLevel::tracks_run_attempts, caller.deadline).await?;
     }
     let times = timetable.first_times(current_time(app, &caller).await?, definition.grace);

@@ -51,6 +51,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         jitter: Millis(rng.pick(&[0, 300])),
         starting_deadline: None,
         max_attempts: None,
+        priority: None,
     };
     let put = |definition: Definition| {
         async move |app, caller| app::put(&app, caller, NAME, definition.clone()).await.map(drop)

@@ -35,6 +35,7 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         jitter: Millis(0),
         starting_deadline: None,
         max_attempts: None,
+        priority: None,
     };
     let put = async move |app, caller| schedule::put(&app, caller, NAME, definition.clone()).await.map(drop);
     if !call_once_supported(&load_context, NAME, "schedule", put).await {

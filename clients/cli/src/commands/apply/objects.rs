@@ -80,7 +80,11 @@ pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entr
     let before = found(schedule.show().await)?.map(|it| it.config);
     let after = effective::schedule(&entry.name, wanted.clone(), before.as_ref()).map_err(Usage)?;
     let target = after.queue.as_ref().and_then(|queue| declared(entries, Section::Queues, queue));
-    if target.is_some_and(|it| it.parse().is_ok_and(|it: QueueSpec| it.kind == QueueKind::Barrier)) {
+    let kind = target.and_then(|it| it.parse().ok()).map(|it: QueueSpec| it.kind);
+    if kind == Some(QueueKind::Fifo) && after.priority.is_some() {
+        return Err(Usage("priority: the schedule's queue must be a priority queue".into()));
+    }
+    if kind == Some(QueueKind::Barrier) {
         return Err(Usage("queue: a schedule cannot send to a barrier queue".into()));
     }
     Step::new(before, after, async move { schedule.configure(&wanted).await.map(|_| true) })

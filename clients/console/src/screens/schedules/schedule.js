@@ -118,6 +118,7 @@ function settings(config) {
       ['Jitter', jitter === '0s' ? 'none' : jitter],
       ['Starting deadline', config.starting_deadline],
       ['Maximum attempts', config.max_attempts && count(config.max_attempts)],
+      ['Priority', config.priority && count(config.priority)],
     ]),
   );
 }

@@ -181,6 +181,7 @@ impl Generator {
                     jitter: self.pick(&[Millis(0), Millis(500)]),
                     starting_deadline: None,
                     max_attempts: None,
+                    priority: None,
                     ..plain_definition(timing)
                 };
                 schedule::Operation::Put { name, definition, times: after(now) }

@@ -66,6 +66,7 @@ mod tests {
             jitter: Millis(0),
             starting_deadline: None,
             max_attempts: None,
+            priority: None,
         };
         let mut state = State::default();
         state.timing_starts = Timestamp(timing_starts);

@@ -34,9 +34,15 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         (Target::Queue(_), Some(ScheduleOverlap::Queue)) => Overlap::Queue,
         (Target::Queue(_), _) => Overlap::Skip,
     };
-    if wanted.topic.is_some() && (wanted.starting_deadline.is_some() || wanted.max_attempts.is_some()) {
+    let priority = wanted.priority.filter(|given| *given > 0);
+    if let Some(given @ 10..) = priority {
+        return Err(bad_body(format!("priority: must be an integer min=0 max=9 actual={given}")));
+    }
+    if wanted.topic.is_some()
+        && (wanted.starting_deadline.is_some() || wanted.max_attempts.is_some() || priority.is_some())
+    {
         return Err(bad_body(
-            "topic: cannot be combined with starting_deadline or max_attempts, which need a queue",
+            "topic: cannot be combined with starting_deadline, max_attempts or priority, which need a queue",
         ));
     }
     if let Some(given) = wanted.max_attempts.filter(|given| !(1..=MAX_ATTEMPTS).contains(given)) {
@@ -65,6 +71,7 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         jitter: duration("jitter", wanted.jitter.unwrap_or_default(), 0..=DAY)?,
         starting_deadline: deadline.transpose()?,
         max_attempts: wanted.max_attempts,
+        priority,
     })
 }
 
@@ -155,6 +162,6 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
     };
     (body.grace, body.jitter) = (span(grace), span(jitter));
     body.starting_deadline = definition.starting_deadline.and_then(span);
-    body.max_attempts = definition.max_attempts;
+    (body.max_attempts, body.priority) = (definition.max_attempts, definition.priority);
     body
 }

@@ -48,6 +48,9 @@ pub struct DefinitionArgs {
     /// Number of failed attempts after which a run fails; 1 never retries, like cron [default: the queue's setting, normally 5]
     #[arg(long, value_name = "N", requires = "timing")]
     max_attempts: Option<u32>,
+    /// Priority of the messages in a priority queue, from 0 to 9 [default: 0]
+    #[arg(long, value_name = "N", requires = "timing")]
+    priority: Option<u8>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -101,6 +104,7 @@ impl DefinitionArgs {
         config.jitter = self.jitter;
         config.starting_deadline = self.starting_deadline;
         config.max_attempts = self.max_attempts;
+        config.priority = self.priority;
         Some(config)
     }
 }

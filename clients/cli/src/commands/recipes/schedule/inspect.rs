@@ -36,6 +36,7 @@ pub fn fields(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("jitter", config.jitter.filter(|jitter| !jitter.is_zero()).map(|jitter| jitter.to_string())),
         ("starting deadline", config.starting_deadline.map(|span| span.to_string())),
         ("max attempts", config.max_attempts.map(|limit| limit.to_string())),
+        ("priority", config.priority.map(|priority| priority.to_string())),
     ];
     fields.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
     fields.extend(schedule.next.iter().map(|time| ("next", time.to_string())));

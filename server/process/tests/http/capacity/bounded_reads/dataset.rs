@@ -281,6 +281,7 @@ impl Dataset {
             jitter: Millis(0),
             starting_deadline: None,
             max_attempts: None,
+            priority: None,
         };
         let put = |n| {
             schedule::Operation::Put { name: name("s", n), definition: definition.clone(), times: vec![due] }
