@@ -421,7 +421,9 @@ impl Command {
     #[must_use]
     #[allow(clippy::missing_panics_doc, reason = "writing to memory cannot fail")]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(256);
+        // Otherwise the fields after a large value would double the buffer, and copy the value again.
+        let value = if let Action::One(Operation::Put(put)) = &self.action { put.value.len() } else { 0 };
+        let mut out = Vec::with_capacity(256 + value);
         out.push(FORMAT);
         minicbor::encode(self, &mut out).expect("writing to memory cannot fail");
         out

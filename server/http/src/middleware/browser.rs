@@ -19,10 +19,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use crate::handlers::docs::console::ConsoleFile;
 use crate::middleware::Next;
 
-const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
+const SEC_FETCH_DEST: &str = "sec-fetch-dest";
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 /// The console sends this header with every request.
-const CONSOLE: HeaderName = HeaderName::from_static("coracle-console");
+const CONSOLE: &str = "coracle-console";
 
 pub const BEARER_CHALLENGE: &str = r#"Bearer realm="coracle""#;
 
@@ -83,8 +83,7 @@ impl BrowserRequest {
         let headers = request.headers();
         // Every browser names Gecko, if only as "like Gecko". PowerShell also starts with `Mozilla/`, but does not.
         let agent = headers.get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
-        let is_certain = headers.contains_key(SEC_FETCH_DEST)
-            || headers.contains_key(CONSOLE)
+        let is_certain = headers.keys().any(|name| matches!(name.as_str(), SEC_FETCH_DEST | CONSOLE))
             || (agent.starts_with(b"Mozilla/") && agent.windows(5).any(|word| word == b"Gecko"));
         // The `fetch` of Node.js and Deno sends `Accept-Language: *`.
         let is_possible = is_certain

@@ -84,9 +84,9 @@ pub(super) struct Database {
     part_pages: usize,
 }
 
-/// Returns the number of pages that a row may dirty, not counting branch pages.
+/// Returns the number of pages that a row may dirty, not counting branch pages. redb allocates a power of two.
 fn pages(key: &[u8], value: Option<&[u8]>) -> usize {
-    1 + (key.len() + value.map_or(0, <[u8]>::len)) / PAGE_BYTES
+    (1 + (key.len() + value.map_or(0, <[u8]>::len)) / PAGE_BYTES).next_power_of_two()
 }
 
 impl Database {
