@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::access::{self, Access, SecurityMode};
+use crate::delay::{self, Delay};
 use crate::http1::{Connection, Request};
 use crate::service::{Client, Service};
 use crate::workload::{Connections, Shape, Workload};
@@ -48,6 +50,7 @@ pub struct Program {
     /// Added to the command line of each node.
     pub arguments: Vec<String>,
     pub door: SecurityMode,
+    pub delay: Option<Delay>,
     /// The connection modes to measure in turn, if the service multiplexes.
     pub connections: Vec<Connections>,
 }
@@ -56,6 +59,7 @@ pub struct Program {
 pub struct Cluster {
     pub kind: ServiceKind,
     nodes: Vec<Node>,
+    proxies: JoinSet<()>,
 }
 
 struct Node {
@@ -102,8 +106,17 @@ impl Program {
     pub async fn start(&self, nodes: usize, directory: &Path) -> Result<Cluster> {
         let ports = free_ports(nodes * 3)?;
         let (clients, peers) = ports.split_at(nodes);
-        let (peers, voters) = peers.split_at(nodes);
-        let mut cluster = Cluster { kind: self.kind, nodes: Vec::new() };
+        let (peers, third) = peers.split_at(nodes);
+        let mut cluster = Cluster { kind: self.kind, nodes: Vec::new(), proxies: JoinSet::new() };
+        // The third port of a node is ZooKeeper's election port, or else that of its proxy.
+        let mut advertised = peers;
+        if self.delay == Some(Delay::Network) {
+            advertised = third;
+            for (&proxy, &peer) in advertised.iter().zip(peers) {
+                let listener = tokio::net::TcpListener::bind(("127.0.0.1", proxy)).await?;
+                cluster.proxies.spawn(delay::proxy(listener, peer));
+            }
+        }
         let (access, secured) =
             if self.door == SecurityMode::Tls { Access::tls(directory)? } else { Default::default() };
         for (number, &client) in clients.iter().enumerate() {
@@ -113,18 +126,24 @@ impl Program {
             let log = directory.join(format!("{name}.log"));
             let output = File::create(&log)?;
             let program = if self.kind == ServiceKind::ZooKeeper { Path::new("java") } else { &self.path };
-            let mut command = Command::new(program);
+            let mut command = if self.delay == Some(Delay::Disk) {
+                delay::with_slow_fsync(program)
+            } else {
+                Command::new(program)
+            };
+            let listen = [client, peers[number]];
             match self.kind {
-                ServiceKind::Coracle => coracle_arguments(&mut command, &name, &data, client, peers, number),
-                ServiceKind::Etcd => etcd_arguments(&mut command, &name, &data, client, peers, number),
+                ServiceKind::Coracle => coracle_arguments(&mut command, &name, &data, listen, advertised),
+                ServiceKind::Etcd => etcd_arguments(&mut command, &name, &data, listen, advertised, number),
                 ServiceKind::Nats => nats_arguments(&mut command, &name, &data, client, peers, number),
                 ServiceKind::ZooKeeper => {
-                    zookeeper_arguments(&mut command, &self.path, &data, client, [peers, voters], number)?;
+                    zookeeper_arguments(&mut command, &self.path, &data, client, [peers, third], number)?;
                 }
             }
             command.args(&secured).args(&self.arguments);
             command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-            let process = command.spawn().with_context(|| format!("start {}", self.path.display()))?;
+            let process =
+                command.spawn().with_context(|| format!("start {}", command.get_program().display()))?;
             cluster.nodes.push(Node { process, host: format!("127.0.0.1:{client}"), log });
         }
         access.use_at(&cluster.hosts());
@@ -157,7 +176,7 @@ impl Cluster {
         let output = File::create(&log)?;
         let ports = free_ports(2)?;
         let mut command = Command::new(&program.path);
-        coracle_arguments(&mut command, &name, &data, ports[0], &ports[1..], 0);
+        coracle_arguments(&mut command, &name, &data, [ports[0], ports[1]], &[]);
         command.arg("--join").arg(format!("http://{}", self.nodes[0].host)).args(&program.arguments);
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let process = command.spawn().with_context(|| format!("start {}", program.path.display()))?;
@@ -170,7 +189,7 @@ impl Cluster {
     /// Removes and stops the member that joined last.
     pub async fn remove_last(&mut self) -> Result<()> {
         let Some(last) = self.nodes.pop() else { return Ok(()) };
-        let stopped = Self { kind: self.kind, nodes: vec![last] };
+        let stopped = Self { kind: self.kind, nodes: vec![last], proxies: JoinSet::new() };
         let mut connection = Connection::dial(&self.nodes[0].host).await?;
         let mut call = async |method, path: &str| -> Result<serde_json::Value> {
             let request =
@@ -240,7 +259,6 @@ impl Drop for Cluster {
 
 /// A write through the node itself: it knows its leader, and the leader has a majority.
 async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
-    let shape = Shape { clients: 1, keys: 1, value_bytes: 1, sessions: 1 };
     let attempt = async {
         if kind == ServiceKind::Coracle {
             let mut connection = Connection::dial(host).await?;
@@ -253,15 +271,21 @@ async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
             let status = connection.call(ready).await?.status;
             anyhow::ensure!(status == 200, "/readyz returned status {status}");
         }
-        let hosts = [host.to_owned()];
-        match kind {
-            ServiceKind::Coracle => write_once(&coracle::Coracle::new(&hosts, shape)).await,
-            ServiceKind::Etcd => write_once(&etcd::Etcd::open(&hosts, shape, Connections::Each).await?).await,
-            ServiceKind::ZooKeeper => write_once(&zookeeper::ZooKeeper::new(&hosts, shape)).await,
-            ServiceKind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
-        }
+        write_through(kind, host, of).await
     };
     tokio::time::timeout(Duration::from_secs(2), attempt).await.context("no response within 2 s")?
+}
+
+/// Writes once, on a new connection to one of `of` nodes.
+pub async fn write_through(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
+    let shape = Shape { clients: 1, keys: 1, value_bytes: 1, sessions: 1 };
+    let hosts = [host.to_owned()];
+    match kind {
+        ServiceKind::Coracle => write_once(&coracle::Coracle::new(&hosts, shape)).await,
+        ServiceKind::Etcd => write_once(&etcd::Etcd::open(&hosts, shape, Connections::Each).await?).await,
+        ServiceKind::ZooKeeper => write_once(&zookeeper::ZooKeeper::new(&hosts, shape)).await,
+        ServiceKind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
+    }
 }
 
 async fn write_once(service: &impl Service) -> Result<()> {
@@ -272,24 +296,30 @@ fn coracle_arguments(
     command: &mut Command,
     name: &str,
     data: &Path,
-    client: u16,
+    [client, peer]: [u16; 2],
     peers: &[u16],
-    number: usize,
 ) {
     command.arg("serve").arg("--data").arg(data).args(["--name", name]);
     command.args(["--listen", &format!("127.0.0.1:{client}")]);
-    command.args(["--peer-listen", &format!("127.0.0.1:{}", peers[number])]);
+    command.args(["--peer-listen", &format!("127.0.0.1:{peer}")]);
     if peers.len() > 1 {
         command.args(["--initial-cluster", &members(peers, "")]);
     }
 }
 
-fn etcd_arguments(command: &mut Command, name: &str, data: &Path, client: u16, peers: &[u16], number: usize) {
-    let client = format!("http://127.0.0.1:{client}");
-    let peer = format!("http://127.0.0.1:{}", peers[number]);
+fn etcd_arguments(
+    command: &mut Command,
+    name: &str,
+    data: &Path,
+    [client, peer]: [u16; 2],
+    peers: &[u16],
+    number: usize,
+) {
+    let [client, peer, advertised] =
+        [client, peer, peers[number]].map(|port| format!("http://127.0.0.1:{port}"));
     command.args(["--name", name]).arg("--data-dir").arg(data);
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &advertised]);
     command.args(["--initial-cluster", &members(peers, "http://"), "--initial-cluster-state", "new"]);
     // The default of 2 GiB would end a long series of measurements; it changes no speed.
     command.args(["--quota-backend-bytes", "8589934592"]);

@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod compare;
 mod coracle;
+mod delay;
 mod delivery;
 mod dns;
 mod etcd;
@@ -65,7 +66,7 @@ enum Command {
     Run(Run),
     /// Start clusters on this machine and measure them in turn, A B A B
     Compare(Compare),
-    /// Measure throughput, latency and memory beside etcd, and compare them with the performance targets
+    /// Measure throughput, latency, memory and failover beside etcd, and compare them with the performance targets
     Targets(targets::Targets),
     /// Print the results of `targets` as a Markdown table, and draw their chart
     Report(targets::report::Report),

@@ -91,6 +91,7 @@ impl ProgramOptions {
             path,
             arguments,
             door,
+            delay: None,
             connections,
         })
     }

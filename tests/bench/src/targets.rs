@@ -1,6 +1,7 @@
 //! Measures Coracle beside etcd on every row that has a performance target.
 
 pub mod chart;
+mod failover;
 mod history;
 mod pair;
 pub mod report;
@@ -17,6 +18,7 @@ use self::report::{Outcome, Results};
 use self::row::{Group, Row};
 use crate::cluster::{Cluster, Program};
 use crate::coracle::Coracle;
+use crate::delay::Delay;
 use crate::load::{self, Plan};
 use crate::processes::{ToF64, rss_kib};
 use crate::record::{Machine, Setting, commit, now};
@@ -28,7 +30,7 @@ pub struct Targets {
     /// Rows to measure [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<Row>,
-    /// Number of rounds per row and service
+    /// Number of rounds per row and service. A round of a failover row has three failovers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Length of each round. The rounds of put-tail are five times as long
@@ -82,7 +84,15 @@ pub async fn run(mut options: Targets) -> Result<()> {
     let (service, version, nodes) = (String::new(), String::new(), options.programs.nodes);
     let setting = Setting { campaign: now(), commit: commit(), machine, service, version, nodes };
 
-    let mut outcomes = Vec::new();
+    let mut outcomes = failover::measure(&options).await?;
+    for (name, delay) in [("disk", Some(Delay::Disk)), ("network", Some(Delay::Network)), ("large", None)] {
+        let mut rows = options.rows_of(Group::Defaults(delay)).peekable();
+        if rows.peek().is_some() {
+            let programs = options.default_programs(delay)?;
+            let mut pair = Pair::start(&programs, &setting, &options, &directory.path().join(name)).await?;
+            outcomes.extend(pair.measure(rows, options.plan()?, options.rounds).await?);
+        }
+    }
     if options.rows_of(Group::Load).next().is_some() {
         let pair = Pair::start(&programs, &setting, &options, &directory.path().join("load")).await?;
         outcomes.extend(options.under_load(pair).await?);
@@ -123,6 +133,12 @@ impl Targets {
             }
         }
         Ok(program)
+    }
+
+    /// Coracle and etcd with their default flags.
+    fn default_programs(&self, delay: Option<Delay>) -> Result<[Program; 2]> {
+        let program = |service| anyhow::Ok(Program { delay, ..self.program(service, &[])? });
+        Ok([program(ServiceName::Coracle)?, program(ServiceName::Etcd)?])
     }
 
     fn rows_of(&self, group: Group) -> impl Iterator<Item = Row> {
@@ -205,12 +221,13 @@ impl Targets {
             "Measured {date}; {}, {}.\n\n\
              - Machine: {cpu}, {cores} cores shared with the load generator, {memory_gib} GiB, Linux {kernel}, {filesystem}.\n\
              - Setup: {nodes} nodes, {keys} keys of {bytes} B and {CLIENTS} clients, unless a row says otherwise. gRPC uses {connections}.\n\
-             - Flags: `{}` for Coracle, and `{}` for etcd.\n\
-             - Method: {rounds} alternating rounds of {seconds} s, each after {warmup} s of warm-up. Values are medians, and ratios are median (min … max).",
+             - Flags: `{}` for Coracle, and `{}` for etcd. The rows for old history, 12 clients and failover use the defaults.\n\
+             - Method: {rounds} alternating rounds of {seconds} s, each after {warmup} s of warm-up, or {failovers} failovers. Values are medians, and ratios are median (min … max).",
             ours.version()?,
             theirs.version()?,
             ours.arguments.join(" "),
             theirs.arguments.join(" "),
+            failovers = rounds * failover::FAILOVERS_PER_ROUND,
             date = campaign.split('T').next().unwrap_or_default(),
         ))
     }

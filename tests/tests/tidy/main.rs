@@ -64,8 +64,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("clients/rust", &["coracle-api", "coracle-tls"]),
     ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
     ("examples", &["coracle-client", "coracle-tests"]),
-    // The load generator is no client of ours: it costs the same on both sides of a comparison.
-    ("tests/bench", &[]),
+    // The client only times failovers. Load must cost the same on both sides of a comparison.
+    ("tests/bench", &["coracle-client"]),
     ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
     ("tests/sim", BELOW_A_PROTOCOL),
 ];

@@ -6,21 +6,23 @@ use super::report::{Outcome, Results};
 use super::row::Target;
 use crate::table::median;
 
-const WIDTH: f64 = 760.0;
+const WIDTH: f64 = 820.0;
 /// Where the bars begin, and the length of the longest.
-const LEFT: f64 = 290.0;
+const LEFT: f64 = 350.0;
 const BAR_LENGTH: f64 = 410.0;
 const TOP: f64 = 64.0;
 const ROW_HEIGHT: f64 = 26.0;
+/// Larger factors are cut off, so that the others stay readable.
+const FACTOR_MAX: f64 = 8.0;
 
-/// One bar per valid row that has a ratio as its target. A longer bar is always better for Coracle.
+/// One bar per valid row, except for sizes per item. A longer bar is always better for Coracle.
 pub fn svg(results: &Results) -> String {
     let bar = |outcome: &Outcome| Some((outcome.row.title(results.stored), advantage(outcome)?));
     let bars: Vec<(String, f64)> = results.outcomes.iter().filter_map(bar).collect();
-    let scale = BAR_LENGTH / bars.iter().map(|(_, factor)| *factor).fold(1.0, f64::max);
+    let scale = BAR_LENGTH / bars.iter().map(|(_, factor)| *factor).fold(1.0, f64::max).min(FACTOR_MAX);
     let (mut shapes, mut y) = (String::new(), TOP);
     for (title, factor) in bars {
-        let (length, baseline) = (factor * scale, y + 14.0);
+        let (length, baseline) = (factor.min(FACTOR_MAX) * scale, y + 14.0);
         let (title_end, label_start) = (LEFT - 10.0, LEFT + length.max(scale) + 6.0);
         writeln!(
             shapes,
@@ -29,6 +31,11 @@ pub fn svg(results: &Results) -> String {
 <text x="{label_start:.0}" y="{baseline}">{factor:.1}×</text>"##
         )
         .expect("writing to a String cannot fail");
+        if factor > FACTOR_MAX {
+            let gap = LEFT + length - 20.0;
+            writeln!(shapes, r##"<path d="M{gap:.0} {y}m0 -2l-8 22" stroke="#fff" stroke-width="5"/>"##)
+                .expect("writing to a String cannot fail");
+        }
         y += ROW_HEIGHT;
     }
     let (etcd, height) = (LEFT + scale, y + 12.0);
@@ -48,8 +55,10 @@ fn advantage(outcome: &Outcome) -> Option<f64> {
     let ratio = median(&outcome.ratios());
     match outcome.row.target() {
         _ if outcome.invalid.is_some() => None,
-        Target::AtLeast(_) => Some(ratio),
-        Target::AtMost(_) => Some(ratio.recip()),
+        Target::AtLeast(_) | Target::None { lower_is_better: false } => Some(ratio),
+        Target::AtMost(_) | Target::RoundTrips(_) | Target::None { lower_is_better: true } => {
+            Some(ratio.recip())
+        }
         Target::Bytes(_) => None,
     }
 }

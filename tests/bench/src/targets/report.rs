@@ -8,7 +8,8 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::chart;
-use super::row::{Row, Target};
+use super::row::{Group, Row, Target};
+use crate::delay::{self, Delay};
 use crate::processes::ToF64;
 use crate::record::Record;
 use crate::table::{self, largest, median, smallest};
@@ -76,7 +77,7 @@ impl Outcome {
         self.etcd.push(self.row.value(etcd));
         for record in [coracle, etcd] {
             self.noise = self.noise.max(record.noise.steal + record.noise.foreign);
-            self.invalid = self.invalid.take().or_else(|| invalid_reason(record));
+            self.invalid = self.invalid.take().or_else(|| invalid_reason(self.row, record));
         }
     }
 
@@ -110,30 +111,39 @@ impl Outcome {
     }
 
     /// The measured value, its target and the result.
-    fn target_cells(&self) -> String {
+    fn target_cells(&self) -> Option<String> {
         let (ratio, ours) = (median(&self.ratios()), median(&self.coracle));
         let (cells, is_met) = match self.row.target() {
             Target::AtLeast(bound) => (format!("{ratio:.2} | ≥ {bound}"), ratio >= bound),
             Target::AtMost(bound) => (format!("{ratio:.2} | ≤ {bound}"), ratio <= bound),
             Target::Bytes(bound) => (format!("{} | ≤ {bound} B", self.row.with_unit(ours)), ours <= bound),
+            Target::RoundTrips(bound) => (format!("{} | ≤ {bound}", self.row.with_unit(ours)), ours <= bound),
+            Target::None { .. } => return None,
         };
         let result = match self.invalid {
             Some(_) => "**invalid**",
             None if is_met => "met",
             None => "missed",
         };
-        format!("{cells} | {result}")
+        Some(format!("{cells} | {result}"))
     }
 }
 
-fn invalid_reason(record: &Record) -> Option<String> {
+fn invalid_reason(row: Row, record: &Record) -> Option<String> {
     let service = &record.service;
     // Every watch receives every write.
     let target_rate = record.rate.map_or(0.0, |rate| rate * (record.clients as u64).to_f64());
+    let delay_us = match row.group() {
+        Group::Defaults(Some(Delay::Network)) => delay::ROUND_TRIP.as_micros(),
+        Group::Defaults(Some(Delay::Disk)) => delay::FSYNC.as_micros(),
+        _ => 0,
+    };
     if let Some(error) = record.errors.keys().next() {
         Some(format!("{service}: {error}"))
     } else if record.operations == 0 {
         Some(format!("{service} completed no operations"))
+    } else if u128::from(record.latency_us.p50) < delay_us {
+        Some(format!("{service} responded faster than the added delay"))
     } else {
         (record.per_second < target_rate * SHARE_OF_RATE_MIN)
             .then(|| format!("{service} did not sustain the target rate"))
@@ -160,7 +170,8 @@ impl Results {
     pub fn targets(&self) -> String {
         let mut text = "\n| Measurement | Measured | Target | Result |\n|---|--:|---|---|\n".to_owned();
         for outcome in &self.outcomes {
-            writeln!(text, "| {} | {} |", outcome.row.title(self.stored), outcome.target_cells())
+            let Some(cells) = outcome.target_cells() else { continue };
+            writeln!(text, "| {} | {cells} |", outcome.row.title(self.stored))
                 .expect("writing to a String cannot fail");
         }
         text

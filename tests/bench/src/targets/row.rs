@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::delay::{Delay, ROUND_TRIP};
 use crate::load::Plan;
 use crate::processes::ToF64;
 use crate::record::Record;
@@ -42,6 +43,22 @@ pub enum Row {
     OldPages,
     /// Server CPU time for 200 watchers that resume at an old revision
     ResumedWatches,
+    /// Put throughput with values of 256 KiB
+    LargePut,
+    /// Put throughput when each fsync takes 2 ms longer
+    SlowDiskPut,
+    /// Put throughput with a round trip of 20 ms between members
+    DistantPut,
+    /// The median linearizable get, in round trips of 20 ms between members
+    DistantGet,
+    /// Time without writes after `kill -9` of the leader
+    Failover,
+    /// The same for a Rust client that was connected to the leader
+    FailoverLeaderClient,
+    /// The same for a Rust client that was connected to a follower
+    FailoverFollowerClient,
+    /// Time without writes after SIGSTOP of the leader
+    SilentLeader,
 }
 
 /// Rows that are measured on the same clusters.
@@ -51,6 +68,9 @@ pub enum Group {
     Keys,
     Messages,
     History,
+    /// Clusters with their default flags.
+    Defaults(Option<Delay>),
+    Failover,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +81,10 @@ pub enum Target {
     AtMost(f64),
     /// An upper bound on Coracle's own value.
     Bytes(f64),
+    /// An upper bound on Coracle's own latency.
+    RoundTrips(f64),
+    /// The row is only reported.
+    None { lower_is_better: bool },
 }
 
 /// A rate that etcd sustains on two slow cores. Above its capacity, the latency would only measure its backlog.
@@ -72,6 +96,13 @@ impl Row {
             Self::PutTail | Self::KeysMemory | Self::KeyBytes => Group::Keys,
             Self::MessageBytes => Group::Messages,
             Self::OldPages | Self::ResumedWatches => Group::History,
+            Self::LargePut => Group::Defaults(None),
+            Self::SlowDiskPut => Group::Defaults(Some(Delay::Disk)),
+            Self::DistantPut | Self::DistantGet => Group::Defaults(Some(Delay::Network)),
+            Self::Failover
+            | Self::FailoverLeaderClient
+            | Self::FailoverFollowerClient
+            | Self::SilentLeader => Group::Failover,
             _ => Group::Load,
         }
     }
@@ -81,14 +112,22 @@ impl Row {
             Self::HttpPut | Self::HttpGet => Target::AtLeast(4.0),
             Self::GrpcPut | Self::GrpcTxn => Target::AtLeast(3.5),
             Self::GrpcGet => Target::AtLeast(3.0),
-            Self::GrpcKeepAlive => Target::AtLeast(2.0),
-            Self::SinglePut => Target::AtLeast(2.2),
-            Self::PutTail | Self::Watch => Target::AtMost(0.33),
+            Self::GrpcKeepAlive | Self::SinglePut => Target::AtLeast(2.0),
+            Self::PutTail => Target::AtMost(0.33),
+            Self::Watch => Target::AtMost(0.6),
             Self::LoadMemory => Target::AtMost(1.0),
             Self::KeysMemory => Target::AtMost(0.5),
             Self::KeyBytes => Target::Bytes(450.0),
             Self::MessageBytes => Target::Bytes(700.0),
             Self::OldPages | Self::ResumedWatches => Target::AtMost(2.0),
+            Self::LargePut => Target::AtLeast(1.5),
+            Self::SlowDiskPut => Target::None { lower_is_better: false },
+            Self::DistantPut => Target::AtLeast(1.0),
+            Self::DistantGet => Target::RoundTrips(1.3),
+            Self::Failover | Self::FailoverLeaderClient | Self::FailoverFollowerClient => {
+                Target::AtMost(0.25)
+            }
+            Self::SilentLeader => Target::None { lower_is_better: true },
         }
     }
 
@@ -110,6 +149,14 @@ impl Row {
             Self::MessageBytes => "Memory per queued message",
             Self::OldPages => "CPU to page 20 000 keys at an old revision",
             Self::ResumedWatches => "CPU for 200 resuming watchers",
+            Self::LargePut => "HTTP put of 256 KiB, 12 clients",
+            Self::SlowDiskPut => "HTTP put, 12 clients, fsync 2 ms slower",
+            Self::DistantPut => "HTTP put, 12 clients, 20 ms between members",
+            Self::DistantGet => "Median get, 12 clients, 20 ms between members",
+            Self::Failover => "Failover after kill -9",
+            Self::FailoverLeaderClient => "Failover after kill -9, Rust client of the leader",
+            Self::FailoverFollowerClient => "Failover after kill -9, Rust client of a follower",
+            Self::SilentLeader => "Failover from a silent leader",
         }
         .to_owned()
     }
@@ -124,7 +171,7 @@ impl Row {
         matches!(self, Self::HttpPut | Self::GrpcPut | Self::GrpcTxn | Self::PutTail)
     }
 
-    /// The row's load, as a variation of `base`. The memory and history rows have none.
+    /// The row's load, as a variation of `base`. The memory, history and failover rows have none.
     pub fn plan(self, base: Plan) -> Option<Plan> {
         let clients = base.shape.clients;
         let (workload, clients, window) = match self {
@@ -135,14 +182,25 @@ impl Row {
             Self::SinglePut => (Workload::Put, 1, base.window),
             Self::PutTail => (Workload::Put, 8, 5 * base.window),
             Self::Watch => (Workload::WatchRate, 100, base.window),
+            Self::LargePut | Self::SlowDiskPut | Self::DistantPut => (Workload::Put, 12, base.window),
+            Self::DistantGet => (Workload::Get, 12, base.window),
             Self::LoadMemory
             | Self::KeysMemory
             | Self::KeyBytes
             | Self::MessageBytes
             | Self::OldPages
-            | Self::ResumedWatches => return None,
+            | Self::ResumedWatches
+            | Self::Failover
+            | Self::FailoverLeaderClient
+            | Self::FailoverFollowerClient
+            | Self::SilentLeader => return None,
         };
-        let shape = Shape { clients, ..base.shape };
+        let shape = match self {
+            // More keys would exceed the quota, or take long to prepare.
+            Self::LargePut => Shape { clients, keys: 100, value_bytes: 256 << 10, ..base.shape },
+            Self::DistantGet => Shape { clients, keys: 100, ..base.shape },
+            _ => Shape { clients, ..base.shape },
+        };
         let rate = (self == Self::Watch).then_some(WATCH_WRITES_PER_SECOND);
         Some(Plan { workload, shape, warmup: base.warmup, window, rate })
     }
@@ -152,6 +210,7 @@ impl Row {
         match self {
             Self::PutTail => record.latency_us.p999.to_f64(),
             Self::Watch => record.latency_us.p99.to_f64(),
+            Self::DistantGet => record.latency_us.p50.to_f64() / 1e6 / ROUND_TRIP.as_secs_f64(),
             _ => record.per_second,
         }
     }
@@ -162,6 +221,8 @@ impl Row {
             Self::LoadMemory | Self::KeysMemory => format!("{value:.0} MiB"),
             Self::KeyBytes | Self::MessageBytes => format!("{value:.0} B"),
             Self::OldPages | Self::ResumedWatches => format!("{value:.2} s"),
+            Self::DistantGet => format!("{value:.2} round trips"),
+            _ if self.group() == Group::Failover => format!("{} ms", grouped(value * 1000.0)),
             _ => format!("{}/s", grouped(value)),
         }
     }

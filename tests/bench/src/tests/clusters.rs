@@ -13,6 +13,7 @@ fn script(directory: &std::path::Path, text: &str) -> Program {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     Program {
         door: crate::access::SecurityMode::Plain,
+        delay: None,
         kind: ServiceKind::Coracle,
         title: "script".to_owned(),
         path,

@@ -28,6 +28,9 @@ fn measurements_and_targets_have_separate_tables() {
         Outcome::new(Row::KeysMemory, vec![120.0], vec![200.0]),
         Outcome::new(Row::KeyBytes, vec![460.0], vec![920.0]),
         Outcome::new(Row::MessageBytes, vec![650.0], Vec::new()),
+        Outcome::new(Row::DistantGet, vec![1.4], vec![2.8]),
+        Outcome::new(Row::Failover, vec![0.024], vec![1.2]),
+        Outcome::new(Row::SilentLeader, vec![1.5], vec![1.2]),
     ]);
     assert_eq!(
         lines(&results.table()),
@@ -38,6 +41,9 @@ fn measurements_and_targets_have_separate_tables() {
             "| Peak memory with 300 000 keys | 120 MiB | 200 MiB | 0.60 |",
             "| Memory per key | 460 B | 920 B | 0.50 |",
             "| Memory per queued message | 650 B | – | – |",
+            "| Median get, 12 clients, 20 ms between members | 1.40 round trips | 2.80 round trips | 0.50 |",
+            "| Failover after kill -9 | 24 ms | 1 200 ms | 0.02 |",
+            "| Failover from a silent leader | 1 500 ms | 1 200 ms | 1.25 |",
         ]
     );
     assert_eq!(
@@ -45,10 +51,12 @@ fn measurements_and_targets_have_separate_tables() {
         [
             "| HTTP put | 4.00 | ≥ 4 | met |",
             "| gRPC linearizable get | 2.90 | ≥ 3 | missed |",
-            "| p99 of watch delivery, 100 watchers, 200 writes/s | 0.30 | ≤ 0.33 | met |",
+            "| p99 of watch delivery, 100 watchers, 200 writes/s | 0.30 | ≤ 0.6 | met |",
             "| Peak memory with 300 000 keys | 0.60 | ≤ 0.5 | missed |",
             "| Memory per key | 460 B | ≤ 450 B | missed |",
             "| Memory per queued message | 650 B | ≤ 700 B | met |",
+            "| Median get, 12 clients, 20 ms between members | 1.40 round trips | ≤ 1.3 | missed |",
+            "| Failover after kill -9 | 0.02 | ≤ 0.25 | met |",
         ]
     );
 }
@@ -82,6 +90,21 @@ fn one_bad_round_invalidates_a_row() {
 }
 
 #[test]
+fn latency_below_the_added_delay_is_invalid() {
+    for (row, p50, is_valid) in [
+        (Row::DistantGet, 19_000, false),
+        (Row::DistantGet, 21_000, true),
+        (Row::SlowDiskPut, 1900, false),
+        (Row::SlowDiskPut, 2100, true),
+    ] {
+        let (mut outcome, mut record) = (Outcome::new(row, Vec::new(), Vec::new()), measured("etcd", 1.0));
+        record.latency_us.p50 = p50;
+        outcome.add_round(&record, &record);
+        assert_eq!(outcome.invalid.is_none(), is_valid, "{row:?} {p50}");
+    }
+}
+
+#[test]
 fn writes_without_background_work_are_invalid() {
     let reason = |row, has_run| {
         let mut outcome = Outcome::new(row, vec![1.0], vec![1.0]);
@@ -92,6 +115,18 @@ fn writes_without_background_work_are_invalid() {
     assert_eq!(reason(Row::HttpGet, [false, false]), None);
     assert!(reason(Row::PutTail, [false, true]).unwrap().starts_with("no checkpoint"));
     assert!(reason(Row::GrpcTxn, [true, false]).unwrap().starts_with("no compaction"));
+}
+
+#[test]
+fn chart_cuts_off_a_large_factor() {
+    let svg = chart::svg(&results(vec![
+        Outcome::new(Row::SlowDiskPut, vec![400.0], vec![100.0]),
+        Outcome::new(Row::Failover, vec![0.02], vec![1.0]),
+        Outcome::new(Row::SilentLeader, vec![2.0], vec![1.0]),
+    ]));
+    for expected in [r#"width="205""#, r#"width="410""#, ">50.0×<", ">0.5×<"] {
+        assert!(svg.contains(expected), "{expected} in {svg}");
+    }
 }
 
 #[test]
