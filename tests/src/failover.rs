@@ -1,4 +1,4 @@
-//! Measures the write outage after the leader is killed, and how long the killed node takes to rejoin.
+//! Waits for writes to resume after the leader is killed, and measures how long the killed node takes to rejoin.
 
 use std::time::{Duration, Instant};
 
@@ -11,50 +11,27 @@ use crate::key_dataset::KeyDataset;
 /// The data that is written while a node is down.
 const MISSED: KeyDataset = KeyDataset { keys: 10_000, bytes: 256 };
 
-/// The measured durations, each sorted in ascending order.
-#[derive(Clone, Debug, Default)]
-pub struct FailoverResults {
-    /// From `kill -9` to the next acknowledged write.
-    pub pauses: Vec<Duration>,
-    /// Time from the process start until the node is ready and has caught up.
-    pub rejoins: Vec<Duration>,
-}
-
-impl std::fmt::Display for FailoverResults {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (what, times) in [("no write for", &self.pauses), ("rejoined in", &self.rejoins)] {
-            let [median, p95, worst] =
-                [50, 95, 100].map(|rank| times[(times.len() * rank).div_ceil(100) - 1]);
-            writeln!(f, "{what}: median {median:.2?}, p95 {p95:.2?}, worst {worst:.2?}")?;
-        }
-        Ok(())
-    }
-}
-
-/// Kills and restarts the leader of three nodes `kills` times, and at least once.
+/// Kills and restarts the leader of three nodes `kills` times, and at least once. Reports the time from the start of its
+/// process until it has caught up.
 ///
 /// # Errors
 /// If a write fails while there is a leader.
-pub async fn measure(kills: u32) -> Result<FailoverResults> {
+pub async fn measure_rejoin(kills: u32) -> Result<String> {
     let mut cluster = Cluster::start(3).await;
-    let (nodes, mut figures) = (cluster.clients(), FailoverResults::default());
+    let (nodes, mut times) = (cluster.clients(), Vec::new());
     for _ in 0..kills.max(1) {
         let leader = cluster.leader().await;
-        // This is the worst case, because the followers have just heard from the leader.
-        nodes[leader].put("/v1/kv/probe", "x").send().await?;
-        let killed = Instant::now();
         cluster.nodes[leader].kill9();
         time_until_write_succeeds(&nodes, leader).await;
-        figures.pauses.push(killed.elapsed());
         MISSED.load(&nodes[cluster.leader().await]).await?;
         let started = Instant::now();
         cluster.nodes[leader].restart().await;
         cluster.converged().await;
-        figures.rejoins.push(started.elapsed());
+        times.push(started.elapsed());
     }
-    figures.pauses.sort_unstable();
-    figures.rejoins.sort_unstable();
-    Ok(figures)
+    times.sort_unstable();
+    let [median, p95, worst] = [50, 95, 100].map(|rank| times[(times.len() * rank).div_ceil(100) - 1]);
+    Ok(format!("rejoined in: median {median:.2?}, p95 {p95:.2?}, worst {worst:.2?}"))
 }
 
 /// Returns the time until a write through one of the other nodes is acknowledged.

@@ -6,7 +6,7 @@
 //!
 //! `scale backup --bytes 1073741824 --size 1024` measures the duration of a backup and its effect on other clients.
 //!
-//! `scale failover --count 20` kills the leader that many times, and measures the write outage and the time to rejoin.
+//! `scale rejoin --count 20` kills the leader that many times, and measures its time to rejoin.
 //!
 //! `scale memory --count 50000` and `scale learner --count 40000` produce the figures in `docs/operations/sizing.md`.
 
@@ -19,7 +19,7 @@ use coracle_tests::mass_expiry::MassExpiry;
 use coracle_tests::{failover, sizing};
 
 const USAGE: &str = "usage: scale keys [--count N] [--size BYTES]\n       scale sessions [--count N] [--within SECONDS]\n       \
-                     scale backup [--bytes N] [--size BYTES]\n       scale failover|memory|learner [--count N]\n\
+                     scale backup [--bytes N] [--size BYTES]\n       scale rejoin|memory|learner [--count N]\n\
                      The node is CORACLE_BIN, or the one beside this program.";
 
 #[tokio::main]
@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
             ("sessions", "--within") => mass.within = Duration::from_secs(value as u64),
             ("backup", "--bytes") => backup.bytes = value,
             ("backup", "--size") => backup.size = value,
-            ("failover" | "memory" | "learner", "--count") if value > 0 => {
+            ("rejoin" | "memory" | "learner", "--count") if value > 0 => {
                 count = Some(u32::try_from(value)?);
             }
             _ => bail!(USAGE),
@@ -52,7 +52,7 @@ async fn main() -> Result<()> {
             let figures = backup.measure().await?;
             println!("{} keys of {} bytes: {figures}", backup.keys(), backup.size);
         }
-        "failover" => print!("{}", failover::measure(count.unwrap_or(20)).await?),
+        "rejoin" => println!("{}", failover::measure_rejoin(count.unwrap_or(20)).await?),
         "memory" => print!("{}", sizing::memory::measure(count.unwrap_or(50_000)).await?),
         "learner" => print!("{}", sizing::learner::measure(count.unwrap_or(40_000)).await?),
         _ => bail!(USAGE),
