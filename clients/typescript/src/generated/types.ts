@@ -2691,6 +2691,8 @@ export interface ScheduleConfig {
    * `max_deliveries`.
    */
   max_attempts?: number;
+  /** The priority of its messages: 0 to 9. Above 0, it needs a priority queue. */
+  priority?: number;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
    * a queue. By default, a run waits for as long as the queue retains it.
@@ -2735,6 +2737,8 @@ export interface ScheduleConfigRequest {
    * `max_deliveries`.
    */
   max_attempts?: number | undefined;
+  /** The priority of its messages: 0 to 9. Above 0, it needs a priority queue. */
+  priority?: number | undefined;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
    * a queue. By default, a run waits for as long as the queue retains it.

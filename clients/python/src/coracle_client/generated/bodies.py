@@ -280,6 +280,7 @@ class ScheduleConfigRequest(TypedDict, total=False):
     topic: str
     zone: str
     max_attempts: int
+    priority: int
     starting_deadline: Duration
 
 

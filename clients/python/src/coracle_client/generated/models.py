@@ -1277,6 +1277,7 @@ class ScheduleConfig(Model):
     topic: str | None
     zone: str | None
     max_attempts: int | None
+    priority: int | None
     starting_deadline: timedelta | None
 
 

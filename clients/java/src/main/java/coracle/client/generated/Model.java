@@ -3786,6 +3786,7 @@ public final class Model {
                     in.optional("on_overlap", Fields.STRING), in.optional("queue", Fields.STRING),
                     in.optional("topic", Fields.STRING), in.optional("zone", Fields.STRING));
             MAX_ATTEMPTS.set(decoded, in.optional("max_attempts", Fields.LONG));
+            PRIORITY.set(decoded, in.optional("priority", Fields.LONG));
             STARTING_DEADLINE.set(decoded, in.optional("starting_deadline", Fields.DURATION));
             return decoded;
         }
@@ -3798,6 +3799,14 @@ public final class Model {
          * It is not a component of this record.
          */
         public @Nullable Long maxAttempts() { return MAX_ATTEMPTS.get(this); }
+
+        private static final AddedField<@Nullable Long> PRIORITY = new AddedField<>(null);
+
+        /**
+         * The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+         * It is not a component of this record.
+         */
+        public @Nullable Long priority() { return PRIORITY.get(this); }
 
         private static final AddedField<@Nullable Duration> STARTING_DEADLINE = new AddedField<>(null);
 
@@ -3812,7 +3821,8 @@ public final class Model {
             return Trees.object("at", at(), "catch_up", catchUp(), "catch_up_limit", catchUpLimit(),
                     "cron", cron(), "every", every(), "grace", grace(), "jitter", jitter(), "message", message(),
                     "on_overlap", onOverlap(), "queue", queue(), "topic", topic(), "zone", zone(),
-                    "max_attempts", maxAttempts(), "starting_deadline", startingDeadline());
+                    "max_attempts", maxAttempts(), "priority", priority(),
+                    "starting_deadline", startingDeadline());
         }
 
         @Override public String toString() {
@@ -3820,7 +3830,7 @@ public final class Model {
                     "catchUpLimit=" + catchUpLimit(), "cron=" + cron(), "every=" + every(), "grace=" + grace(),
                     "jitter=" + jitter(), "message=" + message(), "onOverlap=" + onOverlap(), "queue=" + queue(),
                     "topic=" + topic(), "zone=" + zone(), "maxAttempts=" + maxAttempts(),
-                    "startingDeadline=" + startingDeadline()) + "]";
+                    "priority=" + priority(), "startingDeadline=" + startingDeadline()) + "]";
         }
     }
 
