@@ -190,6 +190,10 @@ impl Link {
         }
         self.counters.connected();
         let (mut reader, mut writer) = reader.split(&self.counters);
+        // Appends are batches already. If they waited, followers would learn of a commit only after the leader had served
+        // all of its watchers.
+        let waiting =
+            || if self.class == ConnectionClass::Append { 0 } else { lock(&self.state).buffer.len() };
         let take = |batch: &mut Vec<u8>| {
             let mut state = lock(&self.state);
             state.sent_below = state.next;
@@ -200,7 +204,7 @@ impl Link {
             biased;
             error = self.read(&mut reader, &dial.local, ends) => error,
             () = self.to.replaced(process) => CallError::Unreachable("the peer was restarted".into()),
-            end = drain(&mut writer, &self.wake, || lock(&self.state).buffer.len(), take) => match end {
+            end = drain(&mut writer, &self.wake, waiting, take) => match end {
                 Ok(()) => unreachable(&io::ErrorKind::BrokenPipe.into()),
                 Err(e) => unreachable(&e),
             },

@@ -24,7 +24,8 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Writes each batch that `take` swaps into the empty buffer, until `take` returns `false` for a closed connection.
-/// Everything queued during one write goes out in the next. `waiting` returns the number of queued bytes.
+/// Everything queued during one write goes out in the next. `waiting` returns the number of queued bytes that may
+/// wait for more.
 pub async fn drain(
     writer: &mut (impl AsyncWrite + Unpin),
     wake: &Notify,
