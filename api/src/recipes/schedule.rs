@@ -56,7 +56,7 @@ pub struct ScheduleConfig {
     /// `max_deliveries`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u32>,
-    /// The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+    /// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
 }

@@ -178,6 +178,17 @@ def test_a_schedule_with_a_priority_is_not_overtaken(
     assert site.journal()[-1] == "59"
 
 
+@pytest.mark.parametrize(("order", "expected"), [("highest_first", 7), ("lowest_first", 2)])
+def test_a_scheduled_task_carries_its_priority_for_retries(
+    site: Deployment, broker_url: str, coracle: Coracle, order: str, expected: int
+) -> None:
+    site.configure(broker_url, {"priority_order": order})
+    coracle.queue("celery.celery").configure(kind="priority")
+    trigger(coracle, "report", priority=7)
+    with site.app.connection_for_read() as connection:
+        assert connection.default_channel.basic_get("celery").properties["priority"] == expected
+
+
 def test_the_wait_for_the_pool_counts_toward_the_deadline(
     cluster: Cluster, deployment: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:

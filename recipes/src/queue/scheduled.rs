@@ -37,11 +37,13 @@ pub(crate) fn check_schedule_target(
     priority: Option<u8>,
 ) -> Result<(), StoreRejection> {
     check_queue(queue)?;
-    match read::config(view, &QueueKeys::new(queue), queue).kind {
-        Kind::Barrier => Err(Rejection::WrongKind(Kind::Barrier, "schedule".into()).into()),
-        Kind::Fifo if priority.is_some() => Err(Rejection::WrongKind(Kind::Fifo, "priority".into()).into()),
-        Kind::Fifo | Kind::Priority => Ok(()),
-    }
+    let unsupported = match read::configured(view, &QueueKeys::new(queue)).map(|config| config.kind) {
+        Some(Kind::Barrier) => Rejection::WrongKind(Kind::Barrier, "schedule".into()),
+        Some(Kind::Fifo) if priority.is_some() => Rejection::WrongKind(Kind::Fifo, "priority".into()),
+        // Workers may configure their queue later.
+        Some(Kind::Fifo | Kind::Priority) | None => return Ok(()),
+    };
+    Err(unsupported.into())
 }
 
 /// Returns whether a serial message of the schedule is waiting or in flight.
@@ -60,7 +62,7 @@ pub(crate) fn send_scheduled(
     let message = Message {
         value,
         content_type,
-        // The schedule keeps running if its queue is deleted or changes its kind.
+        // The queue may not be configured yet, or may have changed its kind.
         priority: priority.filter(|_| queue_txn.config.kind == Kind::Priority).unwrap_or(0),
         group,
         delay: Millis(0),

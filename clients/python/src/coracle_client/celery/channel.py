@@ -15,7 +15,7 @@ from ..queue.inbox import Inbox
 from ..runtime.background import log
 from . import receivers
 from .entities import Declaration
-from .messages import from_plain_task
+from .messages import convert_priority, from_plain_task
 from .outages import reports_outages
 from .prefetch import Consumer, Prefetch, Received
 from .topology import Topology
@@ -200,6 +200,8 @@ class Channel(Topology):
                 queue = received.consumer.queue
                 expires = self.broker.starting_deadline(queue, delivery.message)
                 payload = from_plain_task(payload, queue, run, expires)
+                if priority := delivery.message.priority:
+                    payload["properties"]["priority"] = convert_priority(priority, self.settings)
             properties = payload["properties"]
             # The sender's tag is the same in every copy and every delivery of the message.
             properties["delivery_tag"] = received.tag

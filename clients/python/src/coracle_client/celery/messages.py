@@ -48,14 +48,18 @@ def place(message: dict[str, Any], priority: int, settings: Settings) -> Placeme
     group = None if group is None else str(group)
     if "task" not in task or "id" not in task:
         return Placement(priority, group=group)
-    if settings.priority_order == "lowest_first":
-        priority = _MAX_PRIORITY - priority
-    elif priority and not settings.priority_order:
+    if priority and not settings.priority_order:
         warn_once(
             "tasks with a higher priority run first on Coracle, but last on Redis; set "
             "priority_order in broker_transport_options to highest_first or lowest_first"
         )
-    return Placement(priority, _delay(task) if settings.delay_on_server else 0, group)
+    delay = _delay(task) if settings.delay_on_server else 0
+    return Placement(convert_priority(priority, settings), delay, group)
+
+
+def convert_priority(priority: int, settings: Settings) -> int:
+    """Converts a task's priority into its message's, or back."""
+    return _MAX_PRIORITY - priority if settings.priority_order == "lowest_first" else priority
 
 
 def _delay(task: dict[str, Any]) -> float:
