@@ -3158,7 +3158,7 @@ type ScheduleConfig struct {
 	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
 	// queue's max_deliveries.
 	MaxAttempts int64 `json:"max_attempts,omitzero"`
-	// The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
 	Priority int64 `json:"priority,omitzero"`
 	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
 	// a queue. By default, a run waits for as long as the queue retains it.
@@ -3196,7 +3196,7 @@ type ScheduleConfigRequest struct {
 	// The number of failed attempts after which a run fails: 1 to 1,000. It needs a queue. The default is the
 	// queue's max_deliveries.
 	MaxAttempts *int64 `json:"max_attempts,omitzero"`
-	// The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+	// The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
 	Priority *int64 `json:"priority,omitzero"`
 	// A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
 	// a queue. By default, a run waits for as long as the queue retains it.

@@ -2691,7 +2691,7 @@ export interface ScheduleConfig {
    * `max_deliveries`.
    */
   max_attempts?: number;
-  /** The priority of its messages: 0 to 9. Above 0, it needs a priority queue. */
+  /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
   priority?: number;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs
@@ -2737,7 +2737,7 @@ export interface ScheduleConfigRequest {
    * `max_deliveries`.
    */
   max_attempts?: number | undefined;
-  /** The priority of its messages: 0 to 9. Above 0, it needs a priority queue. */
+  /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
   priority?: number | undefined;
   /**
    * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It needs

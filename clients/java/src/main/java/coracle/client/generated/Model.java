@@ -3803,7 +3803,7 @@ public final class Model {
         private static final AddedField<@Nullable Long> PRIORITY = new AddedField<>(null);
 
         /**
-         * The priority of its messages: 0 to 9. Above 0, it needs a priority queue.
+         * The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue.
          * It is not a component of this record.
          */
         public @Nullable Long priority() { return PRIORITY.get(this); }

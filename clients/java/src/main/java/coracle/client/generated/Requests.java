@@ -646,7 +646,7 @@ public final class Requests {
          * queue's <code>max_deliveries</code>.
          */
         public ScheduleConfig maxAttempts(long maxAttempts) { set("max_attempts", maxAttempts); return this; }
-        /** The priority of its messages: 0 to 9. Above 0, it needs a priority queue. */
+        /** The priority of its messages: 0 to 9. It applies once the queue is configured as a priority queue. */
         public ScheduleConfig priority(long priority) { set("priority", priority); return this; }
         /**
          * A run that no worker has started this long after its time and jitter is missed: 1 second to 366 days. It
