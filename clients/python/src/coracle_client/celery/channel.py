@@ -200,7 +200,7 @@ class Channel(Topology):
                 queue = received.consumer.queue
                 expires = self.broker.starting_deadline(queue, delivery.message)
                 payload = from_plain_task(payload, queue, run, expires)
-                if priority := delivery.message.priority:
+                if priority := getattr(delivery.message, "priority", None):
                     payload["properties"]["priority"] = convert_priority(priority, self.settings)
             properties = payload["properties"]
             # The sender's tag is the same in every copy and every delivery of the message.
