@@ -17,12 +17,12 @@ use crate::response::AuditNote;
 
 pub fn group() -> RouteGroup {
     let description = "Authentication and permissions: roles, users and tokens.";
-    let mut group = RouteGroup::new(
-        "Access",
-        description,
-        &[routes, self_service::routes, inspect::routes, resources::routes],
-    );
-    group.endpoints = group.endpoints.into_iter().map(Endpoint::auth_setup).collect();
+    let parts = [routes, self_service::routes, inspect::routes, resources::routes];
+    let mut group = RouteGroup::new("Access", description, &parts);
+    for endpoint in &mut group.endpoints {
+        endpoint.is_auth_setup = true;
+        endpoint.audit = if endpoint.method.is_safe() { Audit::Never } else { Audit::Always };
+    }
     group
 }
 
@@ -32,7 +32,6 @@ fn routes() -> Routes {
             .summary("Check whether authentication is enabled (`closed`)."),
         Endpoint::put("/v1/auth/status", set_status, Admin)
             .summary("Enable or disable authentication.")
-            .audited(Audit::Always)
             .required_body(r#"{"closed":false}"#)
             .problems(&[LastAdmin, NotImplemented]),
         Endpoint::post("/v1/auth/init", init, Admin)
@@ -41,7 +40,6 @@ fn routes() -> Routes {
                 "The role and the token are both named `admin`, and replace any existing ones with that \
                  name.",
             )
-            .audited(Audit::Always)
             .required_body("")
             .statuses(&[201])
             .problems(&[AlreadyExists, NotImplemented]),
@@ -176,13 +174,9 @@ async fn new_token(
     Write(call, caller, config): Write<api::TokenConfig>,
 ) -> ApiResult<api::TokenInfo> {
     let (secret, token) = token_from_json(config)?;
-    let change = admin::AuthRecord::change(
-        token,
-        name.clone(),
-        if params.replace { Precondition::None } else { Precondition::Absent },
-    )?;
-    let caller = without_idempotency(caller);
-    let done = admin::change(&call.state, caller, vec![change]).await?;
+    let precondition = if params.replace { Precondition::None } else { Precondition::Absent };
+    let change = admin::AuthRecord::change(token, name.clone(), precondition)?;
+    let done = admin::change(&call.state, without_idempotency(caller), vec![change]).await?;
     new_token_response(&call, &name, secret, &done)
 }
 

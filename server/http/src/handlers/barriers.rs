@@ -27,10 +27,7 @@ fn routes() -> Routes {
             .watches::<api::Barrier>(),
         Endpoint::delete("/v1/barriers", delete_by_prefix, Object(Verb::Purge))
             .summary("Delete all barriers whose names start with a prefix.")
-            .audited(Audit::InFile)
-            .operation_id("barriers.delete_many")
-            .example_query("prefix=app/")
-            .needs(FeatureLevel::delete_by_prefix),
+            .deleting_by_prefix("barriers.delete_many"),
         Endpoint::get("/v1/barriers/{name}", show, Object(Verb::Read))
             .summary("Get a barrier with its present and missing parties.")
             .watches::<api::Barrier>()
@@ -128,14 +125,11 @@ fn config(params: &api::NewBarrier, members: u64) -> HandlerResult<Config> {
     }
     let longest = Span::from_millis_saturating(MAX_TIMEOUT_MS);
     let shortest = Span::from_millis_saturating(1);
-    match timeout {
-        Some(_) if kind != BarrierKind::Cyclic => {
-            return Err(bad_body("timeout is only for cyclic barriers"));
-        }
-        Some(timeout) if !(shortest..=longest).contains(&timeout) => {
-            return Err(bad_body(format!("timeout: min={shortest} max={longest}")));
-        }
-        _ => {}
+    if timeout.is_some() && kind != BarrierKind::Cyclic {
+        return Err(bad_body("timeout is only for cyclic barriers"));
+    }
+    if timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout)) {
+        return Err(bad_body(format!("timeout: min={shortest} max={longest}")));
     }
     let (kind, exact) = match kind {
         BarrierKind::Gate => (Kind::Gate, false),

@@ -5,23 +5,14 @@ use coracle_app::cluster::{self as app, CompactionTarget, member};
 use coracle_raft::node::PartialSettings;
 use coracle_store::Settings;
 
-use crate::handlers::members;
 use crate::handlers::prelude::*;
+use crate::handlers::{attention, members, snapshot, summary};
 use crate::response::wire::cluster_id;
 
 pub fn group() -> RouteGroup {
     let description = "Cluster status, membership, settings, maintenance and backups.";
-    RouteGroup::new(
-        "Cluster",
-        description,
-        &[
-            routes,
-            super::summary::routes,
-            super::attention::routes,
-            super::members::routes,
-            super::snapshot::routes,
-        ],
-    )
+    let parts = [routes, summary::routes, attention::routes, members::routes, snapshot::routes];
+    RouteGroup::new("Cluster", description, &parts)
 }
 
 fn routes() -> Routes {

@@ -21,10 +21,7 @@ fn routes() -> Routes {
             .watches::<api::Counter>(),
         Endpoint::delete("/v1/counters", delete_by_prefix, Object(Verb::Purge))
             .summary("Delete all counters whose names start with a prefix.")
-            .audited(Audit::InFile)
-            .operation_id("counters.delete_many")
-            .example_query("prefix=app/")
-            .needs(FeatureLevel::delete_by_prefix),
+            .deleting_by_prefix("counters.delete_many"),
         Endpoint::get("/v1/counters/{name}", show, Object(Verb::Read))
             .summary("Read a counter, which is 0 if it was never written.")
             .watches::<api::Counter>()
@@ -87,8 +84,7 @@ async fn add(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Counted> {
     let (delta, min, max) = (params.delta.unwrap_or(1), params.min, params.max);
-    let done = app::add(&call.state, caller, Add { counter, delta, min, max }).await?;
-    Ok(Reply::written(&done, &counted(&done)))
+    Ok(counted(&app::add(&call.state, caller, Add { counter, delta, min, max }).await?))
 }
 
 async fn set(
@@ -101,8 +97,7 @@ async fn set(
     let Some(value) = value else {
         return Err(bad_body(format!("the body must be an integer min={MIN} max={MAX}")));
     };
-    let done = app::set(&call.state, caller, Set { counter, value, precondition }).await?;
-    Ok(Reply::written(&done, &counted(&done)))
+    Ok(counted(&app::set(&call.state, caller, Set { counter, value, precondition }).await?))
 }
 
 async fn delete(
@@ -110,8 +105,7 @@ async fn delete(
     Query(precondition): Query<Precondition>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Counted> {
-    let done = app::delete(&call.state, caller, &name, precondition).await?;
-    Ok(Reply::written(&done, &counted(&done)))
+    Ok(counted(&app::delete(&call.state, caller, &name, precondition).await?))
 }
 
 async fn delete_by_prefix(
@@ -125,7 +119,7 @@ fn to_json(name: &str, counter: Counter) -> api::Counter {
     api::Counter { name: name.to_owned(), value: counter.value, mod_revision: counter.revision.0 }
 }
 
-fn counted(done: &AppReply<CounterUpdate>) -> api::Counted {
+fn counted(done: &AppReply<CounterUpdate>) -> Reply<api::Counted> {
     let CounterUpdate { value, previous } = done.outcome;
-    api::Counted { value, previous, revision: done.revision.0 }
+    Reply::written(done, &api::Counted { value, previous, revision: done.revision.0 })
 }

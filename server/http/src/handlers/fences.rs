@@ -1,6 +1,6 @@
 //! Handlers for `/v1/fences`, which check fencing tokens on behalf of an external store that cannot do so itself.
 
-use coracle_app::resources::fence::{self as app, FENCES, FenceCheck};
+use coracle_app::resources::fence::{self as app, FENCES};
 use coracle_recipes::fence::Fence;
 
 use crate::handlers::prelude::*;
@@ -18,10 +18,7 @@ fn routes() -> Routes {
             .watches::<api::Fence>(),
         Endpoint::delete("/v1/fences", delete_by_prefix, Object(Verb::Purge))
             .summary("Delete all fences whose names start with a prefix.")
-            .audited(Audit::InFile)
-            .operation_id("fences.delete_many")
-            .example_query("prefix=app/")
-            .needs(FeatureLevel::delete_by_prefix),
+            .deleting_by_prefix("fences.delete_many"),
         Endpoint::get("/v1/fences/{name}", show, Object(Verb::Read))
             .summary("Get the highest token that a resource has seen, or 0.")
             .watches::<api::Fence>(),
@@ -41,11 +38,9 @@ static OBJECTS: ResourceReader<Option<Fence>, api::Fence> =
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
 
 async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Fence> {
-    OBJECTS
-        .show(name, query, call, |_| {
-            ApiError::new(ErrorCode::Internal, "reading a fence unexpectedly returned nothing")
-        })
-        .await
+    let absent =
+        |_: &str| ApiError::new(ErrorCode::Internal, "reading a fence unexpectedly returned nothing");
+    OBJECTS.show(name, query, call, absent).await
 }
 
 params! { struct CheckParams {
@@ -59,7 +54,8 @@ async fn check(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::FencePassed> {
     let done = app::check(&call.state, caller, &resource, params.token).await?;
-    Ok(Reply::written(&done, &passed(&done)))
+    let (token, previous) = (done.outcome.token.0, done.outcome.previous.map(|it| it.0));
+    Ok(Reply::written(&done, &api::FencePassed { token, previous, revision: done.revision.0 }))
 }
 
 async fn delete(Path(resource): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
@@ -77,9 +73,4 @@ async fn delete_by_prefix(
 fn to_json(name: &str, fence: Option<Fence>) -> api::Fence {
     let (token, revision) = fence.map_or((0, 0), |fence| (fence.token.0, fence.revision.0));
     api::Fence { name: name.to_owned(), token, mod_revision: revision }
-}
-
-fn passed(done: &AppReply<FenceCheck>) -> api::FencePassed {
-    let FenceCheck { token, previous } = done.outcome;
-    api::FencePassed { token: token.0, previous: previous.map(|it| it.0), revision: done.revision.0 }
 }

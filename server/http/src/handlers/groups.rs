@@ -1,17 +1,18 @@
 //! Handlers for `/v1/groups`: join, leave, and read the members and their assigned slots.
 
-mod body;
-
+use coracle_app::calendar::instant;
 use coracle_app::request::objects::{self, ObjectAtRevision};
-use coracle_app::resources::group::{self as app, GROUPS, GROUPS_WITH_MEMBERS, GroupSnapshot};
+use coracle_app::resources::group::{
+    self as app, GROUPS, GROUPS_WITH_MEMBERS, GroupMemberInfo, GroupSnapshot,
+};
 use coracle_app::wait::deferred::Deferred;
-use coracle_recipes::group::{GroupSummary, Join, Leave, MAX_MEMBERS, MAX_SLOTS};
+use coracle_recipes::group::{GroupSummary, Join, Leave, MAX_MEMBERS, MAX_SLOTS, Member};
 use coracle_store::{Attach, limits};
 
 use crate::handlers::prelude::*;
 use crate::handlers::sessions;
 use crate::handlers::shared::{holds, watch};
-use crate::response::values;
+use crate::response::{json, values, wire};
 
 pub fn group() -> RouteGroup {
     let description = "Group membership, and the division of work among the members.";
@@ -62,9 +63,9 @@ impl FromPath for MemberPath {
 }
 
 static LISTED: ResourceReader<GroupSummary, api::Group> =
-    ResourceReader { resource: &GROUPS, to_json: body::listed, sessions: None };
+    ResourceReader { resource: &GROUPS, to_json: summary_json, sessions: None };
 static WATCHED: ResourceReader<GroupSnapshot, api::Group> =
-    ResourceReader { resource: &GROUPS_WITH_MEMBERS, to_json: body::group, sessions: None };
+    ResourceReader { resource: &GROUPS_WITH_MEMBERS, to_json: group_json, sessions: None };
 
 params! { struct ShowParams {
     /// Wait until the group has this many members. Returns 304 on timeout.
@@ -113,10 +114,10 @@ async fn wait_response(
 }
 
 async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) -> HandlerResult {
-    let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } = group;
-    let json = move || respond::json(StatusCode::OK, revision, &body::group(&name, snapshot));
+    let ObjectAtRevision { value: snapshot, revision, is_large } = group;
+    let json = move || respond::json(StatusCode::OK, revision, &group_json(&name, snapshot));
     // Serialize a large group off the async runtime.
-    Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
+    Ok(if is_large { objects::aside(values::bind(json)).await } else { json() })
 }
 
 params! { struct MemberParams {
@@ -135,7 +136,7 @@ async fn member(
         return Ok(unchanged.into());
     }
     let (member, revision) = app::member(&call.state, &name, &id, slots).await?;
-    Ok(Reply::read(revision, &body::member(member)))
+    Ok(Reply::read(revision, &member_json(member)))
 }
 
 params! { struct JoinParams {
@@ -165,7 +166,9 @@ async fn join(
     }
     let valid_for = call.state.initial_ttl(lifetime.private, session, received).await;
     undo_guard.disarm();
-    Ok(Reply::written(&done, &body::joined(id, &done, valid_for))
+    let (GroupSummary { size, view }, revision) = (done.outcome.group, done.revision.0);
+    let body = api::Joined { id, session: wire::session(session), valid_for, size, view: view.0, revision };
+    Ok(Reply::written(&done, &body)
         .created_if(done.outcome.is_new)
         .header(respond::CLAIM, claim.recorded(&call)))
 }
@@ -184,5 +187,28 @@ async fn leave(
     let (group, id, session) = (name.into(), id.into(), params.session);
     let caller = params.claim.only_if(session.is_some())?.add_to(caller);
     let done = app::leave(&call.state, caller, Leave { group, id, session }).await?;
-    Ok(Reply::written(&done, &body::left(&done)))
+    let (GroupSummary { size, view }, deleted) = (done.outcome.group, done.outcome.was_member.into());
+    Ok(Reply::written(&done, &api::Left { deleted, size, view: view.0, revision: done.revision.0 }))
+}
+
+fn summary_json(name: &str, GroupSummary { size, view }: GroupSummary) -> api::Group {
+    api::Group { name: name.to_owned(), size, view: view.0, members: None }
+}
+
+fn group_json(name: &str, group: GroupSnapshot) -> api::Group {
+    let members = Some(group.members.into_iter().map(member_json).collect());
+    api::Group { members, ..summary_json(name, group.summary) }
+}
+
+fn member_json(member: GroupMemberInfo) -> api::GroupMember {
+    let GroupMemberInfo { id, session, data: member_data, slots } = member;
+    let Member { payload, content_type, progress, since } = member_data;
+    api::GroupMember {
+        id,
+        session: wire::session(session),
+        since: instant(since),
+        progress,
+        payload: api::Value::new(payload.as_bytes().to_vec(), json::content_type(&content_type)),
+        slots,
+    }
 }

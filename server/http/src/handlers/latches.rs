@@ -22,10 +22,7 @@ fn routes() -> Routes {
             .watches::<api::Latch>(),
         Endpoint::delete("/v1/latches", delete_by_prefix, Object(Verb::Purge))
             .summary("Delete all latches whose names start with a prefix.")
-            .audited(Audit::InFile)
-            .operation_id("latches.delete_many")
-            .example_query("prefix=app/")
-            .needs(FeatureLevel::delete_by_prefix),
+            .deleting_by_prefix("latches.delete_many"),
         Endpoint::get("/v1/latches/{name}", show, Object(Verb::Read))
             .summary("Get a latch and the members that have not counted down.")
             .watches::<api::Latch>()
@@ -110,7 +107,8 @@ async fn count_down(
 ) -> ApiResult<api::CountedDown> {
     let id = call.party_id(&latch, &params.id)?;
     let done = app::count_down(&call.state, caller, CountDown { latch, id }).await?;
-    Ok(Reply::written(&done, &counted(&done)))
+    let LatchCountedDown { latch: Latch { count, left }, counted } = done.outcome;
+    Ok(Reply::written(&done, &api::CountedDown { count, left, counted, revision: done.revision.0 }))
 }
 
 async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
@@ -146,9 +144,4 @@ async fn wait(
 fn to_json(name: &str, snapshot: LatchSnapshot) -> api::Latch {
     let LatchSnapshot { latch: Latch { count, left }, missing, ttl } = snapshot;
     api::Latch { name: name.to_owned(), count, left, open: left == 0, missing, ttl: ttl.map(wire::span) }
-}
-
-fn counted(done: &AppReply<LatchCountedDown>) -> api::CountedDown {
-    let LatchCountedDown { latch: Latch { count, left }, counted } = done.outcome;
-    api::CountedDown { count, left, counted, revision: done.revision.0 }
 }

@@ -7,7 +7,7 @@ use coracle_api::ErrorCode::{
 };
 use coracle_app::resources::lock::{self as app, LOCKS};
 use coracle_recipes::lock::{
-    Acquire, AcquireMany, Config, LockClaimRef, MAX_ENCLOSING_SESSIONS, MAX_HOLD_MS, MAX_LOCK_DELAY_MS,
+    self, Acquire, AcquireMany, Config, LockClaimRef, MAX_ENCLOSING_SESSIONS, MAX_HOLD_MS, MAX_LOCK_DELAY_MS,
     MAX_LOCKS_PER_CLAIM, Mode,
 };
 
@@ -84,7 +84,7 @@ const WITHIN: Param = pattern("^[0-9a-f]{16}(, ?[0-9a-f]{16}){0,31}$")
 
 words!(Mode { "exclusive" => Exclusive, "shared" => Shared });
 
-static OBJECTS: ResourceReader<coracle_recipes::lock::LockDetails, api::Lock> =
+static OBJECTS: ResourceReader<lock::LockDetails, api::Lock> =
     ResourceReader { resource: &LOCKS, to_json: body::lock, sessions: Some(body::holder_sessions) };
 
 async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Lock> {
@@ -147,14 +147,12 @@ async fn acquire_many(
 ) -> ApiResult<api::AcquiredMany> {
     let AcquireManyParams { owner, within, .. } = params;
     let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
-    if body.items.is_empty() || body.items.len() > MAX_LOCKS_PER_CLAIM {
-        return Err(bad_body(format!(
-            "items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={}",
-            body.items.len()
-        )));
+    let count = body.items.len();
+    if !(1..=MAX_LOCKS_PER_CLAIM).contains(&count) {
+        return Err(bad_body(format!("items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={count}")));
     }
     call.state.sync_normalization_level(call.deadline).await?;
-    let mut locks = Vec::with_capacity(body.items.len());
+    let mut locks = Vec::with_capacity(count);
     for item in body.items {
         let name = names::object(&call.state, "locks", &item.name)
             .map_err(|detail| bad_body(format!("items.name: {detail}")))?;
@@ -176,13 +174,10 @@ impl Field for Vec<SessionId> {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Some(text) = String::parse(param, input)? else { return Ok(None) };
         let sessions: Option<Vec<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
-        let sessions =
-            sessions.filter(|sessions| sessions.len() <= MAX_ENCLOSING_SESSIONS).ok_or_else(|| {
-                bad_query(
-                    "within",
-                    format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas"),
-                )
-            })?;
+        let Some(sessions) = sessions.filter(|sessions| sessions.len() <= MAX_ENCLOSING_SESSIONS) else {
+            let detail = format!("must be 1 to {MAX_ENCLOSING_SESSIONS} session IDs, separated by commas");
+            return Err(bad_query("within", detail));
+        };
         Ok(app::detects_nesting(&input.call.state).then_some(sessions))
     }
 }
@@ -208,19 +203,17 @@ async fn break_all(
     Query(params): Query<BreakParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Broken> {
-    let broken = app::break_all(&call.state, caller, &name, params.reason, params.max_token).await?;
-    Ok(Reply::written(&broken, &body::broken(&broken)))
+    let done = app::break_all(&call.state, caller, &name, params.reason, params.max_token).await?;
+    let broken = done.outcome.ended.iter().map(body::holder).collect();
+    Ok(Reply::written(&done, &api::Broken { broken, more: done.outcome.more, revision: done.revision.0 }))
 }
 
 async fn configure(
     Path(name): Path<String>,
     Write(call, caller, body): Write<OptionalJson<api::LockConfig>>,
 ) -> ApiResult<api::Lock> {
-    let body = body
-        .settings(&call, |view| {
-            coracle_recipes::lock::read(view, &name, 0).is_some_and(|it| it.config.is_some())
-        })
-        .await?;
+    let body =
+        body.settings(&call, |view| lock::read(view, &name, 0).is_some_and(|it| it.config.is_some())).await?;
     let time = |what: &str, span: Option<Span>, most: u64| match span {
         Some(span) if span.as_millis() > most => {
             let most = Span::from_millis_saturating(most);

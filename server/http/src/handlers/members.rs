@@ -1,9 +1,9 @@
 //! Handlers for `/v1/members`: list, add, promote and remove cluster members, and transfer leadership.
 
-mod body;
-
 use coracle_api::ErrorCode::{AlreadyExists, MemberNotFound, NotCaughtUp, WouldLoseQuorum};
+use coracle_api::{MemberChange, MemberState, Role};
 use coracle_app::cluster::{self, member as app};
+use coracle_raft::node::{MemberStatus, PendingMemberChange};
 use coracle_raft::types::{Member, PublicKey};
 use coracle_store::auth::Privilege;
 use schemars::JsonSchema;
@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::handlers::prelude::*;
 use crate::request::query;
 use crate::response::wire::cluster_id;
-
-pub use body::role;
 
 pub fn routes() -> Routes {
     vec![
@@ -47,7 +45,7 @@ pub fn routes() -> Routes {
 
 async fn list(call: Call) -> ApiResult<api::Page<api::Member>> {
     let revision = cluster::status(&call.state).revision;
-    let items = app::all(&call.state).iter().map(body::member).collect();
+    let items = app::all(&call.state).iter().map(to_json).collect();
     Ok(Reply::read(revision, &api::Page { items, next_cursor: None, revision: revision.0 }))
 }
 
@@ -64,7 +62,7 @@ impl FromPath for MemberId {
 
 async fn show(Path(MemberId(id)): Path<MemberId>, call: Call) -> ApiResult<api::Member> {
     let member = app::read(&call.state, id)?;
-    Ok(Reply::read(cluster::status(&call.state).revision, &body::member(&member)))
+    Ok(Reply::read(cluster::status(&call.state).revision, &to_json(&member)))
 }
 
 /// The node to add. Give its peer address as `peer` (`HOST:PORT`) or as `peer_url`, with or without a scheme.
@@ -94,7 +92,7 @@ async fn add(Write(call, caller, Json(body)): Write<Json<Add>>) -> ApiResult<api
     let answer = api::MemberAdded {
         id: id.to_string(),
         cluster_id: cluster_id(cluster::status(&call.state).cluster),
-        members: app::all(&call.state).iter().map(body::member).collect(),
+        members: app::all(&call.state).iter().map(to_json).collect(),
     };
     let reply = Reply::written(&added, &answer)
         .status(StatusCode::CREATED)
@@ -109,10 +107,9 @@ fn member(body: Add) -> HandlerResult<Member> {
         (None, Some(url)) => url.split("://").last().unwrap_or_default().trim_end_matches('/').to_owned(),
         _ => return Err(bad_body("exactly one of peer and peer_url is required")),
     };
-    let port = peer
-        .rsplit_once(':')
-        .and_then(|(host, port)| (!host.is_empty()).then(|| port.parse::<u16>().ok())?);
-    if port.is_none() || peer.len() > limits::NAME_BYTES || peer.chars().any(|c| c.is_control() || c == '/') {
+    let (host, port) = peer.rsplit_once(':').unwrap_or_default();
+    let is_address = !host.is_empty() && port.parse::<u16>().is_ok();
+    if !is_address || peer.len() > limits::NAME_BYTES || peer.chars().any(|c| c.is_control() || c == '/') {
         return Err(bad_body("peer must have the form HOST:PORT"));
     }
     if body.client_url.len() > limits::NAME_BYTES || body.client_url.chars().any(char::is_control) {
@@ -124,15 +121,9 @@ fn member(body: Add) -> HandlerResult<Member> {
 }
 
 fn key(text: &str) -> HandlerResult<PublicKey> {
-    let invalid = || bad_body("key must be 64 hex digits");
-    if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return Err(invalid());
-    }
-    let mut key = [0; 32];
-    for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks(2)) {
-        let digits = std::str::from_utf8(digits).map_err(|_| invalid())?;
-        *byte = u8::from_str_radix(digits, 16).map_err(|_| invalid())?;
-    }
+    let digits: Option<Vec<u8>> = text.chars().map(|digit| digit.to_digit(16)?.try_into().ok()).collect();
+    let digits = digits.filter(|it| it.len() == 64).ok_or_else(|| bad_body("key must be 64 hex digits"))?;
+    let key: [u8; 32] = std::array::from_fn(|index| digits[2 * index] * 16 + digits[2 * index + 1]);
     Ok(key.into())
 }
 
@@ -141,7 +132,7 @@ async fn promote(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Member> {
     let done = app::promote(&call.state, caller, id).await?;
-    Ok(Reply::written(&done, &body::member(&done.outcome)))
+    Ok(Reply::written(&done, &to_json(&done.outcome)))
 }
 
 async fn transfer(
@@ -149,7 +140,7 @@ async fn transfer(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Member> {
     let done = app::transfer(&call.state, caller, id).await?;
-    Ok(Reply::written(&done, &body::member(&done.outcome)))
+    Ok(Reply::written(&done, &to_json(&done.outcome)))
 }
 
 async fn remove(Path(MemberId(id)): Path<MemberId>, Write(call, caller, ()): Write) -> ApiResult<Removed> {
@@ -163,4 +154,29 @@ async fn remove(Path(MemberId(id)): Path<MemberId>, Write(call, caller, ()): Wri
 pub struct Removed {
     /// The ID of the removed member, which is never reused.
     removed: String,
+}
+
+fn to_json(it: &MemberStatus) -> api::Member {
+    api::Member {
+        id: it.id.to_string(),
+        name: it.member.name.clone(),
+        peer: it.member.peer.clone(),
+        client_url: it.member.client.clone(),
+        role: role(it),
+        leader: it.leader,
+        state: match it.reachable {
+            Some(true) => MemberState::Up,
+            Some(false) => MemberState::Down,
+            None => MemberState::Unknown,
+        },
+        matched_index: it.matched,
+        change: it.change.map(|change| match change {
+            PendingMemberChange::Promotion => MemberChange::Promotion,
+            PendingMemberChange::Removal => MemberChange::Removal,
+        }),
+    }
+}
+
+pub fn role(it: &MemberStatus) -> Role {
+    if it.voter { Role::Voter } else { Role::Learner }
 }

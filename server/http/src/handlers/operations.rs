@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::response::IntoResponse;
 use coracle_app::auth::{ReadFilter, exposure};
 use coracle_app::cluster::health::{self, HealthChecks};
 use coracle_app::cluster::{self};
@@ -13,6 +13,7 @@ use coracle_recipes::{queue, topic};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 
+use crate::handlers::docs::{self, console, home};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
 use crate::metrics::to_prometheus_text;
@@ -24,11 +25,7 @@ use crate::state::HttpState;
 
 pub fn group() -> RouteGroup {
     let description = "Health checks, limits, metrics and documentation.";
-    RouteGroup::new(
-        "Operations",
-        description,
-        &[routes, super::docs::routes, super::docs::home::routes, super::docs::console::routes],
-    )
+    RouteGroup::new("Operations", description, &[routes, docs::routes, home::routes, console::routes])
 }
 
 fn routes() -> Routes {
@@ -188,18 +185,14 @@ impl CheckParams {
         let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
         let (mut text, mut failed) = (String::new(), false);
         for (name, problem) in checks {
-            match problem {
-                _ if excluded.contains(&name) => {
-                    let _ = writeln!(text, "[+]{name} excluded: ok");
-                }
-                None => {
-                    let _ = writeln!(text, "[+]{name} ok");
-                }
+            let _ = match problem {
+                _ if excluded.contains(&name) => writeln!(text, "[+]{name} excluded: ok"),
+                None => writeln!(text, "[+]{name} ok"),
                 Some(why) => {
                     failed = true;
-                    let _ = writeln!(text, "[-]{name} failed: {why}");
+                    writeln!(text, "[-]{name} failed: {why}")
                 }
-            }
+            };
         }
         for warning in warnings.iter().filter(|_| verbose) {
             let _ = writeln!(text, "[!]{warning}");
@@ -213,10 +206,7 @@ impl CheckParams {
 }
 
 pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Response {
-    let mut response = Response::new(Body::from(text));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
+    (status, [(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], text).into_response()
 }
 
 async fn metrics(_: Query<AnyParams>, headers: HeaderMap, call: Call) -> HandlerResult {

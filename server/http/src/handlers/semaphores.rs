@@ -127,8 +127,12 @@ async fn break_all(
     Query(params): Query<BreakParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::PermitsBroken> {
-    let broken = app::break_all(&call.state, caller, &name, params.reason).await?;
-    Ok(Reply::written(&broken, &body::broken(&broken)))
+    let done = app::break_all(&call.state, caller, &name, params.reason).await?;
+    let broken = done.outcome.ended.iter().map(body::holder).collect();
+    Ok(Reply::written(
+        &done,
+        &api::PermitsBroken { broken, more: done.outcome.more, revision: done.revision.0 },
+    ))
 }
 
 async fn configure(

@@ -78,31 +78,14 @@ async fn open(
     Query(params): Query<OpenParams>,
     Write(call, caller, Json(body)): Write<Json<api::SessionCreate>>,
 ) -> ApiResult<api::SessionCreated> {
-    let ttl = match (params.ttl, body.ttl) {
-        (Some(_), Some(_)) => {
-            return Err(bad_query("ttl", "is also given in the body; send only one of them"));
-        }
-        (Some(ttl), None) => ttl,
-        (None, ttl) => {
-            check_range("ttl", ttl, TTL_MIN..=TTL_MAX)?;
-            ttl.unwrap_or(TTL_DEFAULT)
-        }
-    };
-    let name = match (params.name, body.name) {
-        (Some(_), Some(_)) => {
-            return Err(bad_query("name", "is also given in the body; send only one of them"));
-        }
-        (name, None) | (None, name) => name.unwrap_or_default(),
-    };
+    let ttl = query_or_body("ttl", params.ttl, body.ttl)?.unwrap_or(TTL_DEFAULT);
+    check_range("ttl", body.ttl, TTL_MIN..=TTL_MAX)?;
+    let name = query_or_body("name", params.name, body.name)?.unwrap_or_default();
     if !name.is_empty() {
         check_name(&name).map_err(|detail| bad_body(format!("name: {detail}")))?;
     }
     check_range("stall_after", body.stall_after, TTL_MIN..=TTL_MAX)?;
-    check_range(
-        "lock_delay",
-        body.lock_delay,
-        Span::ZERO..=Span::from_millis_saturating(limits::LOCK_DELAY_MS),
-    )?;
+    check_range("lock_delay", body.lock_delay, Span::ZERO..=wire::span(Millis(limits::LOCK_DELAY_MS)))?;
     let prepared = holds::prepare(&call, params.hold.with_ttl(ttl)?)?;
     let open = OpenSession {
         id: generate_session_id(call.state.epoch()),
@@ -145,21 +128,23 @@ async fn open_hold_stream(
     done: AppReply<SessionId>,
     kept: HeldSession,
 ) -> HandlerResult {
-    let PreparedHold { hold, client: reader, slot: place } = prepared;
+    let PreparedHold { hold, client, slot } = prepared;
     let opened = HoldSession { session: done.outcome, replayed: done.replayed, wait: None };
-    let stream = HoldStream::open(&call.state, &call.plain_caller(), hold, opened, place, kept).await?;
-    Ok(holds::response(reader, done.revision, stream, body::taken))
+    let stream = HoldStream::open(&call.state, &call.plain_caller(), hold, opened, slot, kept).await?;
+    Ok(holds::response(client, done.revision, stream, body::taken))
+}
+
+fn query_or_body<T>(name: &str, in_query: Option<T>, in_body: Option<T>) -> HandlerResult<Option<T>> {
+    if in_query.is_some() && in_body.is_some() {
+        return Err(bad_query(name, "is also given in the body; send only one of them"));
+    }
+    Ok(in_query.or(in_body))
 }
 
 /// Checks that a duration in the body, if present, is within `range`.
 fn check_range(name: &str, span: Option<Span>, range: RangeInclusive<Span>) -> HandlerResult<()> {
-    match span.filter(|span| !range.contains(span)) {
-        None => Ok(()),
-        Some(span) => {
-            let (min, max) = (range.start(), range.end());
-            Err(bad_body(format!("{name}: out of range min={min} max={max} actual={span}")))
-        }
-    }
+    let Some(span) = span.filter(|span| !range.contains(span)) else { return Ok(()) };
+    Err(bad_body(format!("{name}: out of range min={} max={} actual={span}", range.start(), range.end())))
 }
 
 fn meta_text(meta: &BTreeMap<String, String>) -> HandlerResult<Box<str>> {
@@ -228,9 +213,9 @@ async fn hold(
     }
     let hold =
         Hold { options: HoldOptions { ttl: TTL_DEFAULT, expire_at_once }, sse: params.format.is_sse() };
-    let PreparedHold { client: reader, slot: place, .. } = holds::reserve(&call, hold)?;
-    let stream = app::hold(&call.state, call.plain_caller(), id, params.after, expire_at_once, place).await?;
-    Ok(holds::response(reader, stream.revision, stream.outcome, body::taken))
+    let PreparedHold { client, slot, .. } = holds::reserve(&call, hold)?;
+    let stream = app::hold(&call.state, call.plain_caller(), id, params.after, expire_at_once, slot).await?;
+    Ok(holds::response(client, stream.revision, stream.outcome, body::taken))
 }
 
 async fn close(Path(id): Path<SessionId>, Write(call, caller, ()): Write) -> ApiResult<api::SessionClosed> {
@@ -242,11 +227,8 @@ async fn close(Path(id): Path<SessionId>, Write(call, caller, ()): Write) -> Api
     if let Some(audit) = audit {
         audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
-    let mut done = done?;
-    let (revision, outcome) = (done.revision, std::mem::take(&mut done.outcome));
-    let read_filter = call.auth.read_filter();
-    let released =
-        outcome.into_iter().filter(|it| read_filter.allows_object(it)).map(body::released).collect();
-    let body = api::SessionClosed { released, revision: revision.0 };
-    Ok(Reply::written(&done, &body))
+    let (mut done, read_filter) = (done?, call.auth.read_filter());
+    let visible = done.outcome.drain(..).filter(|it| read_filter.allows_object(it));
+    let released = visible.map(body::released).collect();
+    Ok(Reply::written(&done, &api::SessionClosed { released, revision: done.revision.0 }))
 }

@@ -32,18 +32,14 @@ const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 async fn save(Query(freshness): Query<Freshness>, call: Call) -> HandlerResult {
     let backup = backup::open(&call.state, &call.plain_caller(), freshness).await?;
     let (revision, raw_bytes) = (backup.revision, backup.raw_bytes);
-    let pieces = futures::stream::try_unfold(
-        (backup, coracle_app::App::clone(&call.state)),
-        |(mut backup, app)| async {
-            let piece = backup.next().await;
-            if piece.is_none() {
-                app.backups
-                    .last_download
-                    .store(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), Ordering::Relaxed);
-            }
-            piece.transpose().map(|piece| piece.map(|piece| (piece, (backup, app))))
-        },
-    );
+    let pieces = futures::stream::try_unfold((backup, call.state.app.clone()), |(mut backup, app)| async {
+        let piece = backup.next().await;
+        if piece.is_none() {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            app.backups.last_download.store(now, Ordering::Relaxed);
+        }
+        piece.transpose().map(|piece| piece.map(|piece| (piece, (backup, app))))
+    });
     let mut response = Response::new(Body::from_stream(pieces));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));

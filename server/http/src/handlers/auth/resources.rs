@@ -23,13 +23,11 @@ pub fn routes() -> Routes {
             .problems(&[RoleNotFound]),
         Endpoint::put("/v1/auth/roles/{name}", super::set_role, Admin)
             .summary("Create a role, or replace its rules and limits.")
-            .audited(Audit::Always)
             .required_body(super::ROLE_EXAMPLE)
             .statuses(&[200, 201])
             .problems(&[AlreadyExists, RoleNotFound, RevisionMismatch, LastAdmin, NotImplemented]),
         Endpoint::delete("/v1/auth/roles/{name}", super::remove_role, Admin)
             .summary("Delete a role and remove it from all users and tokens.")
-            .audited(Audit::Always)
             .problems(&[RoleNotFound, LastAdmin, NotImplemented]),
         Endpoint::get("/v1/auth/users", list::<User>, super::READ_ACCESS).summary("List users."),
         Endpoint::get("/v1/auth/users/{name}", show::<User>, super::READ_ACCESS)
@@ -37,7 +35,6 @@ pub fn routes() -> Routes {
             .problems(&[UserNotFound]),
         Endpoint::put("/v1/auth/users/{name}", super::set_user, Admin)
             .summary("Create a user, or change its roles or password.")
-            .audited(Audit::Always)
             .statuses(&[200, 201])
             .problems(&[
                 AlreadyExists,
@@ -49,7 +46,6 @@ pub fn routes() -> Routes {
             ]),
         Endpoint::delete("/v1/auth/users/{name}", remove::<User>, Admin)
             .summary("Delete a user and its tokens.")
-            .audited(Audit::Always)
             .problems(&[UserNotFound, LastAdmin, NotImplemented]),
         Endpoint::get("/v1/auth/tokens", list::<AccessToken>, super::READ_ACCESS).summary("List tokens."),
         Endpoint::get("/v1/auth/tokens/{name}", show::<AccessToken>, super::READ_ACCESS)
@@ -57,13 +53,11 @@ pub fn routes() -> Routes {
             .problems(&[TokenNotFound]),
         Endpoint::put("/v1/auth/tokens/{name}", super::new_token, Admin)
             .summary("Create a token. Only this response contains its secret.")
-            .audited(Audit::Always)
             .required_body(r#"{"roles":["readers"],"ttl":"30d"}"#)
             .statuses(&[201])
             .problems(&[AlreadyExists, UserNotFound, RoleNotFound, TokenNotFound, LastAdmin, NotImplemented]),
         Endpoint::delete("/v1/auth/tokens/{name}", remove::<AccessToken>, Admin)
             .summary("Revoke a token.")
-            .audited(Audit::Always)
             .problems(&[TokenNotFound, LastAdmin, NotImplemented]),
     ]
 }

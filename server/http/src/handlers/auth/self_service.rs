@@ -22,16 +22,13 @@ pub fn routes() -> Routes {
         Endpoint::get("/v1/auth/me", me, Authenticated).summary("Get the caller's identity and permissions."),
         Endpoint::post("/v1/auth/login", login, Permission::Password)
             .summary("Log in with a password to get an access token.")
-            .audited(Audit::Always)
             .required_body(api::Login::EXAMPLE)
             .problems(&[NotImplemented]),
         Endpoint::post("/v1/auth/logout", logout, Authenticated)
             .summary("Log out by revoking the login's token.")
-            .audited(Audit::Always)
             .limit_exempt(),
         Endpoint::put("/v1/auth/password", password, Permission::Password)
             .summary("Change the caller's password and revoke its logins.")
-            .audited(Audit::Always)
             .required_body(api::PasswordChange::EXAMPLE),
         Endpoint::post("/v1/auth/rotate", rotate, Authenticated)
             .summary("Replace the secret of the request's token.")
@@ -39,7 +36,6 @@ pub fn routes() -> Routes {
                 "The token keeps its name, roles and sessions. Its lifetime restarts only if the caller \
                  has the rule `write own-token`.",
             )
-            .audited(Audit::Always)
             .example_body(api::Rotation::EXAMPLE)
             .problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
         Endpoint::get("/v1/auth/own-tokens", tokens, Authenticated)
@@ -50,13 +46,11 @@ pub fn routes() -> Routes {
                 "The request must use the user's password or a login. The token is named `USER.NAME`, and \
                  a password change revokes it.",
             )
-            .audited(Audit::Always)
             .example_body(api::OwnTokenConfig::EXAMPLE)
             .statuses(&[201])
             .problems(&[AlreadyExists, TokenNotFound, NotImplemented]),
         Endpoint::delete("/v1/auth/own-tokens/{name}", revoke_token, Authenticated)
             .summary("Revoke a token that the calling user created for itself.")
-            .audited(Audit::Always)
             .problems(&[TokenNotFound, NotImplemented]),
     ]
 }
@@ -80,14 +74,13 @@ impl SecretBody for api::OwnTokenConfig {
 async fn me(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::CallerInfo> {
     call.await_freshness(&Selection::All, freshness).await?;
     let who = &call.auth.principal;
-    let (me, revision) = admin::read_policy(&call.state, |view, policy| {
-        let roles = policy.roles_of(who).map(|(name, _)| name.to_owned()).collect();
-        let allow = policy.roles_of(who).flat_map(|(_, role)| role.rules.clone()).collect::<Vec<_>>();
-        ((policy.is_auth_enabled(), roles, allow), view.revision())
-    });
-    let (closed, roles, allow) = me;
     let mut me = api::CallerInfo::default();
-    (me.principal, me.closed, me.roles) = (who.0.to_string(), closed, roles);
+    me.principal = who.0.to_string();
+    let (allow, revision) = admin::read_policy(&call.state, |view, policy| {
+        me.closed = policy.is_auth_enabled();
+        me.roles = policy.roles_of(who).map(|(name, _)| name.to_owned()).collect();
+        (policy.roles_of(who).flat_map(|(_, role)| role.rules.clone()).collect::<Vec<_>>(), view.revision())
+    });
     me.allow = allow.iter().map(rules::text).collect();
     me.rules = Some(allow.iter().filter_map(rules::structured).collect());
     me.admin =
@@ -130,7 +123,7 @@ fn attribute_to_user<T>(call: &Context, user: &str, answer: ApiResult<T>) -> Rep
     response.into()
 }
 
-async fn logout(Write(call, caller, ()): Write) -> ApiResult<coracle_api::Deleted> {
+async fn logout(Write(call, caller, ()): Write) -> ApiResult<Deleted> {
     let done = admin::logout(&call.state, &call.auth, caller).await?;
     let mut response = Reply::deleted(&done.map(u64::from));
     response.0.extensions_mut().insert(AuditNote(String::new(), None));
@@ -144,10 +137,7 @@ async fn rotate(Write(call, caller, body): Write<api::Rotation>) -> ApiResult<ap
     Ok(super::new_token_response(&call, &done.outcome, secret, &done)?.status(StatusCode::OK))
 }
 
-async fn tokens(
-    Query(freshness): Query<Freshness>,
-    call: Call,
-) -> ApiResult<coracle_api::Page<api::TokenInfo>> {
+async fn tokens(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<Page<api::TokenInfo>> {
     call.await_freshness(&Selection::All, freshness).await?;
     let names = self_service::list(&call.state, &call.auth);
     let items =
@@ -170,7 +160,7 @@ async fn new_token(
 async fn revoke_token(
     Path(AuthName(label)): Path<AuthName>,
     Write(call, caller, ()): Write,
-) -> ApiResult<coracle_api::Deleted> {
+) -> ApiResult<Deleted> {
     let done = self_service::revoke(&call.state, &call.auth, caller, &label).await?;
     let body = Deleted { deleted: 1, revision: done.revision.0, previous: None };
     Ok(Reply::written(&done, &body).audit_note(&body))

@@ -1,8 +1,7 @@
 //! Serializes barriers and the results of entering one.
 
 use axum::response::IntoResponse;
-use axum::response::Response;
-use coracle_api::{self as api, BarrierKind, HoldFrame, Span};
+use coracle_api::{BarrierKind, HoldFrame};
 use coracle_app::App;
 use coracle_app::calendar::instant;
 use coracle_app::claim::WaitPosition;
@@ -10,13 +9,10 @@ use coracle_app::resources::barrier::{
     BarrierClaim, BarrierEntered, BarrierSnapshot, BarrierWaiter, missing,
 };
 use coracle_recipes::barrier::{BarrierPassage, Config, Kind, Party};
-use coracle_store::Revision;
-use http::StatusCode;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::ClaimResponse;
-use crate::response::frame::FrameBuffer;
-use crate::response::problem::HttpError;
-use crate::response::{respond, wire};
+use crate::response::wire;
 
 pub fn barrier(name: &str, snapshot: BarrierSnapshot) -> api::Barrier {
     let BarrierSnapshot { barrier: it, present, missing, ttl } = snapshot;
@@ -92,17 +88,14 @@ impl ClaimResponse for BarrierClaim {
         respond::json(StatusCode::ACCEPTED, revision, &body)
     }
 
-    fn acquired_frame(frames: &mut FrameBuffer, entered: &BarrierEntered, valid_for: Span) {
+    fn grant_frame(entered: &BarrierEntered, valid_for: Span) -> HoldFrame {
         match &entered.passed {
             Ok(BarrierPassage { id, generation, index, .. }) => {
                 let granted = api::Granted::new(wire::session(entered.session), *generation, valid_for);
                 let (id, index) = (Some(id.to_string()), *index);
-                frames.object("acquired", &HoldFrame::Acquired(api::Granted { id, index, ..granted }));
+                HoldFrame::Acquired(api::Granted { id, index, ..granted })
             }
-            Err(error) => {
-                let (reason, detail) = ("broken".to_owned(), Some(error.detail.clone()));
-                frames.object("lost", &HoldFrame::Lost { reason, detail });
-            }
+            Err(error) => HoldFrame::Lost { reason: "broken".to_owned(), detail: Some(error.detail.clone()) },
         }
     }
 }

@@ -35,9 +35,6 @@ const LINKS: [(&str, &str); 6] = [
     ("/metrics", "Prometheus metrics"),
 ];
 
-/// A member's name, role and client URL.
-type MemberRow = [String; 3];
-
 params! {
     /// The query of a browser belongs to the console.
     struct HomeParams {
@@ -63,16 +60,27 @@ fn status(call: &Context, headers: &HeaderMap) -> String {
             .authenticate_cached(&call.client.identity, &credentials)
             .is_some_and(|auth| !auth.is_anonymous())
     };
-    let (state, rows) = if !call.state.requires_authentication() || is_known() {
+    let (state, members) = if !call.state.requires_authentication() || is_known() {
         cluster(call)
     } else {
-        (AUTH_REQUIRED.to_owned(), Vec::new())
+        (AUTH_REQUIRED.to_owned(), String::new())
     };
-    let open: Vec<String> = exposure::exposed_ports(&call.state).map(|port| port.to_string()).collect();
-    text(&state, &open, &rows)
+    let mut out = format!("{TITLE}\n{TAGLINE}\n{state}\n");
+    for port in exposure::exposed_ports(&call.state) {
+        let _ = writeln!(out, "\nWARNING: {port}");
+    }
+    if !members.is_empty() {
+        let _ = write!(out, "\nMembers:\n{members}");
+    }
+    out.push_str("\nMore:\n");
+    for (path, what) in LINKS {
+        let _ = writeln!(out, "  {path:16} {what}");
+    }
+    out
 }
 
-fn cluster(call: &Context) -> (String, Vec<MemberRow>) {
+/// Returns a sentence about the cluster, and the table of its members.
+fn cluster(call: &Context) -> (String, String) {
     let members = member::all(&call.state);
     let leader = match members.iter().find(|it| it.leader) {
         Some(leader) => format!("The leader is {}.", printable(&leader.member.name)),
@@ -83,35 +91,18 @@ fn cluster(call: &Context) -> (String, Vec<MemberRow>) {
     (state, members.iter().map(row).collect())
 }
 
-fn row(it: &MemberStatus) -> MemberRow {
+fn row(it: &MemberStatus) -> String {
     let role = match (it.leader, it.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
         (false, false) => "learner",
     };
     let down = if it.reachable == Some(false) { ", down" } else { "" };
-    [printable(&it.member.name), format!("{role}{down}"), printable(&it.member.client)]
+    let role = format!("{role}{down}");
+    format!("  {:16} {role:14} {}\n", printable(&it.member.name), printable(&it.member.client))
 }
 
 /// Replaces control characters, which a terminal would interpret.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
-}
-
-fn text(state: &str, open: &[String], members: &[MemberRow]) -> String {
-    let mut out = format!("{TITLE}\n{TAGLINE}\n{state}\n");
-    for port in open {
-        let _ = writeln!(out, "\nWARNING: {port}");
-    }
-    if !members.is_empty() {
-        out.push_str("\nMembers:\n");
-    }
-    for [name, role, url] in members {
-        let _ = writeln!(out, "  {name:16} {role:14} {url}");
-    }
-    out.push_str("\nMore:\n");
-    for (path, what) in LINKS {
-        let _ = writeln!(out, "  {path:16} {what}");
-    }
-    out
 }

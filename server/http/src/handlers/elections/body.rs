@@ -1,18 +1,15 @@
 //! Serializes elections as JSON, and a leader's value as a raw body.
 
-use axum::response::Response;
-use coracle_api::{self as api, Granted, HoldFrame, Span};
-use coracle_app::AppReply;
+use coracle_api::{Granted, HoldFrame};
 use coracle_app::calendar::instant;
 use coracle_app::resources::election::ElectionClaim;
 use coracle_recipes::election::{Candidacy, CandidatePosition, ElectionDetails, Leader};
-use coracle_store::Revision;
-use http::{HeaderValue, StatusCode, header};
+use http::HeaderValue;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::response::frame::FrameBuffer;
-use crate::response::{json, respond, wire};
+use crate::response::{json, wire};
 
 fn leader(leader: &Leader) -> api::Leader {
     let Candidacy { priority, value, content_type } = &leader.candidacy;
@@ -59,8 +56,7 @@ pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> Response {
     let mut response = respond::json_bytes(StatusCode::OK, done.revision, value.as_bytes().to_vec());
     let given = HeaderValue::from_str(json::content_type(content_type));
     let headers = response.headers_mut();
-    headers
-        .insert(header::CONTENT_TYPE, given.unwrap_or(HeaderValue::from_static("application/octet-stream")));
+    headers.insert(header::CONTENT_TYPE, given.unwrap_or(HeaderValue::from_static(api::OCTET_STREAM)));
     headers.insert(header::ETAG, respond::etag(*at));
     respond::add_sandbox_headers(headers);
     response
@@ -75,8 +71,7 @@ impl ClaimResponse for ElectionClaim {
         respond::json(StatusCode::OK, revision, &body)
     }
 
-    fn acquired_frame(frames: &mut FrameBuffer, leader: &Leader, valid_for: Span) {
-        let granted = Granted::new(wire::session(leader.session), leader.token.0, valid_for);
-        frames.object("acquired", &HoldFrame::Acquired(granted));
+    fn grant_frame(leader: &Leader, valid_for: Span) -> HoldFrame {
+        HoldFrame::Acquired(Granted::new(wire::session(leader.session), leader.token.0, valid_for))
     }
 }

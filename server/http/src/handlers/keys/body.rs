@@ -1,16 +1,13 @@
 //! Serializes keys, lists and histories. These are hot paths, so they use the [`json`] writers instead of serde.
 
-use axum::response::Response;
-use coracle_api::Span;
-use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::kv::{KeyHistory, KeyListPage, KeyListRow, cursor_name};
 use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
-use coracle_store::{Key, Record, Revision};
-use http::StatusCode;
+use coracle_store::{Key, Record};
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{PAGE_BYTES, Pagination};
-use crate::response::{json, respond};
+use crate::response::json;
 
 pub fn written(
     status: StatusCode,
@@ -110,19 +107,6 @@ pub fn listed(
     if let Some(scanned) = scanned {
         json::number_field(&mut out, "scanned", scanned);
     }
-    json::field(&mut out, "next_cursor");
-    json::to_json(&mut out, &cursor);
-    json::number_field(&mut out, "revision", revision.0);
-    out.push(b'}');
-    respond::json_bytes(StatusCode::OK, revision, out)
-}
-
-/// Builds the response to `count_only=true`.
-pub fn counted(count: u64, scanned: u64, cursor: Option<&str>, revision: Revision) -> Response {
-    let mut out = Vec::with_capacity(96);
-    out.extend_from_slice(b"{\"items\":[]");
-    json::number_field(&mut out, "count", count);
-    json::number_field(&mut out, "scanned", scanned);
     json::field(&mut out, "next_cursor");
     json::to_json(&mut out, &cursor);
     json::number_field(&mut out, "revision", revision.0);

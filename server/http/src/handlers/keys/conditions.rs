@@ -1,8 +1,6 @@
 //! Parses `If-Match` and `If-None-Match`. A key's entity tag is its modification revision.
 
-use coracle_app::error::rejection;
 use coracle_store::command::Precondition;
-use coracle_store::{Key, Record, Rejection};
 
 use crate::handlers::prelude::*;
 use crate::request::headers::header_text;
@@ -120,10 +118,4 @@ impl FromParams for Precondition {
             },
         }
     }
-}
-
-/// Builds the error for a read whose `If-Match` failed. It is the same error as for a write.
-pub fn revision_mismatch(key: &Key, record: &Record, revision: Revision) -> HttpError {
-    rejection::rejection_to_error(&Rejection::RevisionMismatch(key.clone(), record.mod_revision), revision)
-        .into()
 }

@@ -6,7 +6,7 @@ use coracle_store::{Key, Order, Selection, limits};
 
 use super::{ANY_EXACT, WITH_KEY, WITHOUT_KEY, body, read, write};
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{CURSOR, LIMIT, PageParams, Pagination};
+use crate::handlers::shared::list::{CURSOR, LIMIT, PageParams, Pagination, counted};
 use crate::handlers::shared::{filter, watch};
 use crate::response::cursor::{self, ListCursor};
 
@@ -122,18 +122,16 @@ async fn list(Query(params): Query<ListKeysParams>, mut call: Call) -> ApiResult
         return Ok(unchanged.into());
     }
     if count_only && contains.is_none() {
-        let counted = app::count(&call.state, &keys, pagination.pinned_revision()).await;
-        let (count, revision) = counted.map_err(|error| pagination.history_error(error))?;
-        return Ok(body::counted(count, count, None, revision).into());
+        let found = app::count(&call.state, &keys, pagination.pinned_revision()).await;
+        let (count, revision) = found.map_err(|error| pagination.history_error(error))?;
+        return Ok(counted(count, count, None, revision).into());
     }
-    let after = match pagination.after() {
-        Some(mark) => Some(app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await),
-        None => None,
-    };
-    let after = after.transpose().map_err(|error| pagination.history_error(error))?;
-    let after =
-        after.map(|name| name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list")));
-    let after = after.transpose()?;
+    let mut after = None;
+    if let Some(mark) = pagination.after() {
+        let name = app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await;
+        let name = name.map_err(|error| pagination.history_error(error))?;
+        after = Some(name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list"))?);
+    }
     let list = KeyListQuery {
         keys: &keys,
         order,
@@ -148,13 +146,7 @@ async fn list(Query(params): Query<ListKeysParams>, mut call: Call) -> ApiResult
     if count_only {
         let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
         let cursor = pagination.next_cursor(listed.revision, resume_after);
-        return Ok(body::counted(
-            listed.rows.len() as u64,
-            listed.scanned,
-            cursor.as_deref(),
-            listed.revision,
-        )
-        .into());
+        return Ok(counted(listed.rows.len() as u64, listed.scanned, cursor, listed.revision).into());
     }
     Ok(body::listed(&pagination, &listed, keys_only, contains.is_some().then_some(listed.scanned)).into())
 }

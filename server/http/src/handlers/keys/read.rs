@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use coracle_api::ErrorCode::{Compacted, KeyNotFound, RevisionMismatch};
-use coracle_app::error::rejection::key_not_found;
+use coracle_app::error::rejection::{key_not_found, rejection_to_error};
 use coracle_app::resources::kv as app;
 use coracle_store::auth::NameSet;
-use coracle_store::{Key, Record, Selection};
+use coracle_store::{Key, Record, Rejection};
 
-use super::conditions::{self, EntityTags, ReadConditions};
+use super::conditions::ReadConditions;
 use super::list::{self, HistoryParams};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::REVISION;
@@ -99,8 +99,7 @@ pub(super) async fn get(
         return Box::pin(list::history(call, key, history)).await.map(Reply::from);
     }
     let KeyRead { revision: at, conditions, format, read: ReadOptions { freshness, poll }, .. } = params;
-    let ReadConditions { if_match, if_none_match } = conditions;
-    let wanted = KeyReadParams { key, format, if_match, if_none_match };
+    let wanted = KeyReadParams { key, format, conditions };
     let response = match poll {
         Some(_) if at.is_some() => {
             Err(bad_query("wait", "cannot be combined with revision, because a past revision never changes"))
@@ -128,18 +127,19 @@ pub(super) async fn get(
 struct KeyReadParams {
     key: Key,
     format: Format,
-    if_match: Option<EntityTags>,
-    if_none_match: Option<EntityTags>,
+    conditions: ReadConditions,
 }
 
 impl KeyReadParams {
     fn response(&self, (found, revision): (Option<Arc<Record>>, Revision)) -> HandlerResult {
         let key = &self.key;
         let Some(record) = found else { return Err(key_not_found(key, revision).into()) };
-        if self.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
-            return Err(conditions::revision_mismatch(key, &record, revision));
+        if self.conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
+            // This is the same error as for a write.
+            let mismatch = Rejection::RevisionMismatch(key.clone(), record.mod_revision);
+            return Err(rejection_to_error(&mismatch, revision).into());
         }
-        if self.if_none_match.as_ref().is_some_and(|tags| tags.matches(record.mod_revision)) {
+        if self.conditions.if_none_match.as_ref().is_some_and(|tags| tags.matches(record.mod_revision)) {
             let mut response = respond::not_modified(revision);
             respond::item_headers(response.headers_mut(), &record);
             return Ok(response);

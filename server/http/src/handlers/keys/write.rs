@@ -165,12 +165,9 @@ async fn append(
         return Err(problem.with("allowed", "GET, HEAD, PUT, DELETE").into());
     };
     // The server appends a slash and twenty digits.
-    if directory.is_empty() || directory.len() + 21 > limits::KEY_BYTES {
-        let detail = format!(
-            "must be 1 to {} bytes before the trailing slash actual={}",
-            limits::KEY_BYTES - 21,
-            directory.len()
-        );
+    let (max, actual) = (limits::KEY_BYTES - 21, directory.len());
+    if !(1..=max).contains(&actual) {
+        let detail = format!("must be 1 to {max} bytes before the trailing slash actual={actual}");
         return Err(Problem::invalid("path", "key", detail).into());
     }
     let directory = Key::new(ResourceType::KV, directory);

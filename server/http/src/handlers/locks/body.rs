@@ -1,22 +1,16 @@
 //! Serializes locks and the results of lock operations.
 
-use axum::response::Response;
-use coracle_api::{self as api, Acquired, Granted, HoldFrame, Span};
-use coracle_app::AppReply;
+use coracle_api::{Acquired, Granted, HoldFrame};
 use coracle_app::calendar::instant;
-use coracle_app::resources::lock::{
-    LockBroken, LockClaim, LockConfigured, LockReleased, MultiLockClaim, holder_of,
-};
+use coracle_app::resources::lock::{LockClaim, LockConfigured, LockReleased, MultiLockClaim, holder_of};
 use coracle_recipes::lock::{Config, Hold, LockDetails, LockPosition};
-use coracle_store::{Millis, Revision};
-use http::StatusCode;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::response::frame::FrameBuffer;
-use crate::response::{json, respond, wire};
+use crate::response::{json, wire};
 
-fn holder(hold: &Hold) -> api::Holder {
+pub fn holder(hold: &Hold) -> api::Holder {
     api::Holder {
         session: wire::session(hold.session),
         owner: wire::optional(&hold.owner),
@@ -62,7 +56,7 @@ pub fn holder_sessions(lock: &mut api::Lock) -> Vec<SessionValidityField<'_>> {
 
 /// Converts a lock's configuration, omitting the settings that are zero.
 fn config(config: &Config) -> api::LockConfig {
-    let span = |time: Millis| (time.0 > 0).then(|| Span::from_millis_saturating(time.0));
+    let span = |time: Millis| (time.0 > 0).then(|| wire::span(time));
     api::LockConfig {
         lock_delay: span(config.lock_delay),
         max_hold: span(config.max_hold),
@@ -88,11 +82,6 @@ pub fn released(done: &AppReply<LockReleased>) -> api::Released {
     api::Released { released_to, revision: done.revision.0, count }
 }
 
-pub fn broken(done: &AppReply<LockBroken>) -> api::Broken {
-    let LockBroken { ended, more } = &done.outcome;
-    api::Broken { broken: ended.iter().map(holder).collect(), more: *more, revision: done.revision.0 }
-}
-
 impl ClaimResponse for LockClaim {
     type Granted = api::Acquired;
 
@@ -115,10 +104,10 @@ impl ClaimResponse for LockClaim {
         respond::json_bytes(StatusCode::OK, revision, out)
     }
 
-    fn acquired_frame(frames: &mut FrameBuffer, hold: &Hold, valid_for: Span) {
+    fn grant_frame(hold: &Hold, valid_for: Span) -> HoldFrame {
         let granted = Granted::new(wire::session(hold.session), hold.token.0, valid_for);
         let mode = Some(wire::mode(hold.terms));
-        frames.object("acquired", &HoldFrame::Acquired(Granted { mode, ..granted }));
+        HoldFrame::Acquired(Granted { mode, ..granted })
     }
 }
 
@@ -136,9 +125,8 @@ impl ClaimResponse for MultiLockClaim {
     }
 
     /// All locks of one claim have the same fencing token.
-    fn acquired_frame(frames: &mut FrameBuffer, holds: &Self::Grant, valid_for: Span) {
+    fn grant_frame(holds: &Self::Grant, valid_for: Span) -> HoldFrame {
         let token = holds.first().map_or(0, |(_, hold)| hold.token.0);
-        let granted = Granted::new(wire::session(holder_of(holds)), token, valid_for);
-        frames.object("acquired", &HoldFrame::Acquired(granted));
+        HoldFrame::Acquired(Granted::new(wire::session(holder_of(holds)), token, valid_for))
     }
 }

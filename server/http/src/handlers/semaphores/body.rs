@@ -1,22 +1,17 @@
 //! Serializes semaphores and the results of semaphore operations.
 
 use axum::response::IntoResponse;
-use axum::response::Response;
-use coracle_api::{self as api, ErrorCode, Granted, HoldFrame, Span};
-use coracle_app::AppReply;
+use coracle_api::{Granted, HoldFrame};
 use coracle_app::calendar::instant;
-use coracle_app::resources::semaphore::{SemaphoreBroken, SemaphoreClaim};
+use coracle_app::resources::semaphore::SemaphoreClaim;
 use coracle_recipes::semaphore::{Hold, SemaphoreDetails, SemaphorePosition};
-use coracle_store::Revision;
-use http::StatusCode;
 
+use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::ClaimResponse;
 use crate::handlers::shared::objects::SessionValidityField;
-use crate::response::frame::FrameBuffer;
-use crate::response::problem::HttpError;
-use crate::response::{respond, wire};
+use crate::response::wire;
 
-fn holder(hold: &Hold) -> api::PermitHolder {
+pub fn holder(hold: &Hold) -> api::PermitHolder {
     api::PermitHolder {
         session: wire::session(hold.session),
         owner: wire::optional(&hold.owner),
@@ -57,12 +52,6 @@ pub fn holder_sessions(semaphore: &mut api::Semaphore) -> Vec<SessionValidityFie
     semaphore.holders.iter_mut().map(|holder| (holder.session, &mut holder.valid_for)).collect()
 }
 
-pub fn broken(done: &AppReply<SemaphoreBroken>) -> api::PermitsBroken {
-    let SemaphoreBroken { ended, more } = &done.outcome;
-    let broken = ended.iter().map(holder).collect();
-    api::PermitsBroken { broken, more: *more, revision: done.revision.0 }
-}
-
 impl ClaimResponse for SemaphoreClaim {
     type Granted = api::PermitsAcquired;
 
@@ -75,17 +64,15 @@ impl ClaimResponse for SemaphoreClaim {
         respond::json(StatusCode::OK, revision, &api::PermitsAcquired { session, token, valid_for, permits })
     }
 
-    fn acquired_frame(frames: &mut FrameBuffer, grant: &Self::Grant, valid_for: Span) {
+    fn grant_frame(grant: &Self::Grant, valid_for: Span) -> HoldFrame {
         match grant {
             Ok(hold) => {
-                let granted = Granted::new(wire::session(hold.session), hold.token.0, valid_for);
-                frames.object("acquired", &HoldFrame::Acquired(granted));
+                HoldFrame::Acquired(Granted::new(wire::session(hold.session), hold.token.0, valid_for))
             }
-            Err(away) => {
-                let (reason, detail) =
-                    (ErrorCode::LimitMismatch.to_string(), Some(away.error().detail.clone()));
-                frames.object("lost", &HoldFrame::Lost { reason, detail });
-            }
+            Err(away) => HoldFrame::Lost {
+                reason: ErrorCode::LimitMismatch.to_string(),
+                detail: Some(away.error().detail.clone()),
+            },
         }
     }
 }

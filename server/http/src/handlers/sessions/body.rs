@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use axum::response::Response;
-use coracle_api::{self as api, HoldFrame, SessionState, Span};
+use coracle_api::{HoldFrame, SessionState};
 use coracle_app::calendar::instant;
 use coracle_app::error::rejection::key_text;
 use coracle_app::request::legacy_aliases::LegacyAliases;
@@ -14,10 +13,10 @@ use coracle_app::resources::session::{
 use coracle_recipes::EventDescription;
 use coracle_store::Session;
 use coracle_store::command::OnExpire;
-use http::StatusCode;
 
+use crate::handlers::prelude::*;
 use crate::response::frame::FrameBuffer;
-use crate::response::{json, respond, wire};
+use crate::response::{json, wire};
 
 pub fn session(snapshot: SessionSnapshot) -> api::Session {
     let SessionSnapshot { session, create_revision, attached, valid_for } = snapshot;

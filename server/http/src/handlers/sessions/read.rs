@@ -92,11 +92,8 @@ async fn list(Query(params): Query<ListSessionsParams>, mut call: Call) -> ApiRe
                 && auth.read_filter().allows_event(event)
                 && frame::any_event(out, event)
         });
-        let scope = watch::HttpWatchScope::objects(
-            selection,
-            ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None },
-            event,
-        );
+        let all = ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None };
+        let scope = watch::HttpWatchScope::objects(selection, all, event);
         return watch::open(call, watch, scope).await.map(Reply::from);
     }
     // Being woken by a long poll would reveal activity in other principals' sessions.
@@ -119,10 +116,8 @@ async fn list(Query(params): Query<ListSessionsParams>, mut call: Call) -> ApiRe
         let (mut snapshots, counts): (Vec<_>, Vec<_>) = std::mem::take(&mut page.items).into_iter().unzip();
         app::fill_in(&call.state, &mut snapshots, page.revision).await?;
         let brief = |(snapshot, counts)| api::SessionBrief::new(body::session(snapshot), counts);
-        return Ok(page
-            .with_items(snapshots.into_iter().zip(counts).map(brief).collect())
-            .into_response()
-            .into());
+        let items = snapshots.into_iter().zip(counts).map(brief).collect();
+        return Ok(page.with_items(items).into_response().into());
     }
     let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
     let mut page = filter.page(&call, pagination, all, body::size).await?;

@@ -1,6 +1,7 @@
 //! Parses the parameters that all claims share, makes the claim, and builds the response. Also renews and transfers
 //! holds.
 
+use coracle_api::HoldFrame;
 use coracle_app::App;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::calendar::instant;
@@ -23,8 +24,8 @@ pub trait ClaimResponse: Claim {
     /// Builds the response for a claim that was granted, as of `revision`.
     fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response;
 
-    /// Writes the stream frame for a claim that was granted.
-    fn acquired_frame(frames: &mut FrameBuffer, grant: &Self::Grant, valid_for: Span);
+    /// Returns the stream frame that ends the wait: `Acquired`, or `Lost` if the claim has failed.
+    fn grant_frame(grant: &Self::Grant, valid_for: Span) -> HoldFrame;
 
     /// Builds the 202 response for a claim that keeps its position in the wait queue.
     fn queued(
@@ -34,16 +35,12 @@ pub trait ClaimResponse: Claim {
         wait_position: WaitPosition,
         valid_for: Span,
     ) -> Response {
-        respond::json(StatusCode::ACCEPTED, revision, &waiting(wait_position, valid_for))
+        let WaitPosition { session, position, blockers, closed_until } = wait_position;
+        let blockers = blockers.iter().map(wire::blocker).collect();
+        let (session, closed_until) = (wire::session(session), closed_until.map(instant));
+        let body = api::Waiting { session, position, valid_for, blockers, closed_until };
+        respond::json(StatusCode::ACCEPTED, revision, &body)
     }
-}
-
-/// Converts a position in the wait queue to its JSON representation.
-fn waiting(wait_position: WaitPosition, valid_for: Span) -> api::Waiting {
-    let WaitPosition { session, position, blockers, closed_until } = wait_position;
-    let blockers = blockers.iter().map(wire::blocker).collect();
-    let closed_until = closed_until.map(instant);
-    api::Waiting { session: wire::session(session), position, valid_for, blockers, closed_until }
 }
 
 pub const KEEP: Param = param().description(
@@ -135,7 +132,8 @@ pub async fn make_claim<C: ClaimResponse>(
     if let Some(prepared) = prepared {
         let stream = app.hold(caller, prepared.hold, &wait_options, prepared.slot, claim).await?;
         let write_grant = |frames: &mut FrameBuffer, (grant, valid_for): (C::Grant, Span)| {
-            C::acquired_frame(frames, &grant, valid_for);
+            let frame = C::grant_frame(&grant, valid_for);
+            frames.object(if matches!(frame, HoldFrame::Acquired(_)) { "acquired" } else { "lost" }, &frame);
         };
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_grant).into());
     }
@@ -163,30 +161,24 @@ fn hold_kind(call: &Context) -> HoldKind {
 /// Renews the session, if it holds the named resource.
 pub async fn renew(
     Path(name): Path<Box<str>>,
-    Query(params): Query<ClaimRef>,
+    Query(ClaimRef { session, token, claim }): Query<ClaimRef>,
     call: Call,
 ) -> ApiResult<api::Renewed> {
-    let ClaimRef { session, token, claim } = params;
     let caller = claim.add_to(call.plain_caller());
     // Renewals bypass the log, where the session of every other request is checked.
     call.auth.authorize(&call.state, AuthRequirement::Session(session, SessionAccess::Renew)).await?;
-    Ok(renewed(
-        &holder::renew(&call.state, &caller, &HoldRef { kind: hold_kind(&call), name, session, token })
-            .await?,
-    ))
+    let hold = HoldRef { kind: hold_kind(&call), name, session, token };
+    Ok(renewed(&holder::renew(&call.state, &caller, &hold).await?))
 }
 
 /// Transfers the session's hold on the named resource to the session in `to=`.
 pub async fn transfer(
     Path(name): Path<Box<str>>,
-    Query(params): Query<TransferParams>,
+    Query(TransferParams { session, token, to }): Query<TransferParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Renewed> {
-    let TransferParams { session, token, to } = params;
-    Ok(renewed(
-        &holder::transfer(&call.state, caller, HoldRef { kind: hold_kind(&call), name, session, token }, to)
-            .await?,
-    ))
+    let hold = HoldRef { kind: hold_kind(&call), name, session, token };
+    Ok(renewed(&holder::transfer(&call.state, caller, hold, to).await?))
 }
 
 /// Builds the response that gives a hold's fencing token and how long its session remains valid.

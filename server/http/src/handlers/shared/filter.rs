@@ -6,7 +6,7 @@ use coracle_app::request::text_filter::TextFilter;
 use coracle_store::{View, limits};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{ListPage, PageParams, Pagination};
+use crate::handlers::shared::list::{ListPage, PageParams, Pagination, counted};
 
 pub const CONTAINS: Param =
     text(0, limits::NAME_BYTES).example("deploy").not_for_watch().check(|text| match text.len() {
@@ -52,12 +52,8 @@ impl ListFilter {
         FilterParams { contains, count_only, attention }: FilterParams,
         page: PageParams,
     ) -> HandlerResult<(Self, Pagination)> {
-        let this = Self {
-            family,
-            prefix: prefix.to_owned(),
-            filter: ObjectFilter { contains, attention, is_exact: false },
-            count_only,
-        };
+        let filter = ObjectFilter { contains, attention, is_exact: false };
+        let this = Self { family, prefix: prefix.to_owned(), filter, count_only };
         let flags = [u8::from(attention), u8::from(count_only)];
         let mut parts = vec![family.as_bytes(), prefix.as_bytes()];
         // An unfiltered list has the same cursors on nodes of all versions.
@@ -80,9 +76,7 @@ impl ListFilter {
         }
         let found = self.scan(call, pagination, usize::MAX).await?;
         let next_cursor = pagination.next_cursor(found.revision, found.resume_after.map(String::into_bytes));
-        let mut page = api::ResultPage::<()>::new(Vec::new(), next_cursor, found.revision.0);
-        (page.count, page.scanned) = (Some(found.names.len() as u64), Some(found.scanned));
-        Ok(Some(respond::json(StatusCode::OK, found.revision, &page)))
+        Ok(Some(counted(found.names.len() as u64, found.scanned, next_cursor, found.revision)))
     }
 
     /// Reads a page of the objects of `all` that pass the filter. `size` estimates an item's bytes.
@@ -96,7 +90,7 @@ impl ListFilter {
         let mut found = None;
         if self.needs_scan() {
             let matches = self.scan(call, &pagination, pagination.limit).await?;
-            pagination.pin(matches.revision);
+            pagination.at = Some(matches.revision);
             found = Some(matches);
         }
         let names = |view: View<'_>, after: Option<&str>, limit| match &found {

@@ -2,7 +2,7 @@
 //!
 //! A list is read as of a given revision, so later pages need only the history and no server-side state.
 
-use coracle_app::request::objects::{self, ObjectBatch, ObjectLister};
+use coracle_app::request::objects::{ListNames, ObjectBatch, ObjectLister, ReadObject};
 use coracle_store::{HistoryError, Selection};
 use serde::Serialize;
 
@@ -31,7 +31,8 @@ params! { struct PageParams {
 pub struct Pagination {
     pub limit: usize,
     cursor: Option<ListCursor>,
-    at: Option<Revision>,
+    /// The revision at which a first page is read, unless it is the latest.
+    pub at: Option<Revision>,
     /// Identifies the list. See [`cursor::list_hash`].
     hash: u64,
 }
@@ -85,38 +86,27 @@ impl Pagination {
         what: &Selection,
         freshness: Freshness,
     ) -> HandlerResult<()> {
-        let of_first = |cursor: &ListCursor| Freshness {
-            stale: true,
-            max_stale: None,
-            min_revision: Some(cursor.revision),
-        };
-        call.await_freshness(what, self.cursor.as_ref().map_or(freshness, of_first)).await
+        let min_revision = self.cursor.as_ref().map(|cursor| cursor.revision);
+        let of_first = Freshness { stale: true, max_stale: None, min_revision };
+        call.await_freshness(what, if self.cursor.is_some() { of_first } else { freshness }).await
     }
 
     /// Reads the page in slices at a single revision, yielding between slices.
-    pub async fn page<T: Serialize, N, S>(
+    pub async fn page<T: Serialize>(
         &self,
         call: &Context,
-        many: &ObjectLister<N, S>,
-    ) -> HandlerResult<ListPage<T>>
-    where
-        N: objects::ListNames,
-        S: objects::ReadObject<T>,
-    {
+        many: &ObjectLister<impl ListNames, impl ReadObject<T>>,
+    ) -> HandlerResult<ListPage<T>> {
         self.page_sized(call, many, json::size).await
     }
 
     /// Like [`Self::page`], for items that are converted before they are serialized. `size` estimates an item's bytes.
-    pub async fn page_sized<T, N, S>(
+    pub async fn page_sized<T>(
         &self,
         call: &Context,
-        many: &ObjectLister<N, S>,
+        many: &ObjectLister<impl ListNames, impl ReadObject<T>>,
         size: fn(&T) -> usize,
-    ) -> HandlerResult<ListPage<T>>
-    where
-        N: objects::ListNames,
-        S: objects::ReadObject<T>,
-    {
+    ) -> HandlerResult<ListPage<T>> {
         let mut after = self.after_name()?.map(str::to_owned);
         let (mut items, mut left, mut bytes) = (Vec::new(), self.limit, 0);
         let mut reader = call.state.pinned_reader(self.pinned_revision());
@@ -167,11 +157,6 @@ impl Pagination {
         after.map_err(|_| bad_query("cursor", "the cursor does not belong to this list"))
     }
 
-    /// Makes a first page read at the revision at which its objects were selected.
-    pub fn pin(&mut self, revision: Revision) {
-        self.at = Some(revision);
-    }
-
     /// Returns the cursor for the page after `last`, or `None` if there is no further page.
     pub fn next_cursor(&self, revision: Revision, last: Option<Vec<u8>>) -> Option<String> {
         last.map(|last| ListCursor { revision, list: self.hash, last }.encode())
@@ -192,4 +177,11 @@ impl<T: Serialize> ListPage<T> {
         page.scanned = self.scanned;
         respond::json(StatusCode::OK, self.revision, &page)
     }
+}
+
+/// Builds the response to `count_only=true`.
+pub fn counted(count: u64, scanned: u64, next_cursor: Option<String>, revision: Revision) -> Response {
+    let mut page = api::ResultPage::<()>::new(Vec::new(), next_cursor, revision.0);
+    (page.count, page.scanned) = (Some(count), Some(scanned));
+    respond::json(StatusCode::OK, revision, &page)
 }

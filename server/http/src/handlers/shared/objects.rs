@@ -80,14 +80,14 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         name: &str,
         absent: fn(&str) -> ApiError,
     ) -> ApiResult<B> {
-        let ObjectAtRevision { value: shown, revision, is_large: is_crowd } =
+        let ObjectAtRevision { value, revision, is_large } =
             call.state.read_object(self.resource, name).await?;
-        let Some(shown) = shown else { return Err(absent(name).at_revision(revision).into()) };
+        let Some(shown) = value else { return Err(absent(name).at_revision(revision).into()) };
         let mut bodies = [(self.to_json)(name, shown)];
         self.fill_in_validity(call, &mut bodies).await;
         let json = move || Reply::read(revision, &bodies[0]);
         // Serialize a large object off the async runtime.
-        Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
+        Ok(if is_large { objects::aside(values::bind(json)).await } else { json() })
     }
 
     /// The handler that lists, counts or watches objects.
@@ -133,9 +133,8 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         let selection = self.resource.selection(name.as_deref().unwrap_or_default())?;
         let write_event = watch::object_event_writer(name.clone(), prefix.clone());
         let objects = self.resource.lister(name, prefix, self.to_json);
-        Ok(watch::open(call, params, watch::HttpWatchScope::objects(selection, objects, write_event))
-            .await?
-            .into())
+        let scope = watch::HttpWatchScope::objects(selection, objects, write_event);
+        watch::open(call, params, scope).await.map(Reply::from)
     }
 
     /// Fills in the `valid_for` of every session in the bodies.
@@ -178,6 +177,14 @@ impl FromParams for DeletePrefix {
             Some(_) => Err(bad_query("all", "an empty prefix deletes everything; add all=true to confirm")),
             None => Err(bad_query("prefix", "required")),
         }
+    }
+}
+
+impl Endpoint {
+    /// Marks the endpoint that deletes a recipe's objects by [`DeletePrefix`], and sets its `operationId`.
+    pub fn deleting_by_prefix(self: Box<Self>, id: &'static str) -> Box<Self> {
+        let endpoint = self.audited(Audit::InFile).needs(FeatureLevel::delete_by_prefix);
+        endpoint.operation_id(id).example_query("prefix=app/")
     }
 }
 

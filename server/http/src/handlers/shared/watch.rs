@@ -99,17 +99,14 @@ impl WatchParams {
     fn start(&self) -> WatchStart {
         let is_reconnect = self.after.as_ref().is_some_and(|after| after.is_reconnect);
         let snapshot = self.initial.unwrap_or(true);
+        // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
+        let default_on_gap = if is_reconnect { OnGap::Report } else { OnGap::ReportWithinEpoch };
         WatchStart {
             after: self.after.as_ref().map(|after| after.revision),
             snapshot,
             // `Last-Event-ID` is a revision that the browser has seen, never a future one.
             ahead: !snapshot && !is_reconnect,
-            // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
-            on_gap: self.on_gap.unwrap_or(if is_reconnect {
-                OnGap::Report
-            } else {
-                OnGap::ReportWithinEpoch
-            }),
+            on_gap: self.on_gap.unwrap_or(default_on_gap),
         }
     }
 }
@@ -151,7 +148,7 @@ impl HttpWatchScope {
         family: ObjectLister<impl objects::ListNames + 'static, impl objects::ReadObject<T> + 'static>,
         write_event: EventWriter,
     ) -> Self {
-        let ObjectLister { names, read: show, scanned_recipe: whole } = family;
+        let ObjectLister { names, read, scanned_recipe } = family;
         let write = |shown: T| -> SerializeFn {
             Box::new(values::bind(move || {
                 let mut out = Packer::with_capacity(0);
@@ -159,9 +156,8 @@ impl HttpWatchScope {
                 out.finish().bytes.into()
             }))
         };
-        let show = move |view: View<'_>, name: &str| show(view, name).map(write);
-        let objects =
-            ObjectLister { names: Box::new(names) as _, read: Box::new(show) as _, scanned_recipe: whole };
+        let read = move |view: View<'_>, name: &str| read(view, name).map(write);
+        let objects = ObjectLister { names: Box::new(names) as _, read: Box::new(read) as _, scanned_recipe };
         Self::new(selection, watch::WatchSnapshotKind::Objects(objects), write_event)
     }
 

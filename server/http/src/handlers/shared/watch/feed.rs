@@ -74,22 +74,16 @@ impl WatchFeed {
         write_event: EventWriter,
         shares: bool,
     ) -> Self {
-        let (heartbeat, limit, sse) = (params.heartbeat(), params.limit, params.format.is_sse());
-        let (quiet, at) = (
-            Instant::now() + heartbeat,
-            FeedProgress { left: limit, after: Revision(stream.resume_position()) },
-        );
-        let frames = FrameBuffer::new(sse);
         Self {
+            progress: FeedProgress { left: params.limit, after: Revision(stream.resume_position()) },
             state,
             stream,
             write_event,
             shares,
             attribution: Attribution::default(),
-            frames,
-            heartbeat,
-            heartbeat_due: quiet,
-            progress: at,
+            frames: FrameBuffer::new(params.format.is_sse()),
+            heartbeat: params.heartbeat(),
+            heartbeat_due: Instant::now() + params.heartbeat(),
             partial: None,
             traced: None,
             ended: false,
