@@ -16,6 +16,7 @@ use coracle_recipes as recipes;
 use coracle_store::command::Precondition;
 
 use super::prelude::*;
+use super::queues::bounds::{check_range, checked_duration};
 use super::{auth, queues, schedules, services, topics, versions};
 use crate::request::names;
 use crate::response::wire;
@@ -103,18 +104,14 @@ pub struct Versioning {
 
 impl Default for Versioning {
     fn default() -> Self {
-        let keep_deleted = Span::from_millis_saturating(versions::KEEP_DELETED_DEFAULT.0);
-        Self { keep: versions::KEEP_DEFAULT, keep_deleted }
+        Self { keep: versions::KEEP_DEFAULT, keep_deleted: wire::span(versions::KEEP_DELETED_DEFAULT) }
     }
 }
 
 pub fn check_versioning(prefix: &str, wanted: Versioning) -> Result<(), String> {
-    let (min, max) = (versions::KEEP_DELETED_MIN, versions::KEEP_DELETED_MAX);
     if prefix.len() > limits::KEY_BYTES {
         return Err("the prefix is longer than the maximum key length".to_owned());
     }
-    if !(min..=max).contains(&wanted.keep_deleted) {
-        return Err(format!("keep_deleted: the duration is out of range min={min} max={max}"));
-    }
-    queues::config::check_range("keep", Some(wanted.keep), 1, limits::KEY_VERSIONS).map_err(detail)
+    checked_duration("keep_deleted", Some(wanted.keep_deleted), limits::KEEP_DELETED_MS).map_err(detail)?;
+    check_range("keep", Some(wanted.keep), 1, limits::KEY_VERSIONS).map_err(detail)
 }

@@ -1,6 +1,7 @@
 //! Handlers for `/v1/queues`: inspect, configure and control queues. Messages and deliveries are in submodules.
 
 pub mod body;
+pub mod bounds;
 pub mod config;
 pub mod flow;
 pub mod messages;
@@ -20,9 +21,7 @@ use coracle_store::View;
 
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims;
-
-pub use receipt::parse_receipt;
-pub use send::check_headers as headers;
+use crate::response::wire::session;
 
 pub fn group() -> RouteGroup {
     let description = "Ordered messages, delivered to the receiver that has waited longest and acknowledged by \
@@ -46,11 +45,11 @@ fn routes() -> Routes {
                 "Include only queues that are paused, or have a problem such as dead letters, a hung \
                  delivery or no consumer.",
             )
-            .watches::<api::queue::QueueInfo>(),
+            .watches::<wire::QueueInfo>(),
         Endpoint::get("/v1/queues/{name}", show, Object(Verb::Read))
             .summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_values()
-            .watches::<api::queue::QueueInfo>()
+            .watches::<wire::QueueInfo>()
             .problems(&[QueueNotFound]),
         Endpoint::put("/v1/queues/{name}", configure, Object(Verb::Configure))
             .summary("Configure a queue.")
@@ -96,24 +95,19 @@ static MANY: ResourceReader<QueueSnapshot, wire::QueueInfo> =
 static ONE: ResourceReader<QueueSnapshot, wire::QueueInfo> =
     ResourceReader { resource: &QUEUE, to_json: body::queue, sessions: None };
 
-/// A parameter within [`duration_range`].
+/// A duration from `least` to the longest that a queue allows.
 const fn duration_from(least: Millis) -> Param {
     duration(Span::from_millis_saturating(least.0), Span::from_millis_saturating(MAX_DURATION.0))
 }
 
-/// The allowed range of a queue duration whose minimum is `least`.
-fn duration_range(least: Millis) -> std::ops::RangeInclusive<Span> {
-    Span::from_millis_saturating(least.0)..=Span::from_millis_saturating(MAX_DURATION.0)
-}
-
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::queue::QueueInfo> {
+async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<wire::QueueInfo> {
     ONE.show(name, query, call, app::not_found).await
 }
 
 async fn configure(
     Path(name): Path<String>,
     Write(call, caller, config::ConfigBody { body, keeps_pause }): Write<config::ConfigBody>,
-) -> ApiResult<api::queue::QueueInfo> {
+) -> ApiResult<wire::QueueInfo> {
     // Flow control is left out, because a request without a body keeps it.
     let has_settings = |view: View<'_>| {
         queue::Config { flow: None, ..queue::config(view, &name) } != queue::default_config(&name)
@@ -122,15 +116,15 @@ async fn configure(
     let flow = flow::from_json(wanted.flow())?;
     let config = config::from_json(Some(&call.state), &name, wanted)?;
     let done = app::configure(&call.state, caller, &name, config, flow, keeps_pause).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let is_new = done.outcome.is_new;
     let done = done.map(|configured| body::queue(&name, configured.queue));
-    Ok(Reply::written(&done, &done.outcome).status(status))
+    Ok(Reply::written(&done, &done.outcome).created_if(is_new))
 }
 
 async fn change_flow(
     Path(name): Path<String>,
     Write(call, caller, Json(wanted)): Write<Json<wire::QueueFlow>>,
-) -> ApiResult<api::queue::QueueInfo> {
+) -> ApiResult<wire::QueueInfo> {
     let flow = flow::from_json(wanted)?;
     let done =
         app::change_flow(&call.state, caller, &name, flow).await?.map(|it| body::queue(&name, it.queue));
@@ -138,8 +132,7 @@ async fn change_flow(
 }
 
 async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
-    let done = app::delete(&call.state, caller, &name).await?;
-    Ok(Reply::written(&done, &body::deleted(&done)))
+    Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
 params! { struct PurgeParams {
@@ -151,9 +144,9 @@ async fn purge(
     Path(name): Path<String>,
     Query(params): Query<PurgeParams>,
     Write(call, caller, ()): Write,
-) -> ApiResult<api::queue::RedriveResult> {
+) -> ApiResult<wire::RedriveResult> {
     let done = app::purge(&call.state, caller, &name, params.in_flight).await?;
-    Ok(Reply::written(&done, &body::count(&done)))
+    Ok(Reply::written(&done, &body::count(done.outcome, done.revision)))
 }
 
 params! { struct TransferParams {
@@ -165,9 +158,10 @@ async fn transfer(
     Path(name): Path<String>,
     Query(TransferParams { session: from, to }): Query<TransferParams>,
     Write(call, caller, ()): Write,
-) -> ApiResult<api::queue::Consuming> {
+) -> ApiResult<wire::Consuming> {
     let done = app::transfer(&call.state, caller, &name, (from, to)).await?;
-    Ok(Reply::written(&done, &body::consuming(to, &done)))
+    let body = wire::Consuming { consumer: session(to), valid_for: done.outcome, revision: done.revision.0 };
+    Ok(Reply::written(&done, &body))
 }
 
 const TOKEN: Param = positive().description("The fencing token of the claim named in `barrier.guard`.");
@@ -185,7 +179,7 @@ async fn open(
     Path(name): Path<String>,
     Query(params): Query<OpenParams>,
     write: Write,
-) -> ApiResult<api::queue::Controlled> {
+) -> ApiResult<wire::Controlled> {
     let act = match (params.signal, params.now) {
         (Some(_), true) => return Err(bad_query("now", "cannot be combined with signal")),
         (Some(signal), false) => ControlAction::Signal(signal),
@@ -195,7 +189,7 @@ async fn open(
     control(write, Control { queue: name.into(), token: params.token, act }).await
 }
 
-async fn close(Path(name): Path<String>, write: Write) -> ApiResult<api::queue::Controlled> {
+async fn close(Path(name): Path<String>, write: Write) -> ApiResult<wire::Controlled> {
     pause(write, &name, true).await
 }
 
@@ -212,7 +206,7 @@ async fn break_generation(
     Path(queue): Path<Box<str>>,
     Query(params): Query<BreakParams>,
     write: Write,
-) -> ApiResult<api::queue::Controlled> {
+) -> ApiResult<wire::Controlled> {
     let act = ControlAction::Break(params.reason, params.items);
     control(write, Control { queue, token: params.token, act }).await
 }

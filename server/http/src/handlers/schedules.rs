@@ -89,9 +89,9 @@ async fn put(
 ) -> ApiResult<api::Schedule> {
     let definition = config::from_json(Some(&call.state), &name, wanted)?;
     let done = app::put(&call.state, caller, &name, definition).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let is_new = done.outcome.is_new;
     let done = done.map(|saved| body::schedule(&name, saved.schedule));
-    Ok(Reply::written(&done, &done.outcome).status(status))
+    Ok(Reply::written(&done, &done.outcome).created_if(is_new))
 }
 
 async fn pause(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Schedule> {

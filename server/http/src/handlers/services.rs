@@ -138,10 +138,9 @@ async fn put(
     let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
     let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
     if let (Some(prepared), Some(session)) = (prepared, current_state.instance.session()) {
-        return sessions::hold_written(&call, prepared, done.map(|_| session))
-            .await
-            .map(Reply::from)
-            .inspect(|_| undo_guard.disarm());
+        let response = sessions::hold_written(&call, prepared, done.map(|_| session)).await?;
+        undo_guard.disarm();
+        return Ok(response.into());
     }
     undo_guard.disarm();
     let location = (*is_new && call.endpoint.method == http::Method::POST).then(|| {
@@ -172,18 +171,13 @@ async fn renew(
     Query(params): Query<RenewParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::InstanceRenewed> {
-    let named = instance.at(params.generation);
-    let note = parse::note(params.note.as_deref(), |detail| bad_query("note", detail))?;
-    let news = InstanceUpdate {
-        status: params.status,
-        weight: params.weight,
-        load: params.load.map(api::Ratio::thousandths),
-        note,
-    };
-    if news.note.is_some() && news.status.is_none() {
+    let RenewParams { generation, status, note, weight, load } = params;
+    let note = parse::note(note.as_deref(), |detail| bad_query("note", detail))?;
+    if note.is_some() && status.is_none() {
         return Err(bad_query("note", "requires status"));
     }
-    let done = app::renew(&call.state, caller, &named, news).await?;
+    let news = InstanceUpdate { status, weight, load: load.map(api::Ratio::thousandths), note };
+    let done = app::renew(&call.state, caller, &instance.at(generation), news).await?;
     Ok(Reply::written(&done, &body::renewed(&done.outcome)))
 }
 

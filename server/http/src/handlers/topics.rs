@@ -4,7 +4,7 @@
 pub mod body;
 pub mod messages;
 pub mod publish;
-mod receipts;
+pub mod receipts;
 pub mod receive;
 pub mod settle;
 mod stream;
@@ -15,8 +15,6 @@ use coracle_recipes::topic::{MAX_PER_KEY, Overflow, Retention, TopicDetails, bou
 
 use crate::handlers::prelude::*;
 use crate::handlers::shared::objects::MergeParams;
-
-pub use receipts::parse_receipt;
 
 pub fn group() -> RouteGroup {
     let description = "Publish and subscribe: message logs with dot-separated names, patterns, retention and durable \
@@ -61,6 +59,9 @@ fn routes() -> Routes {
     ]
 }
 
+/// The permission to receive and settle the messages of a subscription.
+const CONSUME: Permission = Permission::Subscription(Some(Verb::Write));
+
 const TOPIC: Param = name()
     .named("topic")
     .description("The topic's name, made of dot-separated parts.")
@@ -91,9 +92,9 @@ async fn configure(
     };
     let retention = retention(&config, &before.unwrap_or_default())?;
     let done = app::configure(&call.state, caller, &name, retention).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let is_new = done.outcome.is_new;
     let done = done.map(|configured| body::topic(&name, configured.topic));
-    Ok(Reply::written(&done, &done.outcome).status(status))
+    Ok(Reply::written(&done, &done.outcome).created_if(is_new))
 }
 
 /// Builds the retention limits from `config`, taking omitted ones from `base`.

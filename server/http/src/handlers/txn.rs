@@ -85,12 +85,9 @@ async fn run(
     if txn.then.iter().chain(&txn.otherwise).any(|it| matches!(it, api::Operation::AckSubscription { .. })) {
         call.state.require_rule(FeatureLevel::acks_subscriptions_in_transactions, call.deadline).await?;
     }
+    let conditions = txn.compares.into_iter().map(|it| parts::condition(&call.state, it));
     let transaction = Transaction {
-        conditions: txn
-            .compares
-            .into_iter()
-            .map(|it| parts::condition(&call.state, it))
-            .collect::<HandlerResult<_>>()?,
+        conditions: conditions.collect::<HandlerResult<_>>()?,
         then: parts::operations(&call.state, txn.then)?,
         otherwise: parts::operations(&call.state, txn.otherwise)?,
     };
@@ -139,21 +136,15 @@ struct Lists {
 }
 
 fn check_lengths(compares: usize, operations: usize) -> HandlerResult<()> {
-    if compares > limits::OPERATIONS {
-        return Err(too_many("compares", compares));
-    }
-    if operations > limits::OPERATIONS {
-        return Err(too_many("operations", operations));
+    let max = limits::OPERATIONS;
+    for (what, actual) in [("compares", compares), ("operations", operations)] {
+        if actual > max {
+            let detail = format!("too many {what} max={max} actual={actual}");
+            let problem = Problem::from_code(ErrorCode::TooManyOps, detail);
+            return Err(problem.with("max", max).with("actual", actual).into());
+        }
     }
     Ok(())
-}
-
-fn too_many(what: &str, actual: usize) -> HttpError {
-    let detail = format!("too many {what} max={} actual={actual}", limits::OPERATIONS);
-    Problem::from_code(ErrorCode::TooManyOps, detail)
-        .with("max", limits::OPERATIONS)
-        .with("actual", actual)
-        .into()
 }
 
 /// Rejects a branch that changes a key twice, because it would be unclear which change wins.
@@ -175,11 +166,8 @@ fn check_unique_keys(operations: &[api::Operation]) -> HandlerResult<()> {
         };
         if !seen.insert(key.as_bytes()) {
             let key_text = rejection::name_text(key.as_bytes());
-            let problem = Problem::from_code(
-                ErrorCode::DuplicateKey,
-                format!("a branch changes a key twice key={key_text:?}"),
-            );
-            return Err(problem.with("key", key_text).into());
+            let detail = format!("a branch changes a key twice key={key_text:?}");
+            return Err(Problem::from_code(ErrorCode::DuplicateKey, detail).with("key", key_text).into());
         }
     }
     Ok(())

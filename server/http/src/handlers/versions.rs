@@ -1,6 +1,6 @@
 //! Handlers for `/v1/versions`: list, compare, purge and roll back the versions of keys, and manage their policies.
 
-mod body;
+pub mod body;
 
 use std::cmp::Reverse;
 
@@ -76,7 +76,7 @@ fn routes() -> Routes {
 
 pub const KEEP_DEFAULT: u64 = 20;
 pub const KEEP_DELETED_DEFAULT: Millis = Millis(30 * 86_400_000);
-pub const KEEP_DELETED_MIN: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.start());
+const KEEP_DELETED_MIN: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.start());
 pub const KEEP_DELETED_MAX: Span = Span::from_millis_saturating(*limits::KEEP_DELETED_MS.end());
 
 const PREFIX: Param = text(0, limits::KEY_BYTES).example("config/");
@@ -156,10 +156,8 @@ impl Page {
         if let Some(cursor) = cursor {
             let detail = "the cursor's key no longer has versions; restart the list without a cursor";
             let key = app::resolve_cursor_name(&call.state, &cursor.last).await;
-            start = Some((
-                cursor.revision,
-                key.ok_or_else(|| Problem::from_code(ErrorCode::CursorExpired, detail))?,
-            ));
+            let key = key.ok_or_else(|| Problem::from_code(ErrorCode::CursorExpired, detail))?;
+            start = Some((cursor.revision, key));
         }
         Ok(Self { limit, start, list })
     }

@@ -12,7 +12,7 @@ use coracle_recipes::queue::{
     BarrierMessageRole, BarrierProgress, DeadLetterOrigin, Delivery, GenerationInfo, Header, MessageDetails,
     MessageId, MessageStatus, Receipt, Receipts, SkipReason, SkippedMessage, Totals, WaitingReceiver,
 };
-use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
+use coracle_store::{ContentType, Revision, SessionId, Timestamp, Value};
 
 use super::{config, flow, receipt};
 use crate::response::json;
@@ -68,13 +68,9 @@ pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::Recei
     ids::settled_many(items, *visibility, done.revision)
 }
 
-pub fn deleted(done: &AppReply<u64>) -> api::Deleted {
-    api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None }
-}
-
-pub fn count(done: &AppReply<u64>) -> wire::RedriveResult {
+pub fn count(count: u64, revision: Revision) -> wire::RedriveResult {
     let mut body = wire::RedriveResult::default();
-    (body.count, body.revision) = (done.outcome, done.revision.0);
+    (body.count, body.revision) = (count, revision.0);
     body
 }
 
@@ -87,15 +83,9 @@ pub fn redriven(done: &AppReply<Redriven>) -> wire::RedriveResult {
         };
         wire::Skipped::new(it.id.to_string(), reason)
     };
-    let mut body = wire::RedriveResult::default();
-    (body.count, body.revision) = (done.outcome.count, done.revision.0);
+    let mut body = count(done.outcome.count, done.revision);
     body.skipped = done.outcome.skipped.iter().map(skipped).collect();
     body
-}
-
-pub fn consuming(consumer: SessionId, done: &AppReply<Span>) -> wire::Consuming {
-    let (consumer, valid_for) = (ids::session(consumer), done.outcome);
-    wire::Consuming { consumer, valid_for, revision: done.revision.0 }
 }
 
 pub fn paused(done: &AppReply<()>, paused: bool) -> wire::Controlled {
@@ -115,8 +105,9 @@ pub fn controlled(done: &AppReply<GenerationControlled>) -> wire::Controlled {
 }
 
 /// Converts a message that is being delivered, with its receipt.
-pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
-    let receipt = Receipt { id: delivery.id, delivery: delivery.delivery };
+fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
+    let Delivery { id, value, content_type, sent, generation_info, .. } = delivery;
+    let receipt = Receipt { id: *id, delivery: delivery.delivery };
     wire::Message {
         receipt: Some(receipt::encode(&receipt)),
         deliveries: delivery.deliveries,
@@ -127,13 +118,7 @@ pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Messag
         until: delivery.until.map(instant),
         session: session.map(ids::session),
         dead: delivery.death.as_ref().map(dead),
-        ..message(
-            delivery.id,
-            &delivery.value,
-            &delivery.content_type,
-            delivery.sent,
-            delivery.generation_info.as_ref(),
-        )
+        ..message(*id, value, content_type, *sent, generation_info.as_ref())
     }
 }
 
@@ -233,12 +218,8 @@ pub fn text(text: Option<&str>) -> Option<String> {
     text.map(str::to_owned)
 }
 
-pub fn span(span: Millis) -> Span {
-    Span::from_millis_saturating(span.0)
-}
-
 fn age(at: Timestamp) -> Span {
-    span(local_log_time().since(at))
+    ids::span(local_log_time().since(at))
 }
 
 pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueInfo {
@@ -278,10 +259,8 @@ fn totals(Totals { since, sent, acked, failed, dead }: Totals) -> wire::Totals {
 
 fn filling(progress: &BarrierProgress) -> wire::Filling {
     let generation = &progress.filling;
-    let list = |names: &[Box<str>]| {
-        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-        (!names.is_empty()).then_some(names)
-    };
+    let list =
+        |names: &[Box<str>]| (!names.is_empty()).then(|| names.iter().map(ToString::to_string).collect());
     wire::Filling {
         generation: generation.number,
         items: generation.live,

@@ -9,16 +9,16 @@ use coracle_recipes::queue::{self, Backoff, Config, Kind, MAX_DURATION, MIN_VISI
 use coracle_store::{Millis, Value};
 use http::HeaderMap;
 
-use super::body::{span, text};
-use super::duration_range;
+use super::body::text;
+use super::bounds::{check_range, checked_duration};
 use crate::endpoint::operation::SchemaOf;
 use crate::request::body::{self, BodyKind, Payload};
 use crate::request::call::Context;
 use crate::request::json::{JsonBody, OptionalJson};
-use crate::request::names;
-use crate::request::names::check_names;
+use crate::request::names::{self, check_names};
 use crate::response::json;
 use crate::response::problem::{HandlerResult, bad_body};
+use crate::response::wire::span;
 
 /// The body of `PUT /v1/queues/{name}`.
 pub struct ConfigBody {
@@ -108,7 +108,6 @@ fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
 /// Validates the requested configuration of the queue `name` and converts it to its stored form.
 pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> HandlerResult<Config> {
     let plain = queue::default_config(name);
-    let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
     if let Some(dead_letter) = &mut wanted.dead_letter {
         *dead_letter = names::object_in(app, queue::NAME, dead_letter)
             .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
@@ -116,37 +115,24 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
             return Err(bad_body("dead_letter: must be a different queue"));
         }
     }
-    let given = [
-        ("visibility", wanted.visibility, MIN_VISIBILITY),
-        ("retention", wanted.retention, MIN_VISIBILITY),
-        ("dedup_window", wanted.dedup_window, Millis(1)),
-        ("retry.min", wanted.retry.map(|retry| retry.min), Millis(0)),
-        (
-            "retry.max",
-            wanted.retry.map(|retry| retry.max),
-            Millis(wanted.retry.map_or(0, |r| r.min.as_millis())),
-        ),
-    ];
-    for (what, span, least) in given {
-        let range = duration_range(least);
-        if span.is_some_and(|span| !range.contains(&span)) {
-            return Err(bad_body(format!(
-                "{what}: the duration is out of range min={} max={}",
-                range.start(),
-                range.end()
-            )));
-        }
+    let duration = |field, given, least| checked_duration(field, given, least..=MAX_DURATION.0);
+    let visibility = duration("visibility", wanted.visibility, MIN_VISIBILITY.0)?;
+    let retention = duration("retention", wanted.retention, MIN_VISIBILITY.0)?;
+    let dedup_window = duration("dedup_window", wanted.dedup_window, 1)?;
+    if let Some(retry) = wanted.retry {
+        duration("retry.min", Some(retry.min), 0)?;
+        duration("retry.max", Some(retry.max), retry.min.as_millis())?;
     }
-    check_range("max_deliveries", wanted.max_deliveries.map(u64::from), 0, 1_000)?;
+    check_range("max_deliveries", wanted.max_deliveries, 0, 1_000)?;
     check_range("max_length", wanted.max_length, 1, u64::MAX)?;
-    check_range("retry.factor", wanted.retry.map(|retry| retry.factor.into()), 1, 10)?;
+    check_range("retry.factor", wanted.retry.map(|retry| retry.factor), 1, 10)?;
     Ok(Config {
         kind: match wanted.kind {
             wire::QueueKind::Fifo => Kind::Fifo,
             wire::QueueKind::Priority => Kind::Priority,
             wire::QueueKind::Barrier => Kind::Barrier,
         },
-        visibility: span(wanted.visibility, plain.visibility),
+        visibility: visibility.unwrap_or(plain.visibility),
         max_deliveries: wanted.max_deliveries.unwrap_or(plain.max_deliveries),
         dead_letter: wanted.dead_letter.map(Into::into),
         retry: wanted.retry.map(|retry| Backoff {
@@ -154,13 +140,13 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
             max: Millis(retry.max.as_millis()),
             factor: retry.factor,
         }),
-        retention: span(wanted.retention, plain.retention),
+        retention: retention.unwrap_or(plain.retention),
         max_length: wanted.max_length,
         overflow: match wanted.overflow {
             api::Overflow::Reject => Overflow::Reject,
             api::Overflow::DropOldest => Overflow::DropOldest,
         },
-        dedup_window: span(wanted.dedup_window, plain.dedup_window),
+        dedup_window: dedup_window.unwrap_or(plain.dedup_window),
         single_active: wanted.single_active,
         paused: wanted.paused,
         implied: None,
@@ -173,15 +159,6 @@ pub fn from_json(app: Option<&App>, name: &str, mut wanted: wire::QueueSpec) -> 
             (_, Some(_)) => return Err(bad_body("barrier: requires kind=barrier")),
         },
     })
-}
-
-pub fn check_range(what: &str, number: Option<u64>, min: u64, max: u64) -> HandlerResult<()> {
-    match number {
-        Some(number) if !(min..=max).contains(&number) => {
-            Err(bad_body(format!("{what}: must be an integer min={min} max={max} actual={number}")))
-        }
-        _ => Ok(()),
-    }
 }
 
 fn barrier_from_json(app: Option<&App>, wanted: wire::Barrier) -> HandlerResult<barrier::BarrierQueueConfig> {

@@ -6,13 +6,13 @@ use coracle_app::calendar::instant;
 use coracle_recipes::queue::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle, WaitingFor};
 use coracle_recipes::rate::MAX_TOKENS;
 
-use super::config::check_range;
+use super::bounds::check_range;
 use crate::handlers::rates;
 use crate::response::problem::{HandlerResult, bad_body};
 
 pub fn from_json(wanted: wire::QueueFlow) -> HandlerResult<FlowChange> {
-    check_range("group_concurrency", wanted.group_concurrency.map(u64::from), 0, MAX_CONCURRENCY.into())?;
-    check_range("max_in_flight", wanted.max_in_flight.map(u64::from), 0, MAX_CONCURRENCY.into())?;
+    check_range("group_concurrency", wanted.group_concurrency, 0, MAX_CONCURRENCY.into())?;
+    check_range("max_in_flight", wanted.max_in_flight, 0, MAX_CONCURRENCY.into())?;
     check_range("burst", wanted.burst, 1, MAX_TOKENS)?;
     let rate = match (wanted.rate, wanted.burst) {
         (Some(Limit::At(rate)), burst) => Some(RateChange::To(

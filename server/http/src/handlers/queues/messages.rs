@@ -109,11 +109,8 @@ async fn messages(
     let mut list: Vec<&[u8]> = vec![b"messages", name.as_bytes(), word.as_bytes(), &number];
     if !filter.is_empty() {
         let group = filter.group.as_deref().unwrap_or_default();
-        list.extend([
-            id.as_bytes(),
-            group.as_bytes(),
-            filter.contains.as_ref().map_or(&[], |it| it.as_bytes()),
-        ]);
+        let contains = filter.contains.as_ref().map_or(&[][..], TextFilter::as_bytes);
+        list.extend([id.as_bytes(), group.as_bytes(), contains]);
     }
     let pagination = Pagination::new(page, &list)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, mode.read).await? {
@@ -198,8 +195,7 @@ async fn remove(
     Path((name, id)): Path<(String, MessageId)>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
-    let done = app::remove(&call.state, caller, &name, id).await?;
-    Ok(Reply::written(&done, &body::deleted(&done)))
+    Ok(Reply::deleted(&app::remove(&call.state, caller, &name, id).await?))
 }
 
 /// Builds the watch scope for one message, whose events report what happens to it.

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived, ReceiveRequest};
-use coracle_recipes::queue::{Delivery, MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOptions, Receipt};
+use coracle_recipes::queue::{MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOptions, Receipt};
 use coracle_store::Attach;
 use http::{HeaderName, HeaderValue};
 
@@ -121,24 +121,18 @@ async fn generation(call: Call, name: &str, after: u64, wait: Span) -> ApiResult
 
 /// Returns the delivered message as a raw body, or 204 if there is none.
 fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> Response {
-    if let Some(message) = done.outcome.delivered.messages.first() {
-        let valid_for = done.outcome.visibility_left.first().copied().flatten();
-        return raw_message(done.revision, message, valid_for, is_once);
-    }
-    let mut response = Response::default();
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    response.headers_mut().insert(respond::REVISION, respond::number(done.revision.0));
-    response
-}
-
-fn raw_message(revision: Revision, message: &Delivery, valid_for: Option<Span>, is_once: bool) -> Response {
+    let Some(message) = done.outcome.delivered.messages.first() else {
+        let mut response = respond::not_modified(done.revision);
+        *response.status_mut() = StatusCode::NO_CONTENT;
+        return response;
+    };
     let mut response = Response::new(Body::from(message.value.as_bytes().to_vec()));
     let headers = response.headers_mut();
     let content_type = HeaderValue::from_str(json::content_type(&message.content_type));
     let unknown = HeaderValue::from_static("application/octet-stream");
     headers.insert(header::CONTENT_TYPE, content_type.unwrap_or(unknown));
     respond::add_sandbox_headers(headers);
-    headers.insert(respond::REVISION, respond::number(revision.0));
+    headers.insert(respond::REVISION, respond::number(done.revision.0));
     let mut add = |name: &str, value: &str| {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) {
             headers.insert(name, value);
@@ -148,7 +142,7 @@ fn raw_message(revision: Revision, message: &Delivery, valid_for: Option<Span>, 
         let receipt = Receipt { id: message.id, delivery: message.delivery };
         add("coracle-receipt", &receipt::encode(&receipt));
     }
-    if let Some(valid_for) = valid_for {
+    if let Some(Some(valid_for)) = done.outcome.visibility_left.first() {
         add(respond::VALID_FOR.as_str(), &valid_for.to_string());
     }
     add("coracle-message-id", &message.id.to_string());

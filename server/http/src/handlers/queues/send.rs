@@ -7,12 +7,13 @@ use coracle_api::{HoldFrame, queue as wire};
 use coracle_app::auth::UsageKind;
 use coracle_app::resources::queue::{self as app, AwaitedItem, HoldItemResult, ReleasedItem, SentMessage};
 use coracle_recipes::queue::{
-    Header, MAX_HEADERS, MAX_SEND_BATCH, Message, OwnItemState, Receipt, Send, Sent,
+    Header, MAX_DURATION, MAX_HEADERS, MAX_SEND_BATCH, Message, OwnItemState, Receipt, Send, Sent,
 };
 use coracle_store::{Attach, Value, limits};
 use http::HeaderMap;
 
-use super::{duration_from, duration_range, receipt};
+use super::bounds::{check_size, checked_duration};
+use super::{duration_from, receipt};
 use crate::handlers::keys::escape_key;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::holds;
@@ -21,7 +22,6 @@ use crate::request::headers::header_text;
 use crate::request::lifetime::{TTL_MAX, TTL_MIN};
 use crate::request::{body, query};
 use crate::response::frame::FrameBuffer;
-use crate::response::problem::too_large;
 use crate::response::wire as ids;
 
 pub fn routes() -> Routes {
@@ -95,12 +95,12 @@ async fn send(
     let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
     let wanted = Send { queue: name.as_str().into(), messages: vec![message], attach };
     if let Some(prepared) = prepared {
-        let holds::PreparedHold { hold, client: reader, slot: place } = prepared;
-        let done = Box::pin(app::hold_item(&call.state, caller, hold, place, wanted)).await?;
-        let (revision, replayed) = (done.revision, done.replayed);
-        return Ok(match done.outcome {
+        let AppReply { revision, replayed, outcome } =
+            Box::pin(app::hold_item(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
+        return Ok(match outcome {
             HoldItemResult::Held(stream) => {
-                holds::response(reader, revision, *stream, |frames, item| released(frames, &item)).into()
+                holds::response(prepared.client, revision, *stream, |frames, item| released(frames, &item))
+                    .into()
             }
             HoldItemResult::NotHeld(outcome) => {
                 sent_response(&name, &AppReply { revision, replayed, outcome })
@@ -119,11 +119,10 @@ async fn send(
 /// Builds the response to a send: 201, or 200 for a duplicate.
 fn sent_response(queue: &str, done: &AppReply<SentMessage>) -> Reply<wire::Sent> {
     let SentMessage { sent, valid_for } = &done.outcome;
-    let status = if sent.duplicate { StatusCode::OK } else { StatusCode::CREATED };
     let body = wire::Sent { valid_for: *valid_for, ..sent_one(sent, done.revision.0) };
     let location =
         format!("/v1/queues/{}/messages/{}", escape_key(queue.as_bytes()).replace('/', "%2F"), sent.id);
-    Reply::written(done, &body).status(status).header(header::LOCATION, Some(location))
+    Reply::written(done, &body).created_if(!sent.duplicate).header(header::LOCATION, Some(location))
 }
 
 /// Builds the response to a send that waited. It is 201 with the item's ordinal if the item's turn has come, and 202 if
@@ -143,10 +142,10 @@ fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Reply<wire::Se
             StatusCode::ACCEPTED
         }
         Some(OwnItemState::Gone) | None => {
-            let (revision, replayed, sent) = (done.revision, done.replayed, *sent);
+            let outcome = SentMessage { sent: *sent, valid_for: None };
             return sent_response(
                 queue,
-                &AppReply { revision, replayed, outcome: SentMessage { sent, valid_for: None } },
+                &AppReply { revision: done.revision, replayed: done.replayed, outcome },
             );
         }
     };
@@ -186,9 +185,7 @@ async fn send_many(
     if many.items.is_empty() {
         return Err(bad_body("items: must not be empty"));
     }
-    if many.items.len() > MAX_SEND_BATCH {
-        return Err(too_large("send_messages", MAX_SEND_BATCH as u64, Some(many.items.len() as u64)));
-    }
+    check_size("send_messages", many.items.len(), MAX_SEND_BATCH as u64)?;
     let most = call.state.config.max_value.0;
     let messages =
         many.items.into_iter().map(|item| parse_item(item, most)).collect::<HandlerResult<Vec<_>>>()?;
@@ -204,25 +201,12 @@ async fn send_many(
 
 fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
     let wire::Send { value, group, priority, delay, ttl, dedup_id, id, headers } = item;
-    if value.bytes.len() as u64 > most {
-        return Err(too_large("value_bytes", most, Some(value.bytes.len() as u64)));
-    }
+    check_size("value_bytes", value.bytes.len(), most)?;
     for (what, name) in [("group", &group), ("dedup_id", &dedup_id), ("id", &id)] {
         if let Some(name) = name {
             check_name(name).map_err(|detail| bad_body(format!("{what}: {detail}")))?;
         }
     }
-    let within = |what: &str, span: Option<Span>, least: u64| match span {
-        Some(span) if !duration_range(Millis(least)).contains(&span) => {
-            let range = duration_range(Millis(least));
-            Err(bad_body(format!(
-                "{what}: the duration is out of range min={} max={}",
-                range.start(),
-                range.end()
-            )))
-        }
-        span => Ok(span.map(|span| Millis(span.as_millis()))),
-    };
     if priority.is_some_and(|priority| priority > 9) {
         return Err(bad_body("priority: must be an integer min=0 max=9"));
     }
@@ -231,8 +215,8 @@ fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
         value: Value::from(&*value.bytes),
         priority: priority.unwrap_or(0),
         group: group.map(Into::into),
-        delay: within("delay", delay, 0)?.unwrap_or(Millis(0)),
-        ttl: within("ttl", ttl, 1)?,
+        delay: checked_duration("delay", delay, 0..=MAX_DURATION.0)?.unwrap_or(Millis(0)),
+        ttl: checked_duration("ttl", ttl, 1..=MAX_DURATION.0)?,
         dedup_id: dedup_id.map(Into::into),
         headers: check_headers(headers)?,
         item: id.map(Into::into),
@@ -241,7 +225,7 @@ fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {
 
 /// Parses `ttl`, which in a barrier queue must also suit a session.
 async fn message_ttl(call: &Context, queue: &str, text: &str) -> HandlerResult<Span> {
-    let ttl = query::span("ttl", text, &duration_range(Millis(1)))?;
+    let ttl = query::span("ttl", text, &(ids::span(Millis(1))..=ids::span(MAX_DURATION)))?;
     match query::span("ttl", text, &(TTL_MIN..=TTL_MAX)) {
         Err(error) if app::is_barrier(&call.state, &call.plain_caller(), queue).await? => Err(error),
         _ => Ok(ttl),
@@ -268,11 +252,7 @@ impl Batch for wire::SendMany {
 /// Checks the number and total size of a message's headers.
 pub fn check_headers(headers: BTreeMap<String, String>) -> HandlerResult<Vec<Header>> {
     let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if headers.len() > MAX_HEADERS {
-        return Err(too_large("message_headers", MAX_HEADERS as u64, Some(headers.len() as u64)));
-    }
-    if bytes > limits::META_BYTES {
-        return Err(too_large("metadata_bytes", limits::META_BYTES as u64, Some(bytes as u64)));
-    }
+    check_size("message_headers", headers.len(), MAX_HEADERS as u64)?;
+    check_size("metadata_bytes", bytes, limits::META_BYTES as u64)?;
     Ok(headers.into_iter().map(|(name, value)| Header { name: name.into(), value: value.into() }).collect())
 }

@@ -1,7 +1,5 @@
 //! Converts a schedule's configuration between JSON and its stored form.
 
-use std::ops::RangeInclusive;
-
 use coracle_api::{self as api, Instant, ScheduleCatchUp, ScheduleOverlap, Span};
 use coracle_app::App;
 use coracle_app::resources::schedule::zone_name;
@@ -9,18 +7,20 @@ use coracle_recipes::schedule::{CatchUp, Definition, MAX_VALUE_BYTES, Overlap, T
 use coracle_recipes::{queue, topic};
 use coracle_store::{Millis, Timestamp, Value};
 
+use crate::handlers::queues::bounds::{check_range, check_size, checked_duration};
 use crate::request::{body, names};
 use crate::response::json;
-use crate::response::problem::{HandlerResult, bad_body, too_large};
+use crate::response::problem::{HandlerResult, bad_body};
 
 /// A schedule without a target sends to the queue with its own name and this suffix.
 const DEFAULT_QUEUE_SUFFIX: &str = ".runs";
 const SECOND: u64 = 1_000;
 const DAY: u64 = 24 * 3_600 * SECOND;
+const YEAR: u64 = 366 * DAY;
 const DEFAULT_GRACE: Millis = Millis(60 * SECOND);
 const DEFAULT_CATCH_UP_LIMIT: u32 = 10;
-const MAX_CATCH_UP_LIMIT: u32 = 100;
-const MAX_ATTEMPTS: u32 = 1_000;
+const MAX_CATCH_UP_LIMIT: u64 = 100;
+const MAX_ATTEMPTS: u64 = 1_000;
 
 pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
     let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);
@@ -35,9 +35,7 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         (Target::Queue(_), _) => Overlap::Skip,
     };
     let priority = wanted.priority.filter(|given| *given > 0);
-    if let Some(given @ 10..) = priority {
-        return Err(bad_body(format!("priority: must be an integer min=0 max=9 actual={given}")));
-    }
+    check_range("priority", priority, 0, 9)?;
     if wanted.topic.is_some()
         && (wanted.starting_deadline.is_some() || wanted.max_attempts.is_some() || priority.is_some())
     {
@@ -45,21 +43,10 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
             "topic: cannot be combined with starting_deadline, max_attempts or priority, which need a queue",
         ));
     }
-    if let Some(given) = wanted.max_attempts.filter(|given| !(1..=MAX_ATTEMPTS).contains(given)) {
-        return Err(bad_body(format!(
-            "max_attempts: must be an integer min=1 max={MAX_ATTEMPTS} actual={given}"
-        )));
-    }
-    let deadline =
-        wanted.starting_deadline.map(|span| duration("starting_deadline", span, SECOND..=366 * DAY));
+    check_range("max_attempts", wanted.max_attempts, 1, MAX_ATTEMPTS)?;
     let value = wanted.message.map_or_else(|| api::Value::from(""), |message| message.value);
-    let (size, max) = (
-        value.bytes.len() as u64,
-        app.map_or(u64::MAX, |it| it.config.max_value.0).min(MAX_VALUE_BYTES as u64),
-    );
-    if size > max {
-        return Err(too_large("schedule_value_bytes", max, Some(size)));
-    }
+    let max = app.map_or(u64::MAX, |it| it.config.max_value.0).min(MAX_VALUE_BYTES as u64);
+    check_size("schedule_value_bytes", value.bytes.len(), max)?;
     Ok(Definition {
         timing,
         target,
@@ -67,9 +54,9 @@ pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> 
         value: Value::from(&*value.bytes),
         overlap,
         catch_up,
-        grace: wanted.grace.map_or(Ok(DEFAULT_GRACE), |grace| duration("grace", grace, SECOND..=DAY))?,
-        jitter: duration("jitter", wanted.jitter.unwrap_or_default(), 0..=DAY)?,
-        starting_deadline: deadline.transpose()?,
+        grace: checked_duration("grace", wanted.grace, SECOND..=DAY)?.unwrap_or(DEFAULT_GRACE),
+        jitter: checked_duration("jitter", wanted.jitter, 0..=DAY)?.unwrap_or_default(),
+        starting_deadline: checked_duration("starting_deadline", wanted.starting_deadline, SECOND..=YEAR)?,
         max_attempts: wanted.max_attempts,
         priority,
     })
@@ -79,15 +66,16 @@ fn timing(wanted: &api::ScheduleConfig) -> HandlerResult<Timing> {
     match (&wanted.cron, wanted.every, wanted.at) {
         (Some(cron), None, None) => {
             let zone = zone_name(wanted.zone.as_deref().unwrap_or("UTC")).map_err(bad_body)?;
-            Ok(Timing::Cron {
-                expression: cron.split_whitespace().collect::<Vec<_>>().join(" ").into(),
-                zone: zone.into(),
-            })
+            let expression = cron.split_whitespace().collect::<Vec<_>>().join(" ");
+            Ok(Timing::Cron { expression: expression.into(), zone: zone.into() })
         }
         (None, Some(_), None) | (None, None, Some(_)) if wanted.zone.is_some() => {
             Err(bad_body("zone: requires cron; `every` counts elapsed time, and `at` has its own offset"))
         }
-        (None, Some(every), None) => duration("every", every, SECOND..=366 * DAY).map(Timing::Every),
+        (None, Some(every), None) => {
+            checked_duration("every", Some(every), SECOND..=YEAR)?;
+            Ok(Timing::Every(Millis(every.as_millis())))
+        }
         (None, None, Some(at)) => Ok(Timing::At(Timestamp(at.unix_ms()))),
         _ => Err(bad_body("exactly one of cron, every and at is required")),
     }
@@ -114,23 +102,14 @@ fn target(app: Option<&App>, name: &str, wanted: &api::ScheduleConfig) -> Handle
 
 fn catch_up(wanted: &api::ScheduleConfig) -> HandlerResult<CatchUp> {
     match (wanted.catch_up.unwrap_or_default(), wanted.catch_up_limit) {
-        (ScheduleCatchUp::All, None) => Ok(CatchUp::All(DEFAULT_CATCH_UP_LIMIT)),
-        (ScheduleCatchUp::All, Some(limit @ 1..=MAX_CATCH_UP_LIMIT)) => Ok(CatchUp::All(limit)),
-        (ScheduleCatchUp::All, Some(limit)) => Err(bad_body(format!(
-            "catch_up_limit: must be an integer min=1 max={MAX_CATCH_UP_LIMIT} actual={limit}"
-        ))),
+        (ScheduleCatchUp::All, limit) => {
+            check_range("catch_up_limit", limit, 1, MAX_CATCH_UP_LIMIT)?;
+            Ok(CatchUp::All(limit.unwrap_or(DEFAULT_CATCH_UP_LIMIT)))
+        }
         (_, Some(_)) => Err(bad_body("catch_up_limit: requires catch_up=all")),
         (ScheduleCatchUp::None, None) => Ok(CatchUp::None),
         (_, None) => Ok(CatchUp::Last),
     }
-}
-
-fn duration(field: &str, given: Span, range: RangeInclusive<u64>) -> HandlerResult<Millis> {
-    if range.contains(&given.as_millis()) {
-        return Ok(Millis(given.as_millis()));
-    }
-    let [min, max] = [*range.start(), *range.end()].map(Span::from_millis_saturating);
-    Err(bad_body(format!("{field}: the duration is out of range min={min} max={max}")))
 }
 
 pub fn to_json(definition: Definition) -> api::ScheduleConfig {

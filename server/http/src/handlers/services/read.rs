@@ -11,7 +11,7 @@ use coracle_recipes::service::{Filter, MAX_INSTANCES};
 use coracle_store::{Event, Selection};
 
 use super::parse::{InstanceFilter, ZONE};
-use super::{InstancePath, body};
+use super::{InstancePath, body, prometheus};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::filter::FilterParams;
 use crate::handlers::shared::list::{PageParams, Pagination};
@@ -108,10 +108,7 @@ async fn list(Query(params): Query<ListServicesParams>, mut call: Call) -> ApiRe
         return Ok(unchanged.into());
     }
     let (services, revision) = app::all(&call.state, &prefix, &filter).await;
-    Ok(run_blocking(move || {
-        respond::json(StatusCode::OK, revision, &super::prometheus::groups(&services)).into()
-    })
-    .await)
+    Ok(run_blocking(move || Reply::read(revision, &prometheus::groups(&services)).0).await.into())
 }
 
 /// The parameters of a read of one service.
@@ -147,44 +144,33 @@ async fn show(Path(name): Path<String>, Query(params): Query<ShowParams>, mut ca
     let wait = wait.ok_or_else(|| bad_query("min", "requires wait"))?;
     call.await_freshness(&selection, Freshness::default()).await?;
     let (app, end) = (call.state.app.clone(), call.received + wait.as_duration());
-    match app::wait(&app, &params.name, &params.filter, min, end).await? {
-        Deferred::Ready(found) => wait_response(&app, params, found).await.map(Reply::from),
-        Deferred::Pending(found) => {
-            Ok(respond::defer(async move { wait_response(&app, params, found.await?).await }).into())
+    let deferred = app::wait(&app, &params.name, &params.filter, min, end).await?;
+    let answer = move |(found, revision): (Option<()>, Revision)| async move {
+        match found {
+            Some(()) => service_response(&app, params).await,
+            None => Ok(respond::not_modified(revision)),
         }
-    }
-}
-
-async fn wait_response(
-    app: &App,
-    params: ServiceReadParams,
-    (found, revision): (Option<()>, Revision),
-) -> HandlerResult {
-    match found {
-        Some(()) => service_response(app, params).await,
-        None => Ok(respond::not_modified(revision)),
+    };
+    match deferred {
+        Deferred::Ready(found) => answer(found).await.map(Reply::from),
+        Deferred::Pending(found) => Ok(respond::defer(async move { answer(found.await?).await }).into()),
     }
 }
 
 async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult {
     let ServiceReadParams { name, filter, for_prometheus } = params;
-    let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } =
-        app::read(app, &name, filter).await;
+    let ObjectAtRevision { value: snapshot, revision, is_large } = app::read(app, &name, filter).await;
     let dns_name = coracle_app::dns::service_name(app, &name);
     let json = move || match snapshot {
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         _ if for_prometheus => {
             let service = snapshot.map(|instances| (name, instances));
-            Ok(respond::json(StatusCode::OK, revision, &super::prometheus::groups(service.as_slice())))
+            Ok(Reply::read(revision, &prometheus::groups(service.as_slice())).0)
         }
-        Some(instances) => Ok(respond::json(
-            StatusCode::OK,
-            revision,
-            &body::instances(name, dns_name, &instances, revision),
-        )),
+        Some(found) => Ok(Reply::read(revision, &body::instances(name, dns_name, &found, revision)).0),
         None => Err(app::not_found(&name).at_revision(revision).into()),
     };
-    if is_crowd { run_blocking(json).await } else { json() }
+    if is_large { run_blocking(json).await } else { json() }
 }
 
 params! { struct InstancesParams {

@@ -9,9 +9,10 @@ use coracle_recipes::topic::{
     self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
 };
 use coracle_store::{Record, Revision};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, StatusCode};
 
 use super::receipts;
+use crate::response::reply::Reply;
 use crate::response::{json, respond, wire};
 
 const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
@@ -42,7 +43,7 @@ pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
 pub fn config(retention: &Retention) -> api::TopicConfig {
     let Retention { max_age, max_bytes, max_messages, max_per_key, overflow } = retention;
     api::TopicConfig {
-        max_age: max_age.map(|age| Span::from_millis_saturating(age.0)),
+        max_age: max_age.map(wire::span),
         max_bytes: *max_bytes,
         max_messages: *max_messages,
         max_per_key: *max_per_key,
@@ -113,7 +114,7 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::Subscription {
             Mode::Exclusive => api::SubscriptionMode::Exclusive,
         },
         filter: filter.as_deref().map(str::to_owned),
-        visibility: Span::from_millis_saturating(visibility.0),
+        visibility: wire::span(*visibility),
         max_deliveries: *max_deliveries,
         dead_letter: dead_letter.as_deref().map_or_else(|| topic::dead_letter(name), str::to_owned),
         after: app::position(&name.subject, it.cursor),
@@ -170,32 +171,20 @@ pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api
 }
 
 /// Returns one delivery as a raw body with its metadata in headers, or 204 if there is none.
-pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Response {
+pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Reply<api::TopicBatch> {
     let SubscriptionReceived { received, visibility_left, session, .. } = &done.outcome;
     let Some(got) = received.deliveries.first() else {
-        let mut response = respond::not_modified(done.revision);
-        *response.status_mut() = StatusCode::NO_CONTENT;
-        return response;
+        return Reply::from(respond::not_modified(done.revision)).status(StatusCode::NO_CONTENT);
     };
-    let mut response = raw_message(done.revision, &found(got));
-    let headers = response.headers_mut();
-    let mut set = |name: HeaderName, text: String| {
-        // A topic name may contain characters that are invalid in a header.
-        if let Ok(value) = HeaderValue::try_from(text) {
-            headers.insert(name, value);
-        }
-    };
-    set(RECEIPT, receipts::encode(got.receipt));
-    set(TOPIC, percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER).to_string());
-    set(SEQ, got.receipt.position.seq.to_string());
-    set(DELIVERIES, got.deliveries.to_string());
-    if let Some(Some(valid_for)) = visibility_left.first() {
-        set(respond::VALID_FOR, valid_for.to_string());
-    }
-    if let Some((session, _)) = session {
-        set(SESSION, session.to_string());
-    }
-    response
+    // A topic name may contain characters that are invalid in a header.
+    let topic = percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER);
+    Reply::from(raw_message(done.revision, &found(got)))
+        .header(RECEIPT, Some(receipts::encode(got.receipt)))
+        .header(TOPIC, Some(topic.to_string()))
+        .header(SEQ, Some(got.receipt.position.seq))
+        .header(DELIVERIES, Some(got.deliveries))
+        .header(respond::VALID_FOR, visibility_left.first().copied().flatten().map(|it| it.to_string()))
+        .header(SESSION, session.map(|(session, _)| session.to_string()))
 }
 
 const NOT_IN_A_HEADER: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b'%');

@@ -62,56 +62,39 @@ impl FromPath for (String, u64) {
 
 /// Parses a position: `new`, `first`, `last`, a `seq` or a timestamp. Error messages start with `name`.
 pub fn parse_position(name: &str, text: &str, subject: &str) -> Result<TopicStart, String> {
-    if let Some(seq) = query::number(text.as_bytes(), &(1..=u64::MAX)) {
-        if topic::is_pattern(subject) {
-            return Err(format!(
-                "{name}: a pattern has no sequence numbers; use new, first, last or a timestamp"
-            ));
+    match (text, query::number(text.as_bytes(), &(1..=u64::MAX))) {
+        ("new", _) => Ok(TopicStart::New),
+        ("first", _) => Ok(TopicStart::First),
+        ("last", _) => Ok(TopicStart::Last),
+        (_, Some(_)) if topic::is_pattern(subject) => {
+            Err(format!("{name}: a pattern has no sequence numbers; use new, first, last or a timestamp"))
         }
-        return Ok(TopicStart::Seq(seq));
+        (_, Some(seq)) => Ok(TopicStart::Seq(seq)),
+        (_, None) => text.parse().map(|time| TopicStart::Time(log_time(time))).map_err(|_| {
+            format!("{name}: must be new, first, last, a seq, or a timestamp such as 2026-11-22T05:40:11Z")
+        }),
     }
-    Ok(match text {
-        "new" => TopicStart::New,
-        "first" => TopicStart::First,
-        "last" => TopicStart::Last,
-        _ => {
-            let time = text.parse::<api::Instant>().map_err(|_| {
-                format!(
-                    "{name}: must be new, first, last, a seq, or a timestamp such as 2026-11-22T05:40:11Z"
-                )
-            })?;
-            TopicStart::Time(log_time(time))
-        }
-    })
 }
 
 /// Where reading starts. `Last-Event-ID` overrides both parameters.
-pub struct Start {
-    after: Option<String>,
-    from: Option<String>,
-}
+pub struct Start(StartParams);
 
 impl FromParams for Start {
     type Params = StartParams;
 
-    fn from_params(StartParams { after, from }: StartParams, input: &Input<'_>) -> HandlerResult<Self> {
-        Ok(match last_event_id(input.headers)? {
-            Some(seen) => Self { after: Some(seen.to_owned()), from: None },
-            None => Self { after: after.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()), from },
-        })
+    fn from_params(params: StartParams, input: &Input<'_>) -> HandlerResult<Self> {
+        let seen = last_event_id(input.headers)?;
+        Ok(Self(seen.map_or(params, |seen| StartParams { after: Some(seen.into()), from: None })))
     }
 }
 
 /// Parses the start position. Returns `None` if none is given.
-fn start_position(Start { after, from }: Start, subject: &str) -> HandlerResult<Option<TopicStart>> {
-    match (after, from) {
+fn start_position(Start(params): Start, subject: &str) -> HandlerResult<Option<TopicStart>> {
+    match (params.after, params.from) {
         (Some(_), Some(_)) => Err(bad_query("from", "cannot be combined with after")),
-        (Some(text), None) => {
-            let position = query::number(text.as_bytes(), &(0..=u64::MAX));
-            position
-                .map(|after| Some(TopicStart::After(after)))
-                .ok_or_else(|| bad_query("after", "must be a seq or a revision number"))
-        }
+        (Some(text), None) => query::number(&text, &(0..=u64::MAX))
+            .map(|after| Some(TopicStart::After(after)))
+            .ok_or_else(|| bad_query("after", "must be a seq or a revision number")),
         (None, Some(text)) => {
             parse_position("from", &text, subject).map(Some).map_err(|it| bad_query("from", it))
         }

@@ -8,10 +8,10 @@ use coracle_store::{ContentType, Value, limits};
 use http::HeaderMap;
 
 use crate::handlers::prelude::*;
+use crate::handlers::queues::bounds::check_size;
 use crate::handlers::shared::messages::{Batch, META, Messages, is_single};
 use crate::request::body;
 use crate::request::headers::header_text;
-use crate::response::problem::too_large;
 
 pub fn routes() -> Routes {
     vec![
@@ -46,10 +46,10 @@ async fn publish(
     Query(PublishParams { key, ttl, expect_last_seq, batch }): Query<PublishParams>,
     Write(call, caller, body): Write<Messages<api::PublishBatch>>,
 ) -> ApiResult<api::Published> {
-    let max = usize::try_from(call.state.config.max_value.0).unwrap_or(usize::MAX);
+    let max = call.state.config.max_value.0;
     let messages = match body {
         Messages::One(RawValue(value, content_type), headers) => {
-            vec![draft(key, ttl, headers, content_type, &value)]
+            vec![draft(key, ttl, headers, content_type, value)]
         }
         Messages::Batch(batch) => {
             batch.items.into_iter().map(|item| parse_item(item, max)).collect::<HandlerResult<_>>()?
@@ -65,16 +65,9 @@ async fn publish(
     Ok(Reply::written(&done, &body).status(StatusCode::CREATED))
 }
 
-fn parse_item(item: api::PublishItem, value_max: usize) -> HandlerResult<NewTopicMessage> {
+fn parse_item(item: api::PublishItem, value_max: u64) -> HandlerResult<NewTopicMessage> {
     let api::PublishItem { key, ttl, headers, value } = item;
-    if value.bytes.len() > value_max {
-        return Err(too_large("value_bytes", value_max as u64, Some(value.bytes.len() as u64)));
-    }
-    if value.content_type.len() > limits::CONTENT_TYPE_BYTES
-        || value.content_type.chars().any(char::is_control)
-    {
-        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
-    }
+    let (content_type, value) = stored_value(&value, value_max)?;
     if let Some(key) = &key {
         check_name(key).map_err(|detail| bad_body(format!("key: {detail}")))?;
     }
@@ -82,8 +75,17 @@ fn parse_item(item: api::PublishItem, value_max: usize) -> HandlerResult<NewTopi
         return Err(bad_body(format!("ttl: out of range min={TTL_MIN} max={TTL_MAX}")));
     }
     check_headers(&headers)?;
-    let content_type = body::stored_content_type(&value.content_type, &value.bytes);
-    Ok(draft(key, ttl, headers, content_type, &value.bytes))
+    Ok(draft(key, ttl, headers, content_type, value))
+}
+
+/// Checks the size and content type of a value that was sent in JSON, and converts it to its stored form.
+pub fn stored_value(value: &api::Value, max: u64) -> HandlerResult<(ContentType, Value)> {
+    let api::Value { bytes, content_type, .. } = value;
+    check_size("value_bytes", bytes.len(), max)?;
+    if content_type.len() > limits::CONTENT_TYPE_BYTES || content_type.chars().any(char::is_control) {
+        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
+    }
+    Ok((body::stored_content_type(content_type, bytes), Value::from(&**bytes)))
 }
 
 /// Validates message headers that were sent in JSON.
@@ -101,14 +103,14 @@ pub fn draft(
     ttl: Option<Span>,
     headers: BTreeMap<String, String>,
     content_type: ContentType,
-    body: &[u8],
+    body: Value,
 ) -> NewTopicMessage {
     NewTopicMessage {
         key: key.map(Into::into),
         ttl: ttl.map(|ttl| Millis(ttl.as_millis())),
         headers: headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
         content_type,
-        body: Value::from(body),
+        body,
         dead: None,
     }
 }
@@ -142,8 +144,5 @@ fn is_header(name: &str, value: &str) -> bool {
 
 fn check_meta(headers: &BTreeMap<String, String>) -> HandlerResult<()> {
     let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if bytes > limits::META_BYTES {
-        return Err(too_large("metadata_bytes", limits::META_BYTES as u64, Some(bytes as u64)));
-    }
-    Ok(())
+    check_size("metadata_bytes", bytes, limits::META_BYTES as u64)
 }

@@ -7,7 +7,7 @@ use coracle_app::resources::topic::{self as app, SubscriptionDelivered, Subscrip
 use coracle_recipes::topic::{MAX_RECEIVE_BATCH, Receive, SubscriptionName};
 
 use super::settle::{RECEIPT, VISIBILITY};
-use super::{body, receipts};
+use super::{CONSUME, body, receipts};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::handlers::shared::messages::ACK;
@@ -15,36 +15,32 @@ use crate::response::frame::FrameBuffer;
 
 pub fn routes() -> Routes {
     vec![
-        Endpoint::post(
-            "/v1/topics/{topic}/subscriptions/{name}/receive",
-            receive,
-            Permission::Subscription(Some(Verb::Write)),
-        )
-        .summary("Receive messages to acknowledge by receipt.")
-        .description(
-            "With a session, unsettled messages are redelivered as soon as the session ends. \
+        Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/receive", receive, CONSUME)
+            .summary("Receive messages to acknowledge by receipt.")
+            .description(
+                "With a session, unsettled messages are redelivered as soon as the session ends. \
                  `format=raw` returns one raw message with its receipt in `Coracle-Receipt`, or 204 if \
                  there is none.",
-        )
-        .with_values()
-        .acquiring()
-        .raw_headers(&[
-            "Coracle-Receipt",
-            "Coracle-Topic",
-            "Coracle-Seq",
-            "Coracle-Deliveries",
-            "Coracle-Valid-For",
-            "Coracle-Session",
-        ])
-        .responds(200, Content::Value)
-        .responds(204, Content::None)
-        .problems(&[
-            SubscriptionNotFound,
-            SubscriptionBusy,
-            SessionRequired,
-            TooManyInFlight,
-            TooManyWaiters,
-        ]),
+            )
+            .with_values()
+            .acquiring()
+            .raw_headers(&[
+                "Coracle-Receipt",
+                "Coracle-Topic",
+                "Coracle-Seq",
+                "Coracle-Deliveries",
+                "Coracle-Valid-For",
+                "Coracle-Session",
+            ])
+            .responds(200, Content::Value)
+            .responds(204, Content::None)
+            .problems(&[
+                SubscriptionNotFound,
+                SubscriptionBusy,
+                SessionRequired,
+                TooManyInFlight,
+                TooManyWaiters,
+            ]),
     ]
 }
 
@@ -71,20 +67,19 @@ async fn receive(
     }
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, raw, !acks.is_empty())?;
     let receive = Receive { from, attach: lifetime.attach, max, visibility, acks: receipts, ack };
-    if let Some(prepared) = prepared {
-        let PreparedHold { hold, client: reader, slot: place } = prepared;
-        let done = app::hold(&call.state, caller, hold, place, receive, wait).await?;
+    if let Some(PreparedHold { hold, client, slot }) = prepared {
+        let done = app::hold(&call.state, caller, hold, slot, receive, wait).await?;
         let session = done.outcome.session();
         let delivered = move |frames: &mut FrameBuffer, got: SubscriptionDelivered| {
             let items = body::deliveries(&got.received.deliveries, &got.visibility_left);
             holds::write_delivered(frames, session, &items, body::gap(got.received.gap));
         };
-        return Ok(holds::response(reader, done.revision, done.outcome, delivered).into());
+        return Ok(holds::response(client, done.revision, done.outcome, delivered).into());
     }
     let deferred = app::receive(&call.state, caller, receive, wait.unwrap_or_default()).await?;
     Ok(Reply::deferred(deferred, move |done: AppReply<SubscriptionReceived>| {
         let response = if raw {
-            respond::replayed(body::raw_delivery(&done), done.replayed).into()
+            respond::replayed(body::raw_delivery(&done).0, done.replayed).into()
         } else {
             Reply::written(&done, &body::received(&done, acks))
         };

@@ -2,10 +2,10 @@
 
 use coracle_api::ErrorCode::{ReceiptStale, SessionExpired, SubscriptionNotFound};
 use coracle_app::resources::topic::{self as app, TOPICS};
-use coracle_recipes::topic::{self, Nack, Settle, SubscriptionName};
+use coracle_recipes::topic::{MAX_RECEIPTS, Nack, Settle, SubscriptionName};
 
-use super::receipts;
 use super::subscriptions::{VISIBILITY_MAX, VISIBILITY_MIN};
+use super::{CONSUME, receipts};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::REASON;
 use crate::handlers::shared::messages::{COUNT, ReceiverParams};
@@ -13,44 +13,28 @@ use crate::response::wire;
 
 pub fn routes() -> Routes {
     vec![
-        Endpoint::post(
-            "/v1/topics/{topic}/subscriptions/{name}/ack",
-            ack,
-            Permission::Subscription(Some(Verb::Write)),
-        )
-        .summary("Acknowledge deliveries.")
-        .example_query("receipt=r1:goMYKQEBGCo")
-        .limit_exempt()
-        .problems(&[ReceiptStale, SubscriptionNotFound]),
-        Endpoint::post(
-            "/v1/topics/{topic}/subscriptions/{name}/nack",
-            nack,
-            Permission::Subscription(Some(Verb::Write)),
-        )
-        .summary("Requeue deliveries.")
-        .example_query("receipt=r1:goMYKQEBGCo")
-        .limit_exempt()
-        .problems(&[ReceiptStale, SubscriptionNotFound]),
-        Endpoint::post(
-            "/v1/topics/{topic}/subscriptions/{name}/renew",
-            renew,
-            Permission::Subscription(Some(Verb::Write)),
-        )
-        .summary("Extend the visibility timeout of deliveries.")
-        .example_query("receipt=r1:goMYKQEBGCo")
-        .limit_exempt()
-        .problems(&[ReceiptStale, SubscriptionNotFound]),
-        Endpoint::get(
-            "/v1/topics/{topic}/subscriptions/{name}/receipts",
-            session_receipts,
-            Object(Verb::Read),
-        )
-        .summary("Get the receipts of the deliveries that are attached to a session.")
-        .description(
-            "Use this to recover deliveries whose response was lost: `nack` the receipts that the \
+        Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/ack", ack, CONSUME)
+            .summary("Acknowledge deliveries.")
+            .example_query("receipt=r1:goMYKQEBGCo")
+            .limit_exempt()
+            .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/nack", nack, CONSUME)
+            .summary("Requeue deliveries.")
+            .example_query("receipt=r1:goMYKQEBGCo")
+            .limit_exempt()
+            .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::post("/v1/topics/{topic}/subscriptions/{name}/renew", renew, CONSUME)
+            .summary("Extend the visibility timeout of deliveries.")
+            .example_query("receipt=r1:goMYKQEBGCo")
+            .limit_exempt()
+            .problems(&[ReceiptStale, SubscriptionNotFound]),
+        Endpoint::get("/v1/topics/{topic}/subscriptions/{name}/receipts", attached, Object(Verb::Read))
+            .summary("Get the receipts of the deliveries that are attached to a session.")
+            .description(
+                "Use this to recover deliveries whose response was lost: `nack` the receipts that the \
                  session's owner does not know.",
-        )
-        .problems(&[SessionExpired, SubscriptionNotFound]),
+            )
+            .problems(&[SessionExpired, SubscriptionNotFound]),
     ]
 }
 
@@ -104,7 +88,7 @@ async fn renew(
     settle(write, name, params.receipt, Settle::Renew(params.visibility)).await
 }
 
-async fn session_receipts(
+async fn attached(
     Path(name): Path<SubscriptionName>,
     Query(params): Query<ReceiverParams>,
     call: Call,
@@ -125,12 +109,9 @@ async fn settle(
     if texts.is_empty() {
         return Err(bad_query("receipt", "required, either in the query or as receipts in the body"));
     }
-    if texts.len() > topic::MAX_RECEIPTS {
-        return Err(bad_body(format!(
-            "receipts: must have at most {} items actual={}",
-            topic::MAX_RECEIPTS,
-            texts.len()
-        )));
+    if texts.len() > MAX_RECEIPTS {
+        let detail = format!("receipts: must have at most {MAX_RECEIPTS} items actual={}", texts.len());
+        return Err(bad_body(detail));
     }
     let receipts = receipts::parse_all(&texts)?;
     let done = app::settle(&call.state, caller, name, receipts, how).await?;

@@ -3,7 +3,6 @@
 use coracle_api::ErrorCode::{SubscriptionNotFound, TooLarge};
 use coracle_app::resources::topic::{self as app, TOPICS};
 use coracle_recipes::topic::{self, Mode, Settings, SubscriptionName};
-use coracle_recipes::{self as recipes};
 
 use super::body;
 use super::messages::{Subject, parse_position};
@@ -74,8 +73,7 @@ async fn list(
     mut call: Call,
 ) -> ApiResult<api::Page<api::Subscription>> {
     let pagination = Pagination::new(page, &[b"subscriptions", subject.as_bytes()])?;
-    let selection = recipes::selection(topic::NAME, &subject)
-        .ok_or_else(|| Problem::from_code(ErrorCode::Internal, "the topic recipe is not registered"))?;
+    let selection = TOPICS.selection(&subject)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection, read).await? {
         return Ok(unchanged.into());
     }
@@ -162,9 +160,7 @@ async fn unsubscribe(
     Path(name): Path<SubscriptionName>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
-    let done = app::unsubscribe(&call.state, caller, name).await?;
-    let body = api::Deleted { deleted: 1, revision: done.revision.0, previous: None };
-    Ok(Reply::written(&done, &body))
+    Ok(Reply::deleted(&app::unsubscribe(&call.state, caller, name).await?.map(|()| 1)))
 }
 
 params! { struct SeekParams {

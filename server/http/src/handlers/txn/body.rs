@@ -9,6 +9,7 @@ use coracle_store::Outcome;
 use coracle_store::command::reply::TransactionOutcome;
 use http::StatusCode;
 
+use crate::handlers::versions::body::entry_field;
 use crate::response::{json, respond};
 
 /// Builds the response. `words` holds the `op` name for each result.
@@ -46,13 +47,7 @@ fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {
     out.extend_from_slice(word.as_bytes());
     out.push(b'"');
     match result {
-        Outcome::Got(key, record) => {
-            json::field(out, "entry");
-            match record {
-                Some(record) => json::entry(out, key, record, true),
-                None => out.extend_from_slice(b"null"),
-            }
-        }
+        Outcome::Got(key, record) => entry_field(out, "entry", key, record.as_ref(), true),
         Outcome::Put(put) => json::number_field(out, "version", put.version),
         Outcome::Deleted(deleted) => json::number_field(out, "deleted", deleted.deleted),
         Outcome::Program(_) => {

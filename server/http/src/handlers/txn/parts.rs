@@ -7,14 +7,14 @@ use coracle_app::App;
 use coracle_app::resources::kv::successor;
 use coracle_recipes::{self as recipes, counter, election, lock, queue, semaphore, topic};
 use coracle_store::command::{Attach, Comparison, Condition, Delete, DeleteRange, Precondition, Put};
-use coracle_store::{ContentType, Key, Millis, Operation, ResourceType, Revision, SessionId, Value, limits};
+use coracle_store::{Key, Millis, Operation, ResourceType, Revision, SessionId, Value, limits};
 
 use crate::handlers::keys::check_key;
+use crate::handlers::topics::publish::stored_value;
 use crate::handlers::{queues, topics};
-use crate::request::body::stored_content_type as content_type;
 use crate::request::guards::held_condition;
 use crate::request::names;
-use crate::response::problem::{HandlerResult, bad_body, too_large};
+use crate::response::problem::{HandlerResult, bad_body};
 
 fn key_of(key: &api::Key) -> HandlerResult<Key> {
     checked_key(key, false)
@@ -28,7 +28,7 @@ fn checked_key(key: &api::Key, is_bounded: bool) -> HandlerResult<Key> {
     Ok(Key::new(ResourceType::KV, key.as_bytes()))
 }
 
-fn comparison(word: api::Comparison) -> Comparison {
+fn comparison_of(word: api::Comparison) -> Comparison {
     match word {
         api::Comparison::Equal => Comparison::Equal,
         api::Comparison::NotEqual => Comparison::NotEqual,
@@ -39,37 +39,25 @@ fn comparison(word: api::Comparison) -> Comparison {
 
 pub fn condition(app: &App, compare: api::Compare) -> HandlerResult<Condition> {
     Ok(match compare {
-        api::Compare::Key { key, condition } => {
-            let key = key_of(&key)?;
-            let mut is = Comparison::Equal;
-            let mut condition = condition;
-            while let api::Condition::Is(word, of) = condition {
-                is = comparison(word);
-                condition = *of;
-            }
-            match condition {
-                api::Condition::Is(..) => return Err(bad_body("comparisons cannot be nested")),
-                api::Condition::Exists(exists) => Condition::Exists(key, exists),
-                api::Condition::CreateRevision(r) => {
-                    Condition::CreateRevision { key, comparison: is, than: Revision(r) }
-                }
-                api::Condition::ModRevision(r) => {
-                    Condition::ModRevision { key, comparison: is, than: Revision(r) }
-                }
-                api::Condition::Version(version) => Condition::Version { key, comparison: is, than: version },
-                api::Condition::Value(bytes) => {
-                    Condition::Value { key, comparison: is, than: Value::from(&*bytes) }
-                }
-            }
-        }
+        api::Compare::Key { key, condition } => key_condition(key_of(&key)?, Comparison::Equal, condition),
         api::Compare::Held { claim, token } => held_condition(app, &claim, token).map_err(bad_body)?,
         api::Compare::Session { session } => Condition::Alive(SessionId(session.value())),
         api::Compare::Counter { counter, is, value } => {
-            let counter = object_name(app, counter::NAME, &counter)?;
-            recipes::Condition::Counter { name: counter.into(), comparison: comparison(is), than: value }
-                .encode()
+            let name = object_name(app, counter::NAME, &counter)?;
+            recipes::Condition::Counter { name, comparison: comparison_of(is), than: value }.encode()
         }
     })
+}
+
+fn key_condition(key: Key, comparison: Comparison, condition: api::Condition) -> Condition {
+    match condition {
+        api::Condition::Is(word, of) => key_condition(key, comparison_of(word), *of),
+        api::Condition::Exists(exists) => Condition::Exists(key, exists),
+        api::Condition::CreateRevision(r) => Condition::CreateRevision { key, comparison, than: Revision(r) },
+        api::Condition::ModRevision(r) => Condition::ModRevision { key, comparison, than: Revision(r) },
+        api::Condition::Version(than) => Condition::Version { key, comparison, than },
+        api::Condition::Value(bytes) => Condition::Value { key, comparison, than: Value::from(&*bytes) },
+    }
 }
 
 /// Converts the operations of one branch.
@@ -88,14 +76,14 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
             let subject = object_name(app, topic::NAME, &topic)?;
             let name = names::part(app, topic::NAME, (&subject, &subscription));
             let name = name.map_err(|detail| bad_body(format!("subscription: {detail}")))?;
-            let receipt = topics::parse_receipt(&receipt)
+            let receipt = topics::receipts::parse_receipt(&receipt)
                 .map_err(|_| bad_body("receipt: must be a receipt from a subscription delivery"))?;
-            let name = topic::SubscriptionName { subject: subject.into(), name: name.into() };
+            let name = topic::SubscriptionName { subject, name: name.into() };
             recipes::Operation::Topic(topic::Operation::Ack(name, receipt)).encode()
         }
         api::Operation::Get { key } => Operation::Get(key_of(&key)?),
         api::Operation::Put { key, value, session, keep_session } => {
-            let (content_type, value) = stored_value(app, &value)?;
+            let (content_type, value) = stored_value(&value, app.config.max_value.0)?;
             let attach = match (session, keep_session) {
                 (None, false) => Attach::None,
                 (None, true) => Attach::Keep,
@@ -135,7 +123,7 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
         }
         api::Operation::Send { queue: name, message } => {
             let name = object_name(app, queue::NAME, &name)?;
-            let (content_type, value) = stored_value(app, &message.value)?;
+            let (content_type, value) = stored_value(&message.value, app.config.max_value.0)?;
             let message = queue::Message {
                 value,
                 content_type,
@@ -144,24 +132,24 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
                 delay: millis(message.delay.unwrap_or_default()),
                 ttl: message.ttl.map(millis),
                 dedup_id: message.dedup_id.map(Into::into),
-                headers: queues::headers(headers)?,
+                headers: queues::send::check_headers(headers)?,
                 item: None,
             };
-            let send = queue::Send { queue: name.into(), messages: vec![message], attach: Attach::None };
+            let send = queue::Send { queue: name, messages: vec![message], attach: Attach::None };
             recipes::Operation::Queue(queue::Operation::Send(send)).encode()
         }
         api::Operation::Ack { queue: name, receipt } => {
             let name = object_name(app, queue::NAME, &name)?;
-            let receipts = vec![queues::parse_receipt(&receipt).map_err(bad_body)?];
-            let receipts = queue::Receipts { queue: name.into(), receipts, all: true };
+            let receipts = vec![queues::receipt::parse_receipt(&receipt).map_err(bad_body)?];
+            let receipts = queue::Receipts { queue: name, receipts, all: true };
             recipes::Operation::Queue(queue::Operation::Ack(receipts)).encode()
         }
         api::Operation::Publish { topic: name, value, message_key, ttl } => {
             let name = object_name(app, topic::NAME, &name)?;
-            let (content_type, body) = stored_value(app, &value)?;
+            let (content_type, body) = stored_value(&value, app.config.max_value.0)?;
             topics::publish::check_headers(&headers)?;
-            let draft = topics::publish::draft(message_key, ttl, headers, content_type, body.as_bytes());
-            let publish = topic::Publish { topic: name.into(), messages: vec![draft], expect_last_seq: None };
+            let draft = topics::publish::draft(message_key, ttl, headers, content_type, body);
+            let publish = topic::Publish { topic: name, messages: vec![draft], expect_last_seq: None };
             recipes::Operation::Topic(topic::Operation::Publish(publish)).encode()
         }
     })
@@ -176,40 +164,26 @@ fn release(
 ) -> HandlerResult<recipes::Operation> {
     Ok(match holding {
         api::Holding::Lock(name) => {
-            let name = object_name(app, lock::NAME, &name)?;
-            let claim = lock::LockClaimRef { lock: name.into(), session, token };
+            let lock = object_name(app, lock::NAME, &name)?;
+            let claim = lock::LockClaimRef { lock, session, token };
             recipes::Operation::Lock(lock::Operation::Release(claim))
         }
         api::Holding::Semaphore(name) => {
-            let name = object_name(app, semaphore::NAME, &name)?;
-            let claim = semaphore::PermitClaimRef { semaphore: name.into(), session, token };
+            let semaphore = object_name(app, semaphore::NAME, &name)?;
+            let claim = semaphore::PermitClaimRef { semaphore, session, token };
             recipes::Operation::Semaphore(semaphore::Operation::Release(claim))
         }
         api::Holding::Election(name) => {
-            let name = object_name(app, election::NAME, &name)?;
-            let claim = election::CandidateRef { election: name.into(), session, token };
+            let election = object_name(app, election::NAME, &name)?;
+            let claim = election::CandidateRef { election, session, token };
             recipes::Operation::Election(election::Operation::Resign(claim, false))
         }
     })
 }
 
-/// Checks a value's size and content type, and converts it to its stored form.
-fn stored_value(app: &App, value: &api::Value) -> HandlerResult<(ContentType, Value)> {
-    let max = usize::try_from(app.config.max_value.0).unwrap_or(usize::MAX);
-    if value.bytes.len() > max {
-        return Err(too_large("value_bytes", max as u64, Some(value.bytes.len() as u64)));
-    }
-    if value.content_type.len() > limits::CONTENT_TYPE_BYTES
-        || value.content_type.chars().any(char::is_control)
-    {
-        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
-    }
-    Ok((content_type(&value.content_type, &value.bytes), Value::from(&*value.bytes)))
-}
-
-fn object_name(app: &App, family: &str, name: &str) -> HandlerResult<String> {
+fn object_name(app: &App, family: &str, name: &str) -> HandlerResult<Box<str>> {
     let what = family.trim_end_matches('s');
-    names::object(app, family, name).map_err(|detail| bad_body(format!("{what}: {detail}")))
+    names::object(app, family, name).map(Into::into).map_err(|detail| bad_body(format!("{what}: {detail}")))
 }
 
 fn millis(span: Span) -> Millis {

@@ -96,7 +96,8 @@ fn version(out: &mut Vec<u8>, version: &KeyVersion, with_value: bool) {
     entry_field(out, "entry", &version.key, version.record.as_ref(), with_value);
 }
 
-fn entry_field(out: &mut Vec<u8>, name: &str, key: &Key, record: Option<&Record>, with_value: bool) {
+/// Appends `,"name":` with an entry, or with `null` if there is no record.
+pub fn entry_field(out: &mut Vec<u8>, name: &str, key: &Key, record: Option<&Record>, with_value: bool) {
     json::field(out, name);
     match record {
         Some(record) => json::entry(out, key, record, with_value),
