@@ -1,7 +1,6 @@
 //! Collects and renders a node's Prometheus metrics. Names start with `coracle_`, except for those that etcd has too, and
 //! use base units. Every metric must be listed in the manual.
 
-mod collector;
 mod contents;
 mod dns;
 mod etcd;
@@ -17,8 +16,10 @@ use std::time::Duration;
 use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::summary::samples::ResponseTotals;
+use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::ObjectCounts;
 use http::{Method, StatusCode};
+use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::metrics::counter::Counter;
@@ -27,7 +28,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use collector::NodeCollector;
 pub use prometheus_text::to_prometheus_text;
 
 const PREFIX: &str = "coracle";
@@ -193,9 +193,9 @@ impl HttpMetrics {
     /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
     pub async fn render(&self, app: &App, read_filter: &ReadFilter) -> String {
         let mut node = Registry::with_prefix(PREFIX);
-        node.register_collector(Box::new(NodeCollector::new(app, &self.object_counts, read_filter).await));
-        let mut of_etcd = Registry::default();
-        of_etcd.register_collector(Box::new(etcd::EtcdCollector(app.clone())));
+        node.register_collector(self.node_collector(app.clone(), read_filter.clone()).await);
+        let (mut of_etcd, app) = (Registry::default(), app.clone());
+        of_etcd.register_collector(samples::collector(move |page| etcd::all(page, &app)));
         let mut text = String::with_capacity(48 * 1024);
         // `encode` ends with the `# EOF` of the exposition format.
         let collected = [node, of_etcd].iter().try_for_each(|registry| encode_registry(&mut text, registry));
@@ -203,5 +203,26 @@ impl HttpMetrics {
             tracing::error!(%error, "failed to encode metrics");
         }
         text
+    }
+
+    /// Returns the collector of one scrape. A [`Collector`] cannot wait, so the slow values are read first.
+    async fn node_collector(&self, app: App, read_filter: ReadFilter) -> Box<dyn Collector> {
+        let census = contents::Census::take(&app, &self.object_counts).await;
+        let disk = health::disk(&app).await;
+        samples::collector(move |page| {
+            let (status, figures) = (cluster::status(&app), health::figures(&app));
+            node::consensus(page, &status, &figures)?;
+            node::members(page, &figures)?;
+            node::storage(page, &status, &figures)?;
+            contents::state(page, &status, &figures, &health::state_size(&app))?;
+            contents::object_counts(page, &census, &read_filter)?;
+            process::machine(page, &status, &figures, disk)?;
+            process::load(page, &app)?;
+            process::rejections(page, &app)?;
+            process::unauthenticated_ports(page, &app)?;
+            process::access(page, &app)?;
+            dns::listener(page, &app)?;
+            process::backups(page, &app)
+        })
     }
 }

@@ -41,11 +41,7 @@ const DESCRIPTION: &str = "Coracle's HTTP API for keys, sessions and coordinatio
 /// Returns the OpenAPI document as JSON text, which is generated once.
 pub fn text() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
-    TEXT.get_or_init(|| {
-        let mut text = serde_json::to_string_pretty(&document()).unwrap_or_default();
-        text.push('\n');
-        text
-    })
+    TEXT.get_or_init(|| format!("{:#}\n", document()))
 }
 
 /// Returns the paths whose requests are skipped if the client has disconnected, which the document does not state.
@@ -59,12 +55,11 @@ fn document() -> Value {
     let mut schemas = Schemas::new();
     let mut problems = BTreeMap::new();
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
-    let all: Vec<&Endpoint> = handlers::endpoints().collect();
     for RouteGroup { name, endpoints, .. } in families {
         for endpoint in endpoints {
             let mut operation = operation(endpoint, &mut schemas, &mut problems);
             operation["tags"] = json!([name]);
-            operation["operationId"] = operation_id(endpoint, &all).into();
+            operation["operationId"] = operation_id(endpoint).into();
             let known = paths.entry(documented_path(endpoint)).or_default();
             known.insert(endpoint.method.as_str().to_ascii_lowercase(), operation);
         }
@@ -93,21 +88,27 @@ fn document() -> Value {
         "x-problem-codes": [ErrorCode::RouteNotFound, ErrorCode::MethodNotAllowed],
     });
     let mut document = schemas.put_into(document);
-    portable::format_integers(&mut document);
-    sorted(document)
+    for_each_object(&mut document, &mut portable::format_integer);
+    // The output must not depend on the map type of `serde_json` in this build.
+    document.sort_all_objects();
+    document
 }
 
-/// Sorts the fields of all objects by name, so that the output does not depend on the map type of `serde_json` in this
-/// build.
-fn sorted(value: Value) -> Value {
+/// Calls `visit` with every object in `value`, from the outside in.
+fn for_each_object(value: &mut Value, visit: &mut impl FnMut(&mut Map<String, Value>)) {
     match value {
         Value::Object(members) => {
-            let members: BTreeMap<_, _> =
-                members.into_iter().map(|(name, value)| (name, sorted(value))).collect();
-            members.into_iter().collect()
+            visit(members);
+            members.values_mut().for_each(|member| for_each_object(member, visit));
         }
-        Value::Array(items) => items.into_iter().map(sorted).collect(),
-        other => other,
+        Value::Array(items) => items.iter_mut().for_each(|item| for_each_object(item, visit)),
+        _ => {}
+    }
+}
+
+fn set_unless_empty(object: &mut Value, field: &str, text: &str) {
+    if !text.is_empty() {
+        object[field] = text.into();
     }
 }
 
@@ -117,17 +118,17 @@ fn documented_path(endpoint: &Endpoint) -> String {
 
 /// Derives an ID such as `locks.acquire`, `locks.list` or `locks.get` from the path's literal segments. A verb for the
 /// method is appended if the path has none.
-fn operation_id(endpoint: &Endpoint, all: &[&Endpoint]) -> String {
+fn operation_id(endpoint: &Endpoint) -> String {
     if !endpoint.operation.id.is_empty() {
         return endpoint.operation.id.to_owned();
     }
     let path = documented_path(endpoint);
     let is_word = |part: &&str| !part.is_empty() && !part.starts_with('{') && *part != "v1";
     let words: Vec<_> = path.split('/').filter(is_word).collect();
-    let mut id = words.join(".").replace(".json", "");
+    let id = words.join(".").replace(".json", "");
     let children = format!("{path}/{{");
-    let names_children = all.iter().any(|other| documented_path(other).starts_with(&children));
-    let shared = all.iter().filter(|other| other.path == endpoint.path).count() > 1;
+    let names_children = handlers::endpoints().any(|other| documented_path(other).starts_with(&children));
+    let shared = handlers::endpoints().filter(|other| other.path == endpoint.path).count() > 1;
     let word = match (path.ends_with('}'), &endpoint.method) {
         (false, &Method::GET) if names_children => ".list",
         (false, &Method::POST) if names_children => ".create",
@@ -138,8 +139,7 @@ fn operation_id(endpoint: &Endpoint, all: &[&Endpoint]) -> String {
         (_, &Method::DELETE) => ".delete",
         _ => ".post",
     };
-    id.push_str(word);
-    id
+    id + word
 }
 
 fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String, Value>) -> Value {
@@ -152,12 +152,8 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
     if matches!(endpoint.permission, Permission::Public | Permission::Password) {
         operation["security"] = json!([]);
     }
-    if !endpoint.operation.description.is_empty() {
-        operation["description"] = endpoint.operation.description.into();
-    }
-    if !endpoint.operation.example_query.is_empty() {
-        operation["x-needs"] = endpoint.operation.example_query.into();
-    }
+    set_unless_empty(&mut operation, "description", endpoint.operation.description);
+    set_unless_empty(&mut operation, "x-needs", endpoint.operation.example_query);
     match endpoint.operation.body {
         BodyKind::Ignored => {}
         BodyKind::Value | BodyKind::ValueOrBatch => {
@@ -224,9 +220,7 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
         let response = responses.entry("200".to_owned()).or_insert_with(|| success_response(200, endpoint));
         for kind in ["application/x-ndjson", "text/event-stream"] {
             let mut content = json!({ "schema": schema, "x-streaming": true });
-            if !when.is_empty() {
-                content["x-with"] = when.into();
-            }
+            set_unless_empty(&mut content, "x-with", when);
             response["content"][kind] = content;
         }
     }
@@ -257,24 +251,16 @@ fn success_response(status: u16, endpoint: &Endpoint) -> Value {
         503 => "A health check failed.",
         _ => "Success.",
     };
-    let mut names = headers::EVERY_RESPONSE.to_vec();
-    let mut header = |name| names.push(name);
     let takes = |name| endpoint.operation.accepts(name);
-    if takes("idempotency_key") {
-        header("Idempotency-Replayed");
-    }
-
-    if takes("hold") && takes("claim") {
-        header("Coracle-Claim");
-    }
-    if takes("wait") && (takes("hold") && takes("claim") || takes("visibility")) {
-        header("Coracle-Waited");
-    }
-    if endpoint.operation.warns {
-        header("Coracle-Warning");
-    }
-    if status == 201 {
-        header("Location");
-    }
+    let is_claim = takes("hold") && takes("claim");
+    let optional = [
+        takes("idempotency_key").then_some("Idempotency-Replayed"),
+        is_claim.then_some("Coracle-Claim"),
+        (takes("wait") && (is_claim || takes("visibility"))).then_some("Coracle-Waited"),
+        endpoint.operation.warns.then_some("Coracle-Warning"),
+        (status == 201).then_some("Location"),
+    ];
+    let mut names = headers::EVERY_RESPONSE.to_vec();
+    names.extend(optional.into_iter().flatten());
     json!({ "description": description, "headers": headers::references(&names) })
 }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use coracle_app::App;
 use coracle_app::auth::ClientIdentity;
 use futures::future::BoxFuture;
-use http_body::Body as _;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 
@@ -41,12 +40,10 @@ type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;
 /// Enables TCP keepalive while a streaming body is open. The stream may be silent indefinitely, and without probes a
 /// dead client would look the same.
 pub fn keepalive_while_streaming(body: &mut DelegatedBody, socket: &Weak<ClientSocket>, app: &App) {
-    if body.size_hint().exact().is_none() {
-        let presence = ClientPresence::listening(socket.clone(), app.config.idle_timeout.as_duration());
-        let keep = move |frame| {
-            let _kept = &presence;
-            frame
-        };
-        *body = std::mem::take(body).map_frame(keep).boxed_unsync();
-    }
+    let presence = ClientPresence::listening(socket.clone(), app.config.idle_timeout.as_duration());
+    let keep = move |frame| {
+        let _kept = &presence;
+        frame
+    };
+    *body = std::mem::take(body).map_frame(keep).boxed_unsync();
 }

@@ -15,8 +15,6 @@ use coracle_app::etcd::calls::MethodCounts;
 use coracle_host::{file_limit, memory};
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_raft::transport::PeerTraffic;
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::DescriptorEncoder;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -26,23 +24,12 @@ use super::samples::{Samples, seconds};
 const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied \
     ResourceExhausted FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable DataLoss Unauthenticated";
 
-pub struct EtcdCollector(pub App);
-
-impl Collector for EtcdCollector {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (app, page) = (&self.0, &mut Samples(encoder));
-        let (status, figures) = (cluster::status(app), health::figures(app));
-        server(page, app, &status, &figures)?;
-        peers(page, &figures)?;
-        calls(page, app)?;
-        process(page, &figures)
-    }
-}
-
-impl fmt::Debug for EtcdCollector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EtcdCollector").finish_non_exhaustive()
-    }
+pub fn all(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    let (status, figures) = (cluster::status(app), health::figures(app));
+    server(page, app, &status, &figures)?;
+    peers(page, &figures)?;
+    calls(page, app)?;
+    process(page, &figures)
 }
 
 fn server(page: &mut Samples<'_>, app: &App, status: &NodeStatus, figures: &NodeMetrics) -> fmt::Result {

@@ -4,14 +4,36 @@ use std::fmt;
 use std::time::Duration;
 
 use coracle_raft::storage::wal::Histogram;
+use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, MetricEncoder, NoLabelSet,
 };
 use prometheus_client::metrics::MetricType;
 
+/// Makes a [`Collector`] of a function that writes samples.
+pub fn collector(
+    write: impl Fn(&mut Samples<'_>) -> fmt::Result + Send + Sync + 'static,
+) -> Box<dyn Collector> {
+    Box::new(FnCollector(write))
+}
+
+struct FnCollector<F>(F);
+
+impl<F: Fn(&mut Samples<'_>) -> fmt::Result + Send + Sync + 'static> Collector for FnCollector<F> {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.0(&mut Samples(encoder))
+    }
+}
+
+impl<F> fmt::Debug for FnCollector<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FnCollector").finish_non_exhaustive()
+    }
+}
+
 /// The metrics of one scrape. Names are given without the registry's prefix, counters without `_total`, and help texts without
 /// their final period.
-pub struct Samples<'a>(pub DescriptorEncoder<'a>);
+pub struct Samples<'a>(DescriptorEncoder<'a>);
 
 impl Samples<'_> {
     pub fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
@@ -104,24 +126,14 @@ pub fn seconds(micros: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::collector::Collector;
     use prometheus_client::encoding::text::encode_registry;
     use prometheus_client::registry::Registry;
 
     use super::*;
 
-    #[derive(Debug)]
-    struct Writer(fn(&mut Samples<'_>) -> fmt::Result);
-
-    impl Collector for Writer {
-        fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-            self.0(&mut Samples(encoder))
-        }
-    }
-
     fn text(write: fn(&mut Samples<'_>) -> fmt::Result) -> String {
         let (mut registry, mut text) = (Registry::with_prefix("coracle"), String::new());
-        registry.register_collector(Box::new(Writer(write)));
+        registry.register_collector(collector(write));
         encode_registry(&mut text, &registry).unwrap();
         text
     }

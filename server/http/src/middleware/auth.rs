@@ -16,9 +16,9 @@ use futures::{FutureExt, TryFutureExt};
 use http::{HeaderValue, header};
 
 use crate::endpoint::permission::Permission;
+use crate::message::is_stream;
 use crate::middleware::endpoint::HttpEndpoint;
-use crate::middleware::response_guard::{self, AuthorizedRequest};
-use crate::middleware::{LayerResult, Next};
+use crate::middleware::{LayerResult, Next, response_guard};
 use crate::request::call::Context;
 use crate::request::extract::FromPath;
 use crate::response::problem::{HandlerResult, PendingProblem};
@@ -48,9 +48,19 @@ pub fn authorize(mut request: Request, mut next: impl Next) -> impl Future<Outpu
             endpoint.target = call.uri.path_and_query().filter(|_| !auth.is_anonymous()).cloned();
             call.auth = auth.clone();
             let (state, client) = (call.state.clone(), call.client.clone());
-            let finish =
-                move |response| AuthorizedRequest { endpoint, auth }.finish(&state, &client, response);
-            Either::Left(next.call(request).map_ok(finish))
+            Either::Left(next.call(request).map_ok(move |response| {
+                // Most responses need no guard.
+                let is_plain = !is_stream(response.body())
+                    && response.extensions().is_empty()
+                    && auth.expires_soon().is_none()
+                    && (!endpoint.route.exposes_state || auth.recheck(&state).is_ok());
+                if is_plain {
+                    return response;
+                }
+                let (app, identity) = (state.app.clone(), client.identity.clone());
+                let request = GuardedRequest { app, identity, auth, endpoint, is_unauthenticated: false };
+                response_guard::finish(ResponseGuard { request, audit_detail: None }, response)
+            }))
         }
         auth => Either::Right(run_guarded(request, next, auth.ok_or(credentials)).boxed()),
     }

@@ -10,7 +10,7 @@ use crate::message::{AmbiguousFraming, is_overwritten};
 use crate::middleware::forwarded::ForwardedHost;
 use crate::middleware::{LayerResult, Next, Refusal, pass_if};
 use crate::request::call::{ClientInfo, Context};
-use crate::response::problem::{HandlerResult, HttpError};
+use crate::response::problem::{HandlerResult, HttpError, bad_header};
 use crate::state::{HttpState, hosts};
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -34,11 +34,11 @@ pub fn check(
     let headers = request.headers();
     let host = authority(request.uri(), headers)?;
     if host.is_none() && (request.version() == Version::HTTP_11 || (state.hosts.is_exact && !client.secure)) {
-        return Err(Problem::invalid("header", "host", "required").into());
+        return Err(bad_header("host", "required"));
     }
     if request.extensions().get::<AmbiguousFraming>().is_some() {
         let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
-        return Err(Problem::invalid("header", "content-length", detail).into());
+        return Err(bad_header("content-length", detail));
     }
     let needs_known_host = || {
         !client.secure && (state.hosts.is_exact || (hosts::is_checked(request) && !state.is_auth_enabled()))
@@ -47,12 +47,7 @@ pub fn check(
         && client.host.get().is_none_or(|known| **known != *host)
     {
         if is_overwritten(host) {
-            return Err(Problem::invalid(
-                "header",
-                "host",
-                "must be a host name or address with an optional port",
-            )
-            .into());
+            return Err(bad_header("host", "must be a host name or address with an optional port"));
         }
         if state.hosts.allows(host) {
             let _ = client.host.set(host.into());
@@ -71,7 +66,7 @@ pub fn check(
         Method::GET | Method::HEAD | Method::OPTIONS => return Ok(()),
         _ => "writes",
     };
-    same_origin(action, headers, forwarded.or(host), client)
+    same_origin(action, headers, forwarded.or(host), client.secure)
 }
 
 fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&'a str>> {
@@ -79,24 +74,16 @@ fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&
         return Ok(Some(authority.as_str()));
     }
     let mut hosts = headers.get_all(header::HOST).iter();
-    let invalid = |detail: &str| HttpError::from(Problem::invalid("header", "host", detail));
-    let host = hosts
-        .next()
-        .map(|host| host.to_str().map_err(|_| invalid("must contain only visible ASCII characters")))
-        .transpose()?;
+    let host = hosts.next().map(HeaderValue::to_str).transpose();
+    let host = host.map_err(|_| bad_header("host", "must contain only visible ASCII characters"))?;
     if hosts.next().is_some() {
-        return Err(invalid("must not be repeated"));
+        return Err(bad_header("host", "must not be repeated"));
     }
     Ok(host)
 }
 
 /// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
-fn same_origin(
-    action: &str,
-    headers: &HeaderMap,
-    host: Option<&str>,
-    client: &ClientInfo,
-) -> HandlerResult<()> {
+fn same_origin(action: &str, headers: &HeaderMap, host: Option<&str>, secure: bool) -> HandlerResult<()> {
     let denied = |name: &str, value: &HeaderValue| {
         let header_text = String::from_utf8_lossy(value.as_bytes());
         let problem = Problem::from_code(
@@ -116,7 +103,7 @@ fn same_origin(
     let text = origin.to_str().unwrap_or_default();
     // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a
     // TLS connection, because anyone on the network path could have written that page.
-    let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !client.secure));
+    let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !secure));
     let ours = site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host));
     if ours { Ok(()) } else { Err(denied("origin", origin)) }
 }
@@ -135,8 +122,7 @@ mod tests {
             if let Some(origin) = origin {
                 headers.insert(header::ORIGIN, origin.parse().unwrap());
             }
-            let client = ClientInfo { secure, ..ClientInfo::anonymous() };
-            same_origin("writes", &headers, Some("localhost:7070"), &client).is_ok()
+            same_origin("writes", &headers, Some("localhost:7070"), secure).is_ok()
         };
         assert!(check(None, None, false));
         assert!(check(Some("same-origin"), Some("http://localhost:7070"), false));

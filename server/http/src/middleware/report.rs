@@ -39,10 +39,7 @@ pub fn respond(
     Context::of(request.extensions_mut()).endpoint = endpoint;
     let (call, id, method) = (Context::of_request(&request), RequestId::next(), request.method().clone());
     let (state, started) = (call.state.clone(), call.received.into_std());
-    let mut record = RequestRecord::open(&state, &request, &call.client, id);
-    if let Some(record) = &mut record {
-        record.route = route;
-    }
+    let mut record = RequestRecord::open(&state, &request, &call.client, id, route);
     // Only POST requests acquire resources that other clients may be waiting for.
     let socket = (method == Method::POST).then(|| call.client.socket.clone());
     // Boxed, so that a waiting request keeps only what its deferred response needs.
@@ -169,9 +166,8 @@ pub(super) fn problem_response(
     }
     let mut body = Vec::with_capacity(512);
     json::to_json(&mut body, &problem);
-    let mut response = Response::new(Body::from(body));
-    *response.status_mut() =
-        StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = (status, Body::from(body)).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));

@@ -46,6 +46,7 @@ impl RequestRecord {
         request: &http::Request<impl Sized>,
         client: &ClientInfo,
         id: RequestId,
+        route: &'static str,
     ) -> Option<Box<Self>> {
         let (client_trace, is_logged) =
             (client_traceparent(request.headers()), tracing::enabled!(tracing::Level::DEBUG));
@@ -53,12 +54,12 @@ impl RequestRecord {
             return None;
         }
         let recording = SpanRecorder::begin(state, request, client, client_trace);
-        let trace = recording.as_ref().map(SpanRecorder::own_context).or(client_trace);
+        let trace = recording.as_ref().map(|span| span.own_context).or(client_trace);
         Some(Box::new(Self {
             id,
             method: request.method().clone(),
             started: Instant::now(),
-            route: "",
+            route,
             status: None,
             is_grpc: false,
             grpc_status: None,

@@ -1,11 +1,8 @@
 //! Applies the [pipeline](coracle_app::auth::pipeline)'s checks to an HTTP response, and maps their errors to problems
 //! and stream frames.
 
-use std::sync::Arc;
-
 use axum::body::Body;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use coracle_app::ApiError;
 use coracle_app::auth::pipeline::{AuditDetail, GuardedRequest, ResponseGuard};
 use coracle_app::auth::{AuthContext, UsageKind};
@@ -18,35 +15,10 @@ use crate::endpoint::Endpoint;
 use crate::message::is_stream;
 use crate::middleware::endpoint::HttpEndpoint;
 use crate::middleware::event_source::EVENT_STREAM;
-use crate::request::call::ClientInfo;
 use crate::response::AuditNote;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HttpError, PendingProblem};
 use crate::response::respond::{self, REVISION};
-use crate::state::HttpState;
-
-/// What is kept of a request that was authorized from cached state, in order to check its response.
-pub struct AuthorizedRequest {
-    pub endpoint: HttpEndpoint,
-    pub auth: AuthContext,
-}
-
-impl AuthorizedRequest {
-    /// Checks the response. Most responses need no [`ResponseGuard`] and are returned unchanged.
-    pub fn finish(self, state: &HttpState, client: &Arc<ClientInfo>, response: Response) -> Response {
-        let Self { endpoint, auth } = self;
-        let is_plain = !is_stream(response.body())
-            && response.extensions().is_empty()
-            && auth.expires_soon().is_none()
-            && (!endpoint.route.exposes_state || auth.recheck(state).is_ok());
-        if is_plain {
-            return response;
-        }
-        let (app, identity) = (state.app.clone(), client.identity.clone());
-        let request = GuardedRequest { app, identity, auth, endpoint, is_unauthenticated: false };
-        finish(ResponseGuard { request, audit_detail: None }, response)
-    }
-}
 
 /// Returns the response to send: `response` once it has been checked and audited, or the error that replaces it.
 pub fn finish(mut guard: ResponseGuard<HttpEndpoint>, mut response: Response) -> Response {

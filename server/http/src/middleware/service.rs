@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use coracle_api::ErrorCode;
 use futures::FutureExt;
-use http::{HeaderName, HeaderValue, Version, header};
+use http::{HeaderValue, Version, header};
 use http_body::Body as _;
 use tower::Service;
 
@@ -20,11 +20,9 @@ use crate::middleware::request_log::RequestRecord;
 use crate::middleware::{forwarded, origin};
 use crate::request::call::{ClientInfo, Context, ContextSlot};
 use crate::response::problem::HttpError;
+use crate::response::respond::ACCEL_BUFFERING;
 use crate::socket::{ClientGone, while_connected};
 use crate::state::HttpState;
-
-/// Tells nginx to pass on a stream's frames at once.
-const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The whole HTTP service of a node; clones are cheap.
 #[derive(Clone)]
@@ -66,7 +64,7 @@ async fn delegated(
     client: &ClientInfo,
 ) -> Result<Response, ClientGone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
-    let mut record = RequestRecord::open(state, &request, client, id);
+    let mut record = RequestRecord::open(state, &request, client, id, delegation.route);
     let browser = BrowserRequest::of(&request);
     // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
@@ -74,7 +72,7 @@ async fn delegated(
     // A gRPC client may keep its stream open until it has the response.
     let unread = (!delegation.is_grpc).then(|| UnreadBody::of(&mut request));
     if let Some(record) = &mut record {
-        (record.route, record.is_grpc) = (delegation.route, delegation.is_grpc);
+        record.is_grpc = delegation.is_grpc;
     }
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer = match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client, false) }
@@ -97,15 +95,16 @@ async fn delegated(
     let mut response = answer.unwrap_or_else(|HttpError(problem)| {
         message::outgoing(problem_response(state, *problem, &id, record.as_deref_mut()))
     });
-    if is_alone && let Body::Delegated(body) = response.body_mut() {
-        delegate::keepalive_while_streaming(body, &client.socket, state);
-    }
-    if !delegation.is_grpc
-        && matches!(response.body(), Body::Delegated(it) if it.size_hint().exact().is_none())
+    if let Body::Delegated(body) = response.body_mut()
+        && body.size_hint().exact().is_none()
     {
-        response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+        if is_alone {
+            delegate::keepalive_while_streaming(body, &client.socket, state);
+        }
+        if !delegation.is_grpc {
+            response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+        }
     }
-
     if let Some(browser) = browser {
         browser.protect(&mut response);
     }
@@ -116,16 +115,12 @@ async fn delegated(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let status = response.extensions().get().copied().unwrap_or(response.status());
-    let took = started.elapsed();
-    state.metrics.record_response(
-        delegation.route,
-        &method,
-        status,
-        if delegation.waits { Duration::ZERO } else { took },
-    );
+    let mut took = started.elapsed();
     if delegation.waits {
         state.metrics.waits.observe(took.as_secs_f64());
+        took = Duration::ZERO;
     }
+    state.metrics.record_response(delegation.route, &method, status, took);
     if let Some(record) = &mut record {
         record.status = Some(status);
         record.grpc_status =

@@ -24,7 +24,8 @@ const METHODS: [&str; 9] = ["GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "
 /// The span of a request that is still in progress.
 pub struct SpanRecorder {
     queue: Arc<SpanQueue>,
-    own_context: TraceParent,
+    /// The trace context that has this span as its parent.
+    pub own_context: TraceParent,
     parent: Option<[u8; 8]>,
     state: String,
     began: SystemTime,
@@ -65,11 +66,6 @@ impl SpanRecorder {
                 _ => "1.1",
             },
         })
-    }
-
-    /// Returns the trace context that has this span as its parent.
-    pub fn own_context(&self) -> TraceParent {
-        self.own_context
     }
 
     pub fn end(&self, record: &RequestRecord, times: &StageTimes) {
@@ -127,26 +123,19 @@ impl SpanRecorder {
         let mut whole = call.id;
         for stretch in &times.intervals {
             let id = span_id();
-            let parent = if stretch.stage.is_substage() { whole } else { call.id };
-            whole = if stretch.stage.is_substage() { whole } else { id };
-            let (name, start, end) = (
-                &stage_attribute(stretch.stage)[STAGE_PREFIX.len()..],
-                nanos(stretch.from),
-                nanos(stretch.to),
-            );
-            let (parent, attributes) = (Some(parent), &[][..]);
-            OtlpSpan {
+            let child = OtlpSpan {
                 id,
-                parent,
-                name,
-                start,
-                end,
-                attributes,
+                parent: Some(if stretch.stage.is_substage() { whole } else { call.id }),
+                name: &stage_attribute(stretch.stage)[STAGE_PREFIX.len()..],
+                start: nanos(stretch.from),
+                end: nanos(stretch.to),
+                attributes: &[],
                 is_server: false,
                 has_failed: false,
                 ..call
-            }
-            .write(&mut bytes);
+            };
+            child.write(&mut bytes);
+            whole = if stretch.stage.is_substage() { whole } else { id };
         }
         self.queue.put(SpanBatch { bytes, spans: 1 + times.intervals.len() as u64 });
     }

@@ -6,7 +6,7 @@ use coracle_api::{Span, schema};
 use coracle_app::stream::watch;
 use serde_json::{Map, Value, json};
 
-use super::{extensible, headers, sorted};
+use super::{extensible, headers, set_unless_empty};
 use crate::endpoint::Endpoint;
 use crate::request::body::BodyKind;
 use crate::request::param::{self, Kind, Param};
@@ -51,17 +51,12 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
     }
     params.extend(query.iter().map(|param| parameter(param, "query")));
     if let Some(first) = formats.first() {
-        let with = if matches!(*first, "ndjson" | "sse") {
-            operation.stream.map_or("", |(_, when)| when)
-        } else {
-            ""
-        };
         let mut format = json!({
             "name": "format", "in": "query", "description": "The response format. The `Accept` header can also select it.",
             "schema": { "type": "string", "enum": formats }, "example": first,
         });
-        if !with.is_empty() {
-            format["x-with"] = with.into();
+        if let ("ndjson" | "sse", Some((_, when))) = (*first, operation.stream) {
+            set_unless_empty(&mut format, "x-with", when);
         }
         params.push(format);
     }
@@ -73,9 +68,7 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
             // Otherwise Go generators give the header and the query parameter the same field name.
             "x-go-name": format!("{}Header", extensible::pascal_case(header)),
         });
-        if !param.requires.is_empty() {
-            header["x-with"] = param.requires.into();
-        }
+        set_unless_empty(&mut header, "x-with", param.requires);
         params.push(header);
     }
     params.extend((operation.body == BodyKind::ValueOrBatch).then(headers::message_header));
@@ -149,39 +142,34 @@ fn parameter(param: &Param, location: &str) -> Value {
     if param.required {
         rendered["required"] = true.into();
     }
-    if !param.requires.is_empty() {
-        rendered["x-with"] = param.requires.into();
-    }
+    set_unless_empty(&mut rendered, "x-with", param.requires);
     rendered
 }
 
 /// Replaces parameters that occur more than once with references, and returns their definitions by name.
 pub fn share_parameters(paths: &mut BTreeMap<String, Map<String, Value>>) -> BTreeMap<String, Value> {
-    let lists = |paths: &mut BTreeMap<String, Map<String, Value>>, see: &mut dyn FnMut(&mut Value)| {
-        let operations =
-            paths.values_mut().flat_map(|methods| methods.iter_mut().map(|(_, operation)| operation));
-        operations.filter_map(|operation| operation["parameters"].as_array_mut()).flatten().for_each(see);
-    };
-    let mut seen: BTreeMap<String, (usize, Value)> = BTreeMap::new();
-    lists(paths, &mut |param| {
-        seen.entry(sorted(param.clone()).to_string()).or_insert((0, param.clone())).0 += 1;
-    });
-    seen.retain(|_, (times, _)| *times > 1);
+    let operations = paths.values_mut().flat_map(Map::values_mut);
+    let mut uses: BTreeMap<String, Vec<&mut Value>> = BTreeMap::new();
+    for param in operations.filter_map(|operation| operation["parameters"].as_array_mut()).flatten() {
+        param.sort_all_objects();
+        uses.entry(param.to_string()).or_default().push(param);
+    }
+    uses.retain(|_, params| params.len() > 1);
     // The location keeps these names apart from those of schemas, and `If-Held` apart from `if_held`.
-    let text =
+    let stem =
         |param: &Value| ["in", "name"].map(|field| param[field].as_str().unwrap_or_default()).join(".");
-    let alike = |name: &str| seen.values().filter(|(_, param)| text(param) == name).count();
-    // Names are derived from content, so that adding a route does not change the others.
-    let name = |key: &str, param: &Value| match text(param) {
-        name if alike(&name) == 1 => name,
-        name => format!("{name}-{:04x}", xxhash_rust::xxh3::xxh3_64(key.as_bytes()) & 0xffff),
-    };
-    let names: BTreeMap<&String, String> =
-        seen.iter().map(|(key, (_, param))| (key, name(key, param))).collect();
-    lists(paths, &mut |param| {
-        if let Some(name) = names.get(&sorted(param.clone()).to_string()) {
+    let stems: Vec<_> = uses.values().map(|params| stem(params[0])).collect();
+    let mut shared = BTreeMap::new();
+    for ((content, params), stem) in uses.into_iter().zip(&stems) {
+        // Names are derived from content, so that adding a route does not change the others.
+        let name = match stems.iter().filter(|other| *other == stem).count() {
+            1 => stem.clone(),
+            _ => format!("{stem}-{:04x}", xxhash_rust::xxh3::xxh3_64(content.as_bytes()) & 0xffff),
+        };
+        shared.insert(name.clone(), params[0].clone());
+        for param in params {
             *param = json!({ "$ref": format!("#/components/parameters/{name}") });
         }
-    });
-    names.iter().map(|(key, name)| (name.clone(), seen[*key].1.clone())).collect()
+    }
+    shared
 }

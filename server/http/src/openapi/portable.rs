@@ -2,23 +2,15 @@
 
 use serde_json::{Map, Value};
 
-/// Gives every integer in the document one of OpenAPI's two formats, `int32` or `int64`.
+/// Gives the schema of an integer one of OpenAPI's two formats, `int32` or `int64`.
 ///
 /// Generators use a 32-bit type for an integer without a known format, which cannot hold the revisions and fencing
 /// tokens of a restored cluster.
-pub fn format_integers(value: &mut Value) {
-    match value {
-        Value::Object(members) => {
-            if members.get("type").is_some_and(names_integer) {
-                let is_small =
-                    members.get("format").is_some_and(|format| format == "uint8" || format == "uint16");
-                members.insert("format".to_owned(), if is_small { "int32" } else { "int64" }.into());
-                members.retain(|keyword, bound| keyword != "maximum" || *bound != u64::MAX);
-            }
-            members.values_mut().for_each(format_integers);
-        }
-        Value::Array(items) => items.iter_mut().for_each(format_integers),
-        _ => {}
+pub fn format_integer(schema: &mut Map<String, Value>) {
+    if schema.get("type").is_some_and(names_integer) {
+        let is_small = schema.get("format").is_some_and(|format| format == "uint8" || format == "uint16");
+        schema.insert("format".to_owned(), if is_small { "int32" } else { "int64" }.into());
+        schema.retain(|keyword, bound| keyword != "maximum" || *bound != u64::MAX);
     }
 }
 

@@ -8,7 +8,7 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::{events, extensible, portable, problems};
+use super::{events, extensible, for_each_object, portable, problems};
 
 /// The prefix of a reference to a schema.
 pub const SCHEMAS: &str = "#/components/schemas/";
@@ -51,12 +51,7 @@ impl Schemas {
     /// Adds all referenced schemas to the document.
     pub fn put_into(mut self, mut document: Value) -> Value {
         let problem_fields = problems::additional_fields(&mut self);
-        let mut answers: Map<String, Value> = self
-            .responses
-            .take_definitions(true)
-            .into_iter()
-            .map(|(name, schema)| (name, never_null(schema)))
-            .collect();
+        let mut answers = self.responses.take_definitions(true);
         let mut requests = self.requests.take_definitions(true);
         for (name, schema) in &mut requests {
             let is_in_responses = answers.contains_key(name);
@@ -64,6 +59,7 @@ impl Schemas {
             portable::describe_defaults(schema);
         }
         for schema in answers.values_mut() {
+            *schema = never_null(schema.take());
             extensible::flatten_enum(schema, extensible::KNOWN_VALUES);
             if let Some(members) = schema.as_object_mut() {
                 members.retain(|keyword, value| keyword != "additionalProperties" || *value != false);
@@ -77,12 +73,8 @@ impl Schemas {
             answers["Problem"]["properties"][name] = field;
         }
         let own = differing_types(&answers, &requests);
-        let name = |name: &str| {
-            let Some(plain) = name.strip_prefix(REQUEST) else { return name.to_owned() };
-            if own.contains(plain) { format!("{plain}Request") } else { plain.to_owned() }
-        };
-        document = renamed(document, &name);
-        let in_request = |plain: &str| name(&format!("{REQUEST}{plain}"));
+        let in_request = |name: &str| request_name(name, &own);
+        document = renamed(document, &|name| name.strip_prefix(REQUEST).map_or(name.to_owned(), in_request));
         let mut all = answers;
         for (plain, schema) in requests {
             all.insert(in_request(&plain), renamed(schema, &in_request));
@@ -99,9 +91,7 @@ fn differing_types(answers: &Map<String, Value>, requests: &Map<String, Value>) 
         let before = own.len();
         for (name, schema) in requests {
             let Some(answer) = answers.get(name) else { continue };
-            let mut refers = false;
-            visit(schema, &mut |to| refers |= own.contains(to));
-            if answer != schema || refers {
+            if *answer != renamed(schema.clone(), &|to| request_name(to, &own)) {
                 own.insert(name.clone());
             }
         }
@@ -111,65 +101,39 @@ fn differing_types(answers: &Map<String, Value>, requests: &Map<String, Value>) 
     }
 }
 
-/// Calls `see` with every name that a schema refers to.
-fn visit(schema: &Value, see: &mut impl FnMut(&str)) {
-    match schema {
-        Value::Object(members) => {
-            if let Some(to) =
-                members.get("$ref").and_then(Value::as_str).and_then(|to| to.strip_prefix(SCHEMAS))
-            {
-                see(to);
-            }
-            members.values().for_each(|member| visit(member, see));
-        }
-        Value::Array(items) => items.iter().for_each(|item| visit(item, see)),
-        _ => {}
-    }
+fn request_name(name: &str, differing: &BTreeSet<String>) -> String {
+    if differing.contains(name) { format!("{name}Request") } else { name.to_owned() }
 }
 
 /// Rewrites the target of every schema reference with `name`.
-fn renamed(value: Value, name: &impl Fn(&str) -> String) -> Value {
-    match value {
-        Value::Object(members) => {
-            let rename = |(member, value): (String, Value)| match &value {
-                Value::String(to) if member == "$ref" => match to.strip_prefix(SCHEMAS) {
-                    Some(to) => (member, format!("{SCHEMAS}{}", name(to)).into()),
-                    None => (member, value),
-                },
-                _ => (member, renamed(value, name)),
-            };
-            members.into_iter().map(rename).collect()
+fn renamed(mut value: Value, name: &impl Fn(&str) -> String) -> Value {
+    for_each_object(&mut value, &mut |members| {
+        if let Some(Value::String(target)) = members.get_mut("$ref")
+            && let Some(old) = target.strip_prefix(SCHEMAS)
+        {
+            *target = format!("{SCHEMAS}{}", name(old));
         }
-        Value::Array(items) => items.into_iter().map(|item| renamed(item, name)).collect(),
-        other => other,
-    }
+    });
+    value
 }
 
 /// Removes `null` from the optional fields of a response schema, because they are omitted instead. Fields marked
 /// `x-null` keep it.
 fn never_null(mut schema: Value) -> Value {
-    match &mut schema {
-        Value::Object(members) => {
-            // A default applies only to parsing, and is never what the server writes.
-            if members.contains_key("type") || members.contains_key("$ref") {
-                members.remove("default");
-            }
-            let required: BTreeSet<String> = match members.get("required").and_then(Value::as_array) {
-                Some(names) => names.iter().filter_map(|name| Some(name.as_str()?.to_owned())).collect(),
-                None => BTreeSet::new(),
-            };
-            if let Some(Value::Object(properties)) = members.get_mut("properties") {
-                for (_, property) in properties.iter_mut().filter(|(name, _)| !required.contains(*name)) {
-                    if property.as_object_mut().and_then(|members| members.remove("x-null")).is_none() {
-                        without_null(property);
-                    }
+    for_each_object(&mut schema, &mut |members| {
+        // A default applies only to parsing, and is never what the server writes.
+        if members.contains_key("type") || members.contains_key("$ref") {
+            members.remove("default");
+        }
+        let required = members.get("required").and_then(Value::as_array).cloned().unwrap_or_default();
+        if let Some(Value::Object(properties)) = members.get_mut("properties") {
+            for (_, property) in properties.iter_mut().filter(|(name, _)| !required.contains(&json!(name))) {
+                if property.as_object_mut().and_then(|members| members.remove("x-null")).is_none() {
+                    without_null(property);
                 }
             }
-            members.values_mut().for_each(|member| *member = never_null(member.take()));
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| *item = never_null(item.take())),
-        _ => {}
-    }
+    });
     schema
 }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::task::Poll;
 
 use axum::body::Body;
@@ -15,13 +15,14 @@ use coracle_store::{ContentType, Value};
 use http::request::Parts;
 use http::{HeaderMap, header};
 use http_body::Body as _;
+use http_body_util::BodyExt;
 use tokio::time::Instant;
 
 use crate::endpoint::operation::SchemaOf;
 use crate::request::call::{Call, Context};
 use crate::request::query::RawQuery;
-use crate::request::{json, misplaced};
-use crate::response::problem::{HandlerResult, HttpError, bad_body, too_large};
+use crate::request::{headers, json, misplaced};
+use crate::response::problem::{HandlerResult, bad_body, bad_header, too_large};
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
@@ -151,7 +152,7 @@ async fn collect(
     let mut first = Bytes::new();
     let mut rest: Option<BytesMut> = None;
     while !body.is_end_stream()
-        && let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        && let Some(frame) = body.frame().await
     {
         let frame = frame.map_err(|e| bad_body(format!("failed to read the request body: {e}")))?;
         let Ok(data) = frame.into_data() else { continue };
@@ -199,12 +200,8 @@ fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
                 "encoded bodies are not supported; send the body uncompressed, or omit this header to store it compressed"
             }
             header::CONTENT_RANGE => {
-                return Err(Problem::invalid(
-                    "header",
-                    "content-range",
-                    "partial uploads are not supported; send the whole value",
-                )
-                .into());
+                let detail = "partial uploads are not supported; send the whole value";
+                return Err(bad_header("content-range", detail));
             }
             _ => continue,
         };
@@ -217,19 +214,17 @@ fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
 /// Returns the content type to store with a raw body. If the header is missing or has curl's default form type, the
 /// body is text if it is UTF-8 and binary otherwise.
 fn content_type(headers: &HeaderMap, body: &[u8]) -> HandlerResult<ContentType> {
-    let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(guess_content_type(body)) };
-    let given =
-        given.to_str().map_err(|_| invalid_type("must contain only visible ASCII characters"))?.trim();
+    let given = headers::ascii(headers, &header::CONTENT_TYPE)?.unwrap_or_default().trim();
     let essence = given.split(';').next().unwrap_or_default().trim();
     if given.is_empty() || essence.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
-        return Ok(guess_content_type(body));
+        return Ok(if std::str::from_utf8(body).is_ok() { ContentType::Text } else { ContentType::Binary });
     }
     if given.len() > 255 {
-        return Err(invalid_type("must be at most 255 bytes"));
+        return Err(bad_header("content-type", "must be at most 255 bytes"));
     }
     let (kind, subtype) = essence.split_once('/').unwrap_or_default();
     if kind.is_empty() || subtype.is_empty() || essence.contains([' ', '"', ',']) {
-        return Err(invalid_type("must be a media type, such as application/json"));
+        return Err(bad_header("content-type", "must be a media type, such as application/json"));
     }
     Ok(stored_content_type(given, body))
 }
@@ -245,14 +240,6 @@ pub fn stored_content_type(given: &str, body: &[u8]) -> ContentType {
     } else {
         ContentType::Other(Box::new(given.into()))
     }
-}
-
-fn guess_content_type(body: &[u8]) -> ContentType {
-    if std::str::from_utf8(body).is_ok() { ContentType::Text } else { ContentType::Binary }
-}
-
-fn invalid_type(detail: &str) -> HttpError {
-    Problem::invalid("header", "content-type", detail).into()
 }
 
 #[cfg(test)]

@@ -32,20 +32,6 @@ pub struct ClientInfo {
     pub socket: Weak<ClientSocket>,
 }
 
-impl ClientInfo {
-    /// A client without a certificate.
-    #[cfg(test)]
-    pub fn anonymous() -> Self {
-        Self {
-            identity: Arc::new(ClientIdentity::new(None, &[], None, false)),
-            secure: false,
-            local_ip: None,
-            host: OnceLock::new(),
-            socket: Weak::new(),
-        }
-    }
-}
-
 /// The extractor of a request's [`Context`].
 pub type Call = Box<Context>;
 

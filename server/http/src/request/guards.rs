@@ -13,7 +13,7 @@ use crate::request::field::{Field, Input, Parsed};
 use crate::request::headers::header_text;
 use crate::request::param::Param;
 use crate::request::{names, query};
-use crate::response::problem::{HandlerResult, HttpError};
+use crate::response::problem::{HandlerResult, bad_header};
 
 pub const IF_HELD: HeaderName = HeaderName::from_static("if-held");
 
@@ -48,7 +48,7 @@ pub fn check_count(guards: &[Condition]) -> HandlerResult<()> {
 /// Parses a list of `locks/NAME; token=N` with percent-encoded names. A comma after a token starts the next guard. Any
 /// other comma is part of a name.
 fn parse_guards(app: &App, mut text: &str, guards: &mut Vec<Condition>) -> HandlerResult<()> {
-    let invalid = |detail: &str| HttpError::from(Problem::invalid("header", "if-held", detail));
+    let invalid = |detail: &str| bad_header("if-held", detail);
     loop {
         let behind = |(at, _)| Some((&text[..at], text[at + 1..].trim_start().strip_prefix("token=")?));
         let found = text.match_indices(';').find_map(behind);

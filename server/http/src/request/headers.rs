@@ -1,9 +1,8 @@
 //! Reads the values of request headers.
 
-use coracle_api::Problem;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-use crate::response::problem::HandlerResult;
+use crate::response::problem::{HandlerResult, bad_header};
 
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -11,15 +10,12 @@ pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Returns the value of a header that is limited to ASCII, if it was sent.
 pub fn ascii<'a>(headers: &'a HeaderMap, name: &HeaderName) -> HandlerResult<Option<&'a str>> {
     let text = headers.get(name).map(HeaderValue::to_str).transpose();
-    text.map_err(|_| {
-        Problem::invalid("header", name.as_str(), "must contain only visible ASCII characters").into()
-    })
+    text.map_err(|_| bad_header(name.as_str(), "must contain only visible ASCII characters"))
 }
 
 /// Returns a header's value as UTF-8, for headers that are not limited to ASCII.
 pub fn header_text<'a>(name: &HeaderName, value: &'a HeaderValue) -> HandlerResult<&'a str> {
-    str::from_utf8(value.as_bytes())
-        .map_err(|_| Problem::invalid("header", name.as_str(), "must be valid UTF-8").into())
+    str::from_utf8(value.as_bytes()).map_err(|_| bad_header(name.as_str(), "must be valid UTF-8"))
 }
 
 /// The media type without parameters, lower case.

@@ -88,11 +88,12 @@ impl RawQuery {
 
     /// Returns a parameter's value as text without consuming it.
     pub fn peek(&self, name: &str) -> Option<String> {
+        Some(String::from_utf8_lossy(&self.peek_bytes(name)?).into_owned())
+    }
+
+    fn peek_bytes(&self, name: &str) -> Option<Cow<'_, [u8]>> {
         let param = self.params.iter().find(|param| param.name == name)?;
-        Some(
-            String::from_utf8_lossy(&decode(&query_string(self.target.as_ref())[param.value.clone()]))
-                .into_owned(),
-        )
+        Some(decode(&query_string(self.target.as_ref())[param.value.clone()]))
     }
 
     /// Records a name that the handler accepts, for the error about an unknown parameter.
@@ -114,19 +115,12 @@ impl RawQuery {
     /// Consumes a parameter as text.
     pub fn text(&mut self, name: &'static str) -> HandlerResult<Option<String>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
-        match String::from_utf8(bytes.into_owned()) {
-            Ok(text) => Ok(Some(text)),
-            Err(_) => Err(bad_query(name, "must be valid UTF-8")),
-        }
+        String::from_utf8(bytes.into_owned()).map(Some).map_err(|_| bad_query(name, "must be valid UTF-8"))
     }
 
     /// Consumes all values of a repeatable parameter, in order.
     pub fn texts(&mut self, name: &'static str) -> HandlerResult<Vec<String>> {
-        let mut texts = Vec::new();
-        while let Some(text) = self.text(name)? {
-            texts.push(text);
-        }
-        Ok(texts)
+        std::iter::from_fn(|| self.text(name).transpose()).collect()
     }
 
     /// Consumes the parameters whose names start with `prefix`, and strips it: `meta.zone=east` gives
@@ -146,9 +140,7 @@ impl RawQuery {
 
     /// Returns a boolean without consuming it. An invalid value is true until [`Self::flag`] rejects it.
     pub fn peek_flag(&self, name: &str) -> Option<bool> {
-        let param = self.params.iter().find(|param| param.name == name)?;
-        let value = decode(&query_string(self.target.as_ref())[param.value.clone()]);
-        Some(!matches!(&*value, b"false" | b"0"))
+        Some(!matches!(&*self.peek_bytes(name)?, b"false" | b"0"))
     }
 
     /// Consumes a boolean. `?name`, `?name=true` and `?name=1` are true; `false` and `0` are false.
@@ -175,9 +167,7 @@ impl RawQuery {
     /// Consumes a signed integer.
     pub fn integer(&mut self, name: &'static str, range: RangeInclusive<i64>) -> HandlerResult<Option<i64>> {
         let Some(bytes) = self.take(name) else { return Ok(None) };
-        integer(&bytes).filter(|number| range.contains(number)).map(Some).ok_or_else(|| {
-            bad_query(name, format!("must be an integer min={} max={}", range.start(), range.end()))
-        })
+        integer(&bytes).filter(|it| range.contains(it)).map(Some).ok_or_else(|| out_of_range(name, &range))
     }
 
     /// Consumes a duration.
@@ -262,7 +252,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-fn out_of_range(name: &str, range: &RangeInclusive<u64>) -> HttpError {
+fn out_of_range(name: &str, range: &RangeInclusive<impl std::fmt::Display>) -> HttpError {
     bad_query(name, format!("must be an integer min={} max={}", range.start(), range.end()))
 }
 

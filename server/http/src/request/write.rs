@@ -1,6 +1,6 @@
 //! Parses the parameters that make up the [`Caller`] of a write: guards, idempotency key, claim name and comment.
 
-use coracle_api::{ErrorCode, Problem};
+use coracle_api::ErrorCode;
 use coracle_app::Caller;
 use coracle_store::{ClaimId, FeatureLevel, IdempotencyKey, limits};
 use http::{HeaderMap, header};
@@ -9,7 +9,7 @@ use crate::request::call::Context;
 use crate::request::field::params;
 use crate::request::guards::{Guards, IF_HELD};
 use crate::request::param::{pattern, text};
-use crate::response::problem::{HandlerResult, bad_query};
+use crate::response::problem::{HandlerResult, bad_header, bad_query};
 
 /// The error codes that any write can return.
 const WRITE_ERRORS: &[ErrorCode] = &[
@@ -103,7 +103,7 @@ impl Context {
         if let Some(key) = idempotency_key {
             if key.is_empty() || key.len() > limits::IDEMPOTENCY_KEY_BYTES {
                 let detail = format!("must be 1 to {} bytes", limits::IDEMPOTENCY_KEY_BYTES);
-                return Err(Problem::invalid("header", "idempotency-key", detail).into());
+                return Err(bad_header("idempotency-key", detail));
             }
             let fingerprint = self.fingerprint(headers, body, false);
             caller.idempotency = Some(IdempotencyKey { key: key.into(), fingerprint });

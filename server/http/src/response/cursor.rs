@@ -8,7 +8,6 @@ use coracle_store::Revision;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
 
 const FORMAT: u8 = 1;
-const HEAD: usize = 1 + 8 + 8 + 4;
 
 /// The position at the end of a page.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,11 +23,8 @@ pub struct ListCursor {
 impl ListCursor {
     #[must_use]
     pub fn encode(&self) -> String {
-        let mut bytes = Vec::with_capacity(HEAD + self.last.len());
-        bytes.push(FORMAT);
-        bytes.extend_from_slice(&self.revision.0.to_be_bytes());
-        bytes.extend_from_slice(&self.list.to_be_bytes());
-        bytes.extend_from_slice(&self.last);
+        let (revision, list) = (self.revision.0.to_be_bytes(), self.list.to_be_bytes());
+        let mut bytes = [&[FORMAT][..], &revision, &list, &self.last].concat();
         bytes.extend_from_slice(&checksum(&bytes));
         BASE64.encode(bytes)
     }
@@ -36,24 +32,21 @@ impl ListCursor {
     /// # Errors
     /// Fails if `text` is not a cursor, or belongs to a different list.
     pub fn decode(text: &str, list: u64) -> HandlerResult<Self> {
-        let forged =
-            || bad_query("cursor", "invalid cursor; pass the next_cursor of the previous page unchanged");
-        if text.len() > 2048 {
-            return Err(forged());
-        }
-        let bytes = BASE64.decode(text).map_err(|_| forged())?;
-        let (body, sum) = bytes.split_last_chunk::<4>().ok_or_else(forged)?;
-        if body.len() < HEAD - 4 || body[0] != FORMAT || checksum(body) != *sum {
-            return Err(forged());
-        }
-        let number =
-            |at: usize| u64::from_be_bytes(body[at..at + 8].try_into().expect("the length was checked"));
-        let cursor = Self { revision: Revision(number(1)), list: number(9), last: body[17..].to_vec() };
-        if cursor.list == list {
-            Ok(cursor)
-        } else {
-            Err(bad_query("cursor", "the cursor belongs to a list with other parameters"))
-        }
+        let detail = match Self::parse(text) {
+            Some(cursor) if cursor.list == list => return Ok(cursor),
+            Some(_) => "the cursor belongs to a list with other parameters",
+            None => "invalid cursor; pass the next_cursor of the previous page unchanged",
+        };
+        Err(bad_query("cursor", detail))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let bytes = (text.len() <= 2048).then(|| BASE64.decode(text))?.ok()?;
+        let (body, sum) = bytes.split_last_chunk::<4>()?;
+        let (revision, rest) = body.strip_prefix(&[FORMAT])?.split_first_chunk()?;
+        let (list, name) = rest.split_first_chunk()?;
+        let (revision, list) = (Revision(u64::from_be_bytes(*revision)), u64::from_be_bytes(*list));
+        (checksum(body) == *sum).then(|| Self { revision, list, last: name.to_vec() })
     }
 }
 

@@ -44,10 +44,7 @@ fn key_event(out: &mut Vec<u8>, event: &Event, values: EventValues) {
     } else {
         out.extend_from_slice(b",\"create\":true");
     }
-    if let Some(cause) = wire::cause(event.cause) {
-        json::field(out, "cause");
-        json::string(out, cause);
-    }
+    json::optional_field(out, "cause", wire::cause(event.cause));
     json::session_field(out, event.record.as_ref().and_then(|r| r.session));
     out.push(b'}');
 }
@@ -63,8 +60,7 @@ fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
     // Reopen the object to append the fields that are specific to sessions.
     out.pop();
     if let Some(session) = is.as_ref().or(was.as_ref()).filter(|session| !session.name.is_empty()) {
-        json::field(out, "owner");
-        json::string(out, &session.name);
+        json::string_field(out, "owner", &session.name);
     }
     if let Some(session) = is {
         json::field(out, "state");
@@ -118,19 +114,15 @@ fn append_value(out: &mut Vec<u8>, event: &Event, values: EventValues) {
                 values.append(out, &payload, &content_type);
             }
         }
-        election::RESOURCE_TYPE => append_leader_fields(out, event, values),
+        election::RESOURCE_TYPE => {
+            if let Some(Some(leader)) = election::leader_after(event) {
+                json::number_field(out, "priority", u64::from(leader.candidacy.priority));
+                values.append(out, &leader.candidacy.value, &leader.candidacy.content_type);
+            }
+        }
         _ => {}
     }
     out.push(b'}');
-}
-
-/// Appends the leader's priority and value to an event's JSON object, which must still be open.
-fn append_leader_fields(out: &mut Vec<u8>, event: &Event, values: EventValues) {
-    if let Some(Some(led)) = election::leader_after(event) {
-        let candidacy = led.candidacy;
-        json::number_field(out, "priority", u64::from(candidacy.priority));
-        values.append(out, &candidacy.value, &candidacy.content_type);
-    }
 }
 
 /// Appends the event of a recipe's object.
@@ -138,18 +130,10 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescriptio
     let EventDescription { family, op, name, item, session, token } = described;
     out.extend_from_slice(b"{\"family\":");
     json::string(out, family);
-    json::field(out, "op");
-    json::string(out, op);
-    json::field(out, "name");
-    json::string(out, name);
-    if let Some(item) = item {
-        json::field(out, "item");
-        json::string(out, item);
-    }
-    if let Some(cause) = wire::cause(event.cause) {
-        json::field(out, "cause");
-        json::string(out, cause);
-    }
+    json::string_field(out, "op", op);
+    json::string_field(out, "name", name);
+    json::optional_field(out, "item", item.as_deref());
+    json::optional_field(out, "cause", wire::cause(event.cause));
     json::session_field(out, *session);
     if let Some(token) = token {
         json::number_field(out, "token", token.0);
@@ -164,17 +148,10 @@ pub fn add_details(out: &mut Vec<u8>, attribution: &Attribution, change: &Change
     let cause = cause.filter(|_| change.events[index].cause == Cause::Command);
     let principal = attribution.author(change, index).map(|author| &*author.0);
     out.pop();
-    for (name, text) in [
-        ("cause", cause),
-        ("owner", owner.as_deref()),
-        ("principal", principal),
-        ("reason", reason.as_deref()),
-    ] {
-        if let Some(text) = text {
-            json::field(out, name);
-            json::string(out, text);
-        }
-    }
+    json::optional_field(out, "cause", cause);
+    json::optional_field(out, "owner", owner.as_deref());
+    json::optional_field(out, "principal", principal);
+    json::optional_field(out, "reason", reason.as_deref());
     if let Some(status) = status {
         json::field(out, "status");
         json::to_json(out, &wire::instance_status(status));

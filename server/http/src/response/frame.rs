@@ -10,10 +10,10 @@ use coracle_app::calendar::instant;
 use coracle_app::request::body_budget::{TooSlow, pack};
 use coracle_store::{Change, Event, Revision, Timestamp};
 use futures::{Stream, StreamExt};
-use http::{HeaderName, HeaderValue, header};
+use http::{HeaderValue, header};
 
 pub use crate::response::event::{any_event, kv_event, named_event};
-use crate::response::json;
+use crate::response::{json, respond};
 
 /// A buffer of finished frames in either of the two formats.
 pub struct FrameBuffer {
@@ -87,8 +87,7 @@ impl FrameBuffer {
         if let Some(revision) = revision {
             json::number_field(body, "revision", revision.0);
         }
-        json::field(body, "reason");
-        json::string(body, reason);
+        json::string_field(body, "reason", reason);
         self.end();
     }
 
@@ -202,8 +201,8 @@ pub fn interruptible(
     let headers = response.headers_mut();
     let kind = if sse { "text/event-stream" } else { "application/x-ndjson" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    headers.insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
-    headers.insert(crate::response::respond::REVISION, crate::response::respond::number(revision.0));
+    headers.insert(respond::ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    headers.insert(respond::REVISION, respond::number(revision.0));
     response
 }
 

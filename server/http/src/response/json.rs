@@ -103,14 +103,19 @@ pub fn field(out: &mut Vec<u8>, name: &str) {
 /// Appends `,"name":[..]`.
 pub fn list_field<T: serde::Serialize>(out: &mut Vec<u8>, name: &str, items: impl Iterator<Item = T>) {
     field(out, name);
-    out.push(b'[');
-    for (n, item) in items.enumerate() {
-        if n > 0 {
-            out.push(b',');
-        }
-        to_json(out, &item);
+    list(out, items, |out, item| to_json(out, &item));
+}
+
+pub fn string_field(out: &mut Vec<u8>, name: &str, text: &str) {
+    field(out, name);
+    string(out, text);
+}
+
+/// Appends `,"name":"text"`, or nothing without a text.
+pub fn optional_field(out: &mut Vec<u8>, name: &str, text: Option<&str>) {
+    if let Some(text) = text {
+        string_field(out, name, text);
     }
-    out.push(b']');
 }
 
 pub fn number_field(out: &mut Vec<u8>, name: &str, value: u64) {
@@ -119,9 +124,13 @@ pub fn number_field(out: &mut Vec<u8>, name: &str, value: u64) {
 }
 
 /// Appends `[...]`, serializing each item with `write`.
-pub fn list<T>(out: &mut Vec<u8>, items: &[T], mut write: impl FnMut(&mut Vec<u8>, &T)) {
+pub fn list<T>(
+    out: &mut Vec<u8>,
+    items: impl IntoIterator<Item = T>,
+    mut write: impl FnMut(&mut Vec<u8>, T),
+) {
     out.push(b'[');
-    for (i, item) in items.iter().enumerate() {
+    for (i, item) in items.into_iter().enumerate() {
         if i > 0 {
             out.push(b',');
         }
@@ -149,28 +158,18 @@ pub fn content_type(content_type: &ContentType) -> &str {
 }
 
 /// Appends `,"value":...` or `,"value_base64":...`, and `,"content_type":...`.
-pub fn value_fields(out: &mut Vec<u8>, record: &Record) {
-    typed_value_fields(out, &record.value, &record.content_type);
-}
-
-/// Like [`value_fields`], for bytes and a content type.
 pub fn typed_value_fields(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
     if api::ValueEncoding::current() == api::ValueEncoding::Base64 {
         field(out, "value_base64");
         base64_string(out, bytes);
-        field(out, "content_type");
-        string(out, content_type(kind));
+        string_field(out, "content_type", content_type(kind));
         return;
     }
-    let text = match kind {
-        ContentType::Text => std::str::from_utf8(bytes).ok(),
-        ContentType::Binary | ContentType::Json | ContentType::Other(_) => None,
-    };
-    if let Some(text) = text {
-        field(out, "value");
-        string(out, text);
-        field(out, "content_type");
-        string(out, api::TEXT);
+    if matches!(kind, ContentType::Text)
+        && let Ok(text) = std::str::from_utf8(bytes)
+    {
+        string_field(out, "value", text);
+        string_field(out, "content_type", api::TEXT);
         return;
     }
     // Serialize through the wire type, so that only one place decides whether JSON can be embedded.
@@ -195,7 +194,7 @@ pub fn entry(out: &mut Vec<u8>, key: &Key, record: &Record, with_value: bool) {
     out.push(b'{');
     bytes_field(out, "key", key.name());
     if with_value {
-        value_fields(out, record);
+        typed_value_fields(out, &record.value, &record.content_type);
     }
     number_field(out, "create_revision", record.create_revision.0);
     number_field(out, "mod_revision", record.mod_revision.0);
@@ -207,8 +206,7 @@ pub fn entry(out: &mut Vec<u8>, key: &Key, record: &Record, with_value: bool) {
 /// Adds a `traceparent` field to the JSON object at the end of `out`.
 pub fn add_traceparent(out: &mut Vec<u8>, trace: &str) {
     out.pop();
-    field(out, "traceparent");
-    string(out, trace);
+    string_field(out, "traceparent", trace);
     out.push(b'}');
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use coracle_api::{ErrorCode, Problem};
 use coracle_app::error::rejection;
 use coracle_app::{ApiError, ErrorDetails, ErrorField};
@@ -53,9 +52,7 @@ fn shorten_all(value: &mut Value) {
 impl IntoResponse for HttpError {
     /// Wraps the problem in a response extension. The middleware, which knows the request ID, writes the body later.
     fn into_response(self) -> Response {
-        let mut response = Response::default();
-        response.extensions_mut().insert(PendingProblem(self.0));
-        response
+        axum::Extension(PendingProblem(self.0)).into_response()
     }
 }
 
@@ -66,6 +63,11 @@ pub struct PendingProblem(pub Box<Problem>);
 /// Builds the error for an invalid query parameter or its equivalent header.
 pub fn bad_query(name: &str, detail: impl Into<String>) -> HttpError {
     Problem::invalid("query", name, detail).into()
+}
+
+/// Builds the error for an invalid header.
+pub fn bad_header(name: &str, detail: impl Into<String>) -> HttpError {
+    Problem::invalid("header", name, detail).into()
 }
 
 /// Builds the error for an invalid body.

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use coracle_api::{OCTET_STREAM, TEXT};
 use coracle_app::AppReply;
@@ -30,8 +30,8 @@ pub const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
-const NOSNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
-const CSP: HeaderName = HeaderName::from_static("content-security-policy");
+/// Tells nginx to pass on a stream's frames at once.
+pub const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 pub const HTML: &str = "text/html; charset=utf-8";
 /// The content security policy of HTML pages, which allows inline styles and nothing else.
@@ -44,10 +44,7 @@ const COPY_BYTES: usize = 4096;
 /// Builds a deferred response. Handlers use it for long waits, so that their own future is dropped and only the wait
 /// stays in memory.
 pub fn defer(answer: impl Future<Output = HandlerResult> + Send + 'static) -> Response {
-    let answer: DeferredFuture = Box::pin(answer);
-    let mut response = Response::default();
-    response.extensions_mut().insert(DeferredResponse(Arc::new(Mutex::new(Some(answer)))));
-    response
+    axum::Extension(DeferredResponse(Arc::new(Mutex::new(Some(Box::pin(answer)))))).into_response()
 }
 
 pub type DeferredFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
@@ -111,10 +108,7 @@ pub fn text(revision: Revision, text: String) -> Response {
 
 /// Builds a 304 response.
 pub fn not_modified(revision: Revision) -> Response {
-    let mut response = Response::default();
-    *response.status_mut() = StatusCode::NOT_MODIFIED;
-    response.headers_mut().insert(REVISION, number(revision.0));
-    response
+    (StatusCode::NOT_MODIFIED, [(REVISION, number(revision.0))]).into_response()
 }
 
 /// Builds the JSON response to a write.
@@ -124,20 +118,14 @@ pub fn write_result<T>(done: &AppReply<T>, status: StatusCode, body: &impl Seria
 
 /// Builds an HTML response.
 pub fn page(status: StatusCode, html: String) -> Response {
-    let mut response = Response::new(Body::from(html));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(HTML));
-    headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
-    headers.insert(CSP, HeaderValue::from_static(PAGE_POLICY));
-    response
+    let policy =
+        [(header::X_CONTENT_TYPE_OPTIONS, "nosniff"), (header::CONTENT_SECURITY_POLICY, PAGE_POLICY)];
+    (status, [(header::CONTENT_TYPE, HTML)], policy, html).into_response()
 }
 
 /// Builds a plain-text response without a revision, for display in a terminal.
 pub fn plain(text: String) -> Response {
-    let mut response = Response::new(Body::from(text));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
-    response
+    text.into_response()
 }
 
 /// Sets `Idempotency-Replayed` if the response is that of an earlier request.
@@ -203,8 +191,8 @@ pub fn raw(revision: Revision, record: &Record) -> Response {
 
 /// Sets headers that stop a browser from running the body as active content.
 pub fn add_sandbox_headers(headers: &mut HeaderMap) {
-    headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
-    headers.insert(CSP, HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
 }
 
 /// Builds the JSON response for one key.

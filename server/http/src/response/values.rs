@@ -7,7 +7,7 @@ use std::future::poll_fn;
 
 use axum::body::Body;
 use axum::response::Response;
-use coracle_api::{Problem, ValueEncoding};
+use coracle_api::ValueEncoding;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderName};
@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderName};
 use crate::message::is_stream;
 use crate::request::param::{Param, one_of};
 use crate::request::query::RawQuery;
-use crate::response::problem::HandlerResult;
+use crate::response::problem::{HandlerResult, bad_header};
 use crate::response::respond;
 
 const VALUES: HeaderName = HeaderName::from_static("coracle-values");
@@ -38,7 +38,7 @@ pub fn requested(
         (has_effect || query.has(&[PARAM.name])) && query.one_of(PARAM.name, &["base64"])?.is_some();
     for value in headers.get_all(&VALUES) {
         if value != "base64" {
-            return Err(Problem::invalid("header", VALUES.as_str(), "must be base64").into());
+            return Err(bad_header(VALUES.as_str(), "must be base64"));
         }
         is_base64 = true;
     }
