@@ -21,7 +21,9 @@ pub fn group() -> RouteGroup {
     let mut group = RouteGroup::new("Access", description, &parts);
     for endpoint in &mut group.endpoints {
         endpoint.is_auth_setup = true;
-        endpoint.audit = if endpoint.method.is_safe() { Audit::Never } else { Audit::Always };
+        if !endpoint.method.is_safe() {
+            endpoint.audit = Audit::Always;
+        }
     }
     group
 }

@@ -121,7 +121,8 @@ fn member(body: Add) -> HandlerResult<Member> {
 }
 
 fn key(text: &str) -> HandlerResult<PublicKey> {
-    let digits: Option<Vec<u8>> = text.chars().map(|digit| digit.to_digit(16)?.try_into().ok()).collect();
+    let digits: Option<Vec<u8>> =
+        text.chars().take(65).map(|digit| digit.to_digit(16)?.try_into().ok()).collect();
     let digits = digits.filter(|it| it.len() == 64).ok_or_else(|| bad_body("key must be 64 hex digits"))?;
     let key: [u8; 32] = std::array::from_fn(|index| digits[2 * index] * 16 + digits[2 * index + 1]);
     Ok(key.into())

@@ -153,7 +153,11 @@ async fn show(Path(name): Path<String>, Query(params): Query<ShowParams>, mut ca
     };
     match deferred {
         Deferred::Ready(found) => answer(found).await.map(Reply::from),
-        Deferred::Pending(found) => Ok(respond::defer(async move { answer(found.await?).await }).into()),
+        Deferred::Pending(found) => Ok(respond::defer(async move {
+            let found = found.await?;
+            answer(found).await
+        })
+        .into()),
     }
 }
 

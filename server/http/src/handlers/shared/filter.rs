@@ -90,6 +90,7 @@ impl ListFilter {
         let mut found = None;
         if self.needs_scan() {
             let matches = self.scan(call, &pagination, pagination.limit).await?;
+            // Read a first page at the revision at which its objects were selected.
             pagination.at = Some(matches.revision);
             found = Some(matches);
         }
