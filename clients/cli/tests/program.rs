@@ -198,7 +198,7 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
             "bench" => Some("coracle bench".to_owned()),
             "kv diff" => Some("coracle kv diff --prefix a/ --from 1 --to 2".to_owned()),
             "kv edit" => Some("coracle kv edit a".to_owned()),
-            "kv export" => Some("coracle kv export out --prefix a/ --owner 0:0 --mode 0640".to_owned()),
+            "kv export" => Some("coracle kv export out --prefix a/".to_owned()),
             _ => None,
         };
         for example in examples.filter(|_| own.is_none()).chain(own.as_deref()).filter_map(words) {
