@@ -1,11 +1,13 @@
-//! Checks that the last recording reaches the rules of level 8. A recording pins only the rules that its entries reach.
+//! Checks that the last recording reaches the rules of level 8, and the generator those of level 9. A recording pins only
+//! the rules that its entries reach.
 
 use std::collections::BTreeMap;
 
-use coracle_recipes::{Operation as RecipeOperation, Recipes};
-use coracle_store::{Action, Command, Operation, Store};
+use coracle_recipes::{Operation as RecipeOperation, Recipes, queue, schedule};
+use coracle_store::{Action, Command, FeatureLevel, Operation, Rejection, Store};
 
-use super::{RELEASED, added_entries, read};
+use super::generator::NAME;
+use super::{RELEASED, added_entries, append_generated, read};
 
 /// Parts of the debug output of the commands that must each change the state several times.
 const COMMANDS: [&str; 25] = [
@@ -39,20 +41,20 @@ const COMMANDS: [&str; 25] = [
 #[test]
 #[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn each_command_of_level_8_is_recorded_with_an_effect() {
-    let tape = read(RELEASED);
+    check_level_8(&read(RELEASED), RELEASED);
+}
+
+fn check_level_8(tape: &[u8], level: FeatureLevel) {
     let (mut counts, mut throttled) = (BTreeMap::from(COMMANDS.map(|name| (name, 0))), 0);
-    for run in added_entries(&tape, RELEASED).chunk_by(|a, b| a.run == b.run) {
-        let mut store = Store::new(Box::new(Recipes), RELEASED);
+    for run in added_entries(tape, level).chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), level);
         for entry in run {
             let (bytes, before) = (&tape[entry.command.clone()], (store.hash(), store.settings().clone()));
             if let Err(rejection) = store.apply(entry.time, bytes).result {
                 throttled += u32::from(format!("{rejection:?}").contains("WriteRateExceeded"));
                 continue;
             }
-            let text = match Command::decode(bytes).unwrap().action {
-                Action::One(Operation::Program(bytes)) => format!("{:?}", RecipeOperation::decode(&bytes)),
-                action => format!("{action:?}"),
-            };
+            let text = describe(Command::decode(bytes).unwrap().action);
             let has_effect = (store.hash(), store.settings().clone()) != before;
             for (name, count) in &mut counts {
                 *count += u32::from(has_effect && text.contains(name));
@@ -61,4 +63,66 @@ fn each_command_of_level_8_is_recorded_with_an_effect() {
     }
     println!("{counts:?} throttled={throttled}");
     assert!(throttled >= 5 && counts.values().all(|count| *count >= 5));
+}
+
+#[test]
+#[ignore = "slow tier: generates a whole recording"]
+fn generated_entries_reach_each_rule_of_levels_8_and_9() {
+    let (mut tape, mut counts) = (read(FeatureLevel::ETCD_API), BTreeMap::<_, u32>::new());
+    append_generated(&mut tape);
+    check_level_8(&tape, FeatureLevel::NEWEST);
+    for run in added_entries(&tape, FeatureLevel::NEWEST).chunk_by(|a, b| a.run == b.run) {
+        let (mut store, mut replies) = (Store::new(Box::new(Recipes), FeatureLevel::NEWEST), BTreeMap::new());
+        for entry in run {
+            let bytes = &tape[entry.command.clone()];
+            let Command { principal, idempotency, action, .. } = Command::decode(bytes).unwrap();
+            let (text, live, runs) = (describe(action), store.live_bytes(), runs_of(&store));
+            let (revision, readable) = (store.revision(), store.compact_revision());
+            let reply = store.apply(entry.time, bytes);
+
+            let has_values = reply.clone().remove_values();
+            let had_values = idempotency.and_then(|it| replies.insert((principal.0, it.key), has_values));
+            let is = |name: &str| reply.result.is_ok() && store.revision() > revision && text.contains(name);
+            let is_full = store.live_bytes() > store.settings().quota_bytes;
+            let is_paused = queue::config(store.view(), NAME).paused;
+            let new_runs = runs_of(&store);
+            let run_gains = |part: &str| new_runs.matches(part).count() > runs.matches(part).count();
+            for (case, is_reached) in [
+                (
+                    "etcd's compact revision",
+                    text.starts_with("Compact")
+                        && store.compact_revision() > readable.max(store.archive_start()),
+                ),
+                ("retry without values", reply.replayed && had_values == Some(true) && !has_values),
+                ("quota: reserve", is_full && is("One(Put") && store.live_bytes() > live),
+                ("quota: no net growth", is_full && is("then: [Put") && store.live_bytes() <= live),
+                ("quota: rejection", matches!(reply.result, Err(Rejection::QuotaExceeded { .. }))),
+                ("queue stays paused", is("Reconfigure") && is("paused: false") && is_paused),
+                ("clocks: fire", is("action: Fire") && store.view().calendar().offset() != 0),
+                ("clocks: rewind", is("Rewind")),
+                ("run: priority", is("Schedule(Put") && is("priority: Some")),
+                ("run: attempt limit", is("max_attempts: Some")),
+                ("run: second attempt", run_gains("attempts: Some(2)")),
+                ("run: worker", run_gains("worker: Some")),
+                ("run: nack", run_gains("busy")),
+                ("run: failure", run_gains("Failed")),
+                ("run: deadline", run_gains("starting deadline")),
+            ] {
+                *counts.entry(case).or_default() += u32::from(is_reached);
+            }
+        }
+    }
+    println!("{counts:?}");
+    assert!(counts.values().min() >= Some(&5));
+}
+
+fn runs_of(store: &Store) -> String {
+    format!("{:?}", schedule::read_state(store.view(), NAME).map(|it| it.runs))
+}
+
+fn describe(action: Action) -> String {
+    match action {
+        Action::One(Operation::Program(bytes)) => format!("{:?}", RecipeOperation::decode(&bytes)),
+        action => format!("{action:?}"),
+    }
 }

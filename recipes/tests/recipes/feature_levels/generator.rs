@@ -6,6 +6,7 @@
 
 mod level_7;
 mod level_8;
+mod level_9;
 
 use coracle_recipes::{Recipes, etcd_v2};
 use coracle_store::auth::{
@@ -20,6 +21,8 @@ use coracle_store::{
     Store, Timestamp, Value,
 };
 
+/// The queue, topic and schedule that runs use from level 8.
+pub const NAME: &str = "eight";
 const USERS: [&str; 3] = ["ann", "bob", "cat"];
 const ROLES: [&str; 3] = ["wide", "first", "second"];
 
@@ -54,6 +57,7 @@ impl Generator {
             this.issue(time, Command { idempotency, ..command(Principal::cluster(), action) });
         }
         this.issue_level_8();
+        this.issue_level_9();
         this.entries
     }
 

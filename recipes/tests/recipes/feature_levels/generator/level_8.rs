@@ -11,11 +11,10 @@ use coracle_store::{
     Settings, Timestamp,
 };
 
-use super::{Generator, command};
+use super::{Generator, NAME, command};
 use crate::driver::message;
 use crate::schedule::golden_commands::plain_definition;
 
-const NAME: &str = "eight";
 const VISIBILITY: Option<Millis> = Some(Millis(1_000));
 
 impl Generator {
@@ -49,6 +48,10 @@ impl Generator {
             Self::abandoned_delivery,
         ];
         let feature = self.pick(&features);
+        self.issue_feature(feature);
+    }
+
+    pub(super) fn issue_feature(&mut self, feature: fn(&mut Self) -> Action) {
         for _ in 0..60 {
             let time = Timestamp(self.store.now().0 + self.below(1_000));
             let action = if self.chance(10) { Action::Advance } else { feature(self) };
@@ -57,13 +60,14 @@ impl Generator {
                 self.issue(time, next);
             } else if let Ok(coracle_store::Outcome::Program(bytes)) = self.apply(time, &next).result
                 && let Ok(Outcome::Queue(queue::Outcome::Delivered(delivered))) = minicbor::decode(&bytes)
-                && self.chance(40)
+                && self.chance(60)
             {
                 let receipts =
                     delivered.messages.iter().map(|it| queue::Receipt { id: it.id, delivery: it.delivery });
                 let receipts =
                     queue::Receipts { queue: NAME.into(), receipts: receipts.collect(), all: false };
-                self.apply(time, &command(Principal::cluster(), one(queue::Operation::Ack(receipts))));
+                let action = self.settle(receipts);
+                self.apply(time, &command(Principal::cluster(), action));
             }
         }
     }
@@ -104,7 +108,7 @@ impl Generator {
         rate::Rate { count: 1 + self.below(3), period: Millis(7_000), burst: 1 + self.below(3) }
     }
 
-    fn flow_control(&mut self) -> Action {
+    pub(super) fn flow_control(&mut self) -> Action {
         let rate = queue::RateChange::To(self.rate());
         let flow = queue::FlowChange {
             fair: self.pick(&[None, Some(true), Some(false)]),
@@ -161,9 +165,9 @@ impl Generator {
         }))
     }
 
-    fn schedule(&mut self) -> Action {
-        let after = |time: Timestamp| (1..=5).map(|n| Timestamp((time.0 / 1_000 + n) * 1_000)).collect();
-        let (name, timing, now) = (NAME.into(), Timing::Every(Millis(1_000)), self.store.now());
+    pub(super) fn schedule(&mut self) -> Action {
+        let (name, timing, now) =
+            (NAME.into(), Timing::Every(Millis(1_000)), self.store.view().calendar_time());
         let defined = schedule::read(self.store.view(), NAME).map(|it| it.defined).unwrap_or_default();
         let state = schedule::read_state(self.store.view(), NAME);
         let due = state.and_then(|it| it.upcoming.first().copied()).unwrap_or(now);
@@ -184,21 +188,21 @@ impl Generator {
                     priority: None,
                     ..plain_definition(timing)
                 };
-                schedule::Operation::Put { name, definition, times: after(now) }
+                schedule::Operation::Put { name, definition, times: times_after(now) }
             }
             4 => schedule::Operation::Pause(name),
-            5..=7 => schedule::Operation::Resume { name, timing, times: after(now) },
+            5..=7 => schedule::Operation::Resume { name, timing, times: times_after(now) },
             8 | 9 => schedule::Operation::Trigger { name, time: "now".into() },
             10 => schedule::Operation::Delete(name),
             11 => schedule::Operation::DeleteByPrefix(NamePrefix { prefix: "e".into(), after: None }),
-            12 | 13 => step(schedule::Action::Miss { count: 1, last: due, following: after(due) }),
+            12 | 13 => step(schedule::Action::Miss { count: 1, last: due, following: times_after(due) }),
             14 | 15 => step(schedule::Action::Postpone("full".into())),
-            16..=24 => step(schedule::Action::Fire("due".into(), after(due))),
+            16..=24 => step(schedule::Action::Fire("due".into(), times_after(due))),
             _ => return one(self.receive()),
         })
     }
 
-    fn nested_lock(&mut self) -> Action {
+    pub(super) fn nested_lock(&mut self) -> Action {
         let (session, lock, mode) =
             (self.session(), self.pick(&["x", "y", "z"]).into(), lock::Mode::Exclusive);
         let (attach, owner, wait) = (Attach::Session(session), "".into(), true);
@@ -257,6 +261,10 @@ impl Generator {
     }
 }
 
-fn one(operation: impl Into<RecipeOperation>) -> Action {
+pub(super) fn times_after(time: Timestamp) -> Vec<Timestamp> {
+    (1..=5).map(|n| Timestamp((time.0 / 1_000 + n) * 1_000)).collect()
+}
+
+pub(super) fn one(operation: impl Into<RecipeOperation>) -> Action {
     Action::One(operation.into().encode())
 }
