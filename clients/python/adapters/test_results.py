@@ -91,7 +91,8 @@ def test_waiting_does_not_poll(app: Celery, monkeypatch: pytest.MonkeyPatch, cou
         results[0].get(**options)
     else:
         ResultSet(results, app=app).get(on_interval=on_interval, **options)
-    assert 0 < counts[1] == counts[9]
+    # One read and up to two watches, which start in the background at any of the intervals.
+    assert 0 < counts[9] <= 3
     assert [it["status"] for it in states] == ["PROGRESS", *["SUCCESS"] * count]
 
 
