@@ -38,6 +38,8 @@ async function seed(api) {
   await api.post(path`/v1/queues/${NAME}/messages?batch=true`, { items: [message, message] });
   const [{ id, receipt }] = (await api.post(path`/v1/queues/${NAME}/receive`)).items;
   await api.post(path`/v1/queues/${NAME}/nack?receipt=${receipt}&fatal=true&reason=${hostile('reason', 256)}`);
+  // A full queue is critical, so the overview lists it before the warnings that other tests have left.
+  await api.put(path`/v1/queues/${NAME}`, { max_length: 1 });
 
   await api.put(path`/v1/services/${NAME}/instances/${NAME.slice(0, 100)}?session=${holder}`, {
     address: '10.0.0.1',
