@@ -81,7 +81,7 @@ fn generated_entries_reach_each_rule_of_levels_8_and_9() {
             let reply = store.apply(entry.time, bytes);
 
             let has_values = reply.clone().remove_values();
-            let had_values = idempotency.and_then(|it| replies.insert((principal.0, it.key), has_values));
+            let previous = idempotency.and_then(|it| replies.insert((principal.0, it.key), has_values));
             let is = |name: &str| reply.result.is_ok() && store.revision() > revision && text.contains(name);
             let is_full = store.live_bytes() > store.settings().quota_bytes;
             let is_paused = queue::config(store.view(), NAME).paused;
@@ -93,7 +93,7 @@ fn generated_entries_reach_each_rule_of_levels_8_and_9() {
                     text.starts_with("Compact")
                         && store.compact_revision() > readable.max(store.archive_start()),
                 ),
-                ("retry without values", reply.replayed && had_values == Some(true) && !has_values),
+                ("retry without values", reply.replayed && previous == Some(true) && !has_values),
                 ("quota: reserve", is_full && is("One(Put") && store.live_bytes() > live),
                 ("quota: no net growth", is_full && is("then: [Put") && store.live_bytes() <= live),
                 ("quota: rejection", matches!(reply.result, Err(Rejection::QuotaExceeded { .. }))),
