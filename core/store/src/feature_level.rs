@@ -37,7 +37,7 @@ impl FeatureLevel {
     pub const WAITER_EVICTION: Self = Self(7);
     /// Level 8: history on disk, key versions, write rates and the results of health checks.
     pub const HISTORY_ARCHIVE: Self = Self(8);
-    /// Level 9, unreleased: compaction leaves no old value readable, the quota has a reserve, and clocks can be
+    /// Level 9: compaction leaves no old value readable, the quota has a reserve, and clocks can be
     /// corrected. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);
     /// The highest level that this build supports.

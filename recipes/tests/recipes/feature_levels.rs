@@ -27,7 +27,7 @@ use coracle_store::{
 use crate::feature_levels::generator::Generator;
 
 /// The highest level of a release. Its rules must not change, even while it is still the newest level.
-const RELEASED: FeatureLevel = FeatureLevel(8);
+const RELEASED: FeatureLevel = FeatureLevel(9);
 
 fn file(level: FeatureLevel) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
