@@ -244,10 +244,12 @@ fn append_generated(tape: &mut Vec<u8>) {
     let first_run = entries(tape).iter().map(|entry| entry.run).max().unwrap() + 1;
     let recorded = read(FeatureLevel::ETCD_API);
     let all = entries(&recorded);
-    for (run, original) in (first_run..).zip(all.chunk_by(|a, b| a.run == b.run).step_by(STRIDE)) {
-        let decode =
-            |entry: &Entry| Some((entry.time, Command::decode(&recorded[entry.command.clone()]).ok()?));
-        for (time, command) in Generator::run(run, original.iter().filter_map(decode).collect()) {
+    let decode = |entry: &Entry| Some((entry.time, Command::decode(&recorded[entry.command.clone()]).ok()?));
+    let reissued = (first_run..)
+        .zip(all.chunk_by(|a, b| a.run == b.run).step_by(STRIDE))
+        .map(|(seed, original)| Generator::run(seed, original.iter().filter_map(decode).collect()));
+    for (run, generated) in (first_run..).zip(reissued.chain([Generator::exhaust_reserve()])) {
+        for (time, command) in generated {
             tape.extend(run.to_le_bytes());
             tape.extend(time.0.to_le_bytes());
             tape.extend(u32::try_from(command.len()).unwrap().to_le_bytes());

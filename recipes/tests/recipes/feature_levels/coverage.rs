@@ -1,5 +1,5 @@
-//! Checks that the last recording reaches the rules of level 8, and the generator those of level 9. A recording pins only
-//! the rules that its entries reach.
+//! Checks that the last recording and the generator reach the rules of levels 8 and 9. A recording pins only the rules
+//! that its entries reach.
 
 use std::collections::BTreeMap;
 
@@ -39,9 +39,14 @@ const COMMANDS: [&str; 25] = [
 ];
 
 #[test]
-#[ignore = "slow tier: checks the recording, which changes only with a release"]
-fn each_command_of_level_8_is_recorded_with_an_effect() {
-    check_level_8(&read(RELEASED), RELEASED);
+#[ignore = "slow tier: generates a whole recording"]
+fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
+    let mut generated = read(FeatureLevel::ETCD_API);
+    append_generated(&mut generated);
+    for (tape, level) in [(read(RELEASED), RELEASED), (generated, FeatureLevel::NEWEST)] {
+        check_level_8(&tape, level);
+        check_level_9(&tape, level);
+    }
 }
 
 fn check_level_8(tape: &[u8], level: FeatureLevel) {
@@ -65,14 +70,10 @@ fn check_level_8(tape: &[u8], level: FeatureLevel) {
     assert!(throttled >= 5 && counts.values().all(|count| *count >= 5));
 }
 
-#[test]
-#[ignore = "slow tier: generates a whole recording"]
-fn generated_entries_reach_each_rule_of_levels_8_and_9() {
-    let (mut tape, mut counts) = (read(FeatureLevel::ETCD_API), BTreeMap::<_, u32>::new());
-    append_generated(&mut tape);
-    check_level_8(&tape, FeatureLevel::NEWEST);
-    for run in added_entries(&tape, FeatureLevel::NEWEST).chunk_by(|a, b| a.run == b.run) {
-        let (mut store, mut replies) = (Store::new(Box::new(Recipes), FeatureLevel::NEWEST), BTreeMap::new());
+fn check_level_9(tape: &[u8], level: FeatureLevel) {
+    let mut counts = BTreeMap::<_, u32>::new();
+    for run in added_entries(tape, level).chunk_by(|a, b| a.run == b.run) {
+        let (mut store, mut replies) = (Store::new(Box::new(Recipes), level), BTreeMap::new());
         for entry in run {
             let bytes = &tape[entry.command.clone()];
             let Command { principal, idempotency, action, .. } = Command::decode(bytes).unwrap();
@@ -96,6 +97,9 @@ fn generated_entries_reach_each_rule_of_levels_8_and_9() {
                 ("retry without values", reply.replayed && previous == Some(true) && !has_values),
                 ("quota: reserve", is_full && is("One(Put") && store.live_bytes() > live),
                 ("quota: no net growth", is_full && is("then: [Put") && store.live_bytes() <= live),
+                ("quota: redrive", is_full && is("Redrive")),
+                ("quota: etcd v2", is_full && is("V2(") && store.live_bytes() > live),
+                ("quota: lock", is_full && is("Lock(Acquire")),
                 ("quota: rejection", matches!(reply.result, Err(Rejection::QuotaExceeded { .. }))),
                 ("queue stays paused", is("Reconfigure") && is("paused: false") && is_paused),
                 ("clocks: fire", is("action: Fire") && store.view().calendar().offset() != 0),

@@ -34,10 +34,13 @@ pub struct Generator {
 }
 
 impl Generator {
+    fn new(seed: u64) -> Self {
+        Self { random: seed, store: Store::new(Box::new(Recipes), FeatureLevel::NEWEST), entries: Vec::new() }
+    }
+
     /// Returns encoded entries: `recorded` by random principals, with generated commands in between.
     pub fn run(seed: u64, recorded: Vec<(Timestamp, Command)>) -> Vec<(Timestamp, Vec<u8>)> {
-        let store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
-        let mut this = Self { random: seed, store, entries: Vec::new() };
+        let mut this = Self::new(seed);
         let policy = this.initial_policy();
         this.apply(Timestamp(0), &command(Principal::cluster(), Action::Auth(policy)));
         for (time, mut original) in recorded {

@@ -1,15 +1,19 @@
 //! Generates the commands and fields that feature level 9 added. As for level 8, each run concentrates on one feature.
 
 use coracle_recipes::{Operation as RecipeOperation, queue, schedule};
-use coracle_store::command::{Delete, Precondition, Put, Transaction};
+use coracle_store::command::{Delete, OpenSession, Precondition, Put, Transaction};
 use coracle_store::etcd::EtcdCommand;
 use coracle_store::{
-    Action, Attach, Command, IdempotencyKey, Millis, Operation, Principal, Revision, Settings,
+    Action, Attach, Command, IdempotencyKey, Key, Millis, Operation, Principal, Rejection, ResourceType,
+    Revision, SessionId, Settings, Timestamp,
 };
 
 use super::level_8::{one, times_after};
 use super::{Generator, NAME, command};
 use crate::driver::message;
+
+/// The dead-letter queue of [`NAME`].
+const DEAD_LETTERS: &str = "eight.dead";
 
 impl Generator {
     /// Continues the run with the commands of one feature.
@@ -42,19 +46,12 @@ impl Generator {
     }
 
     fn full_quota(&mut self) -> Action {
-        match self.below(12) {
+        match self.below(15) {
             0 | 1 => {
                 let quota_bytes = (self.store.live_bytes() + 1_000).saturating_sub(self.below(4_000));
                 Action::Configure(Settings { quota_bytes, ..self.store.settings().clone() })
             }
-            2..=4 => {
-                let messages = vec![queue::Message { value: vec![b'x'; 4_000].into(), ..message() }];
-                one(queue::Operation::Send(queue::Send {
-                    queue: NAME.into(),
-                    messages,
-                    attach: Attach::None,
-                }))
-            }
+            2..=4 => send(self.pick(&[NAME, NAME, DEAD_LETTERS]), 4_000),
             5 | 6 => {
                 let delete =
                     Delete { key: self.key(), precondition: Precondition::None, return_previous: false };
@@ -64,8 +61,48 @@ impl Generator {
             7 => self.paused_queue(),
             8 => self.nested_lock(),
             9 => self.run_attempts(),
+            10 => redrive(),
+            11 => Action::One(self.v2()),
+            12 => Action::Etcd(self.etcd()),
             _ => Action::One(self.put()),
         }
+    }
+
+    /// Returns a run that fills the quota with messages, and then each share of the reserve up to its limit.
+    pub fn exhaust_reserve() -> Vec<(Timestamp, Vec<u8>)> {
+        let (mut this, ttl) = (Self::new(0), Millis(60_000));
+        let Operation::Put(put) = this.put() else { unreachable!() };
+        let put = Put { attach: Attach::None, precondition: Precondition::None, ..put };
+        let settings = Settings { quota_bytes: 2 << 20, ..this.store.settings().clone() };
+        let mut apply = |action| this.apply(Timestamp(0), &command(Principal::cluster(), action)).result;
+        apply(Action::Configure(settings)).unwrap();
+        let writes: [&dyn Fn(u64, usize) -> Action; 5] = [
+            &|_, size| send(DEAD_LETTERS, size),
+            &|id, _| {
+                one(queue::Operation::Configure(
+                    id.to_string().into(),
+                    Some(queue::Config { max_deliveries: 3, ..queue::Config::default() }),
+                ))
+            },
+            &|id, size| {
+                let key = Key::new(ResourceType::KV, id.to_string().as_bytes());
+                Action::One(Operation::Put(Put { key, value: vec![b'x'; size].into(), ..put.clone() }))
+            },
+            &|id, _| Action::Etcd(EtcdCommand::Grant(SessionId(id), ttl)),
+            &|id, _| Action::One(Operation::OpenSession(OpenSession::new(SessionId(id), ttl))),
+        ];
+        let mut ids = 1..20_000;
+        for write in writes {
+            let first = ids.start;
+            // The first two sizes are just above and below the limit for one write of keys.
+            for size in [66_000, 65_000, 1] {
+                let rejection = ids.find_map(|id| apply(write(id, size)).err());
+                assert!(matches!(rejection, Some(Rejection::QuotaExceeded { .. })), "{rejection:?}");
+            }
+            assert!(ids.start > first + 10, "each kind of write has a share of its own");
+            apply(redrive()).unwrap();
+        }
+        this.entries
     }
 
     fn paused_queue(&mut self) -> Action {
@@ -128,4 +165,13 @@ impl Generator {
         let then = [ack, queue::Operation::Send(result)].map(|it| RecipeOperation::from(it).encode()).into();
         Action::Transaction(Transaction { conditions: Vec::new(), then, otherwise: Vec::new() })
     }
+}
+
+fn send(queue: &str, size: usize) -> Action {
+    let messages = vec![queue::Message { value: vec![b'x'; size].into(), ..message() }];
+    one(queue::Operation::Send(queue::Send { queue: queue.into(), messages, attach: Attach::None }))
+}
+
+fn redrive() -> Action {
+    one(queue::Operation::Redrive { queue: NAME.into(), to: Some("other".into()), limit: 1, after: None })
 }
