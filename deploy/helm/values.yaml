@@ -1,6 +1,6 @@
 # See docs/operations/kubernetes.md. All objects are named after the release.
 
-image: coracle:0.1.4
+image: coracle:0.1.5
 replicas: 3
 # The number of pods that bootstrap the cluster, if all of them are empty. Do not change it when you scale.
 # Set it to 0 after the installation if the loss of all volumes must never start an empty cluster.

@@ -80,7 +80,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: "coracle"}
       containers:
         - name: coracle
-          image: "coracle:0.1.4"
+          image: "coracle:0.1.5"
           args: [serve]
           env:
             - name: POD_NAME
