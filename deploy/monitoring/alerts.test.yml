@@ -92,7 +92,20 @@ tests:
         eval_time: 7m
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a}
-            exp_annotations: {summary: "a has lost contact with the leader, which other nodes still reach"}
+            exp_annotations: {summary: "a has lost contact with the leader or is behind it, while other nodes serve"}
+
+  - name: "CoracleNodeCutOff: also for a node that is behind its leader"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_server_has_leader{job="coracle", instance="a"}', values: 1x10}
+      - {series: 'coracle_server_can_serve{job="coracle", instance="a"}', values: 0x10}
+      - {series: 'coracle_is_leader{job="coracle", instance="b"}', values: 1x10}
+    alert_rule_test:
+      - alertname: CoracleNodeCutOff
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a has lost contact with the leader or is behind it, while other nodes serve"}
 
   - name: "CoracleMemberDown: uses the leader's view"
     interval: 1m

@@ -37,11 +37,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
       - alert: CoracleNodeCutOff
-        expr: coracle_server_has_leader == 0 and on (namespace, job) coracle_is_leader == 1
+        expr: (coracle_server_has_leader == 0 or coracle_server_can_serve == 0) and on (namespace, job) coracle_is_leader == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has lost contact with the leader, which other nodes still reach"
+          summary: "{{ $labels.instance }} has lost contact with the leader or is behind it, while other nodes serve"
       - alert: CoracleMemberDown
         expr: max by (namespace, job, name) (coracle_member_up and on (namespace, job, instance) coracle_is_leader == 1) == 0
         for: 2m

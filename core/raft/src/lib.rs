@@ -10,9 +10,10 @@
 //! 2. `storage` and `transport`;
 //! 3. `options`, `errors`, `status`, `telemetry` and `messages`;
 //! 4. `state`, which the parts of a running node share;
-//! 5. `request`, `leader`, `maintenance`, `bootstrap`, `membership` and `restore`, which act on that state;
+//! 5. `request`, `availability`, `leader`, `maintenance`, `bootstrap`, `membership` and `restore`, which act on that state;
 //! 6. `node`, which starts them, and `backup`.
 
+mod availability;
 pub mod backup;
 mod bootstrap;
 pub mod codec;
@@ -37,6 +38,6 @@ pub mod types;
 pub use bootstrap::data_dir::discard_unused_bootstrap;
 pub use bootstrap::empty_node::EmptyNode;
 pub use node::{
-    MemberError, Node, NodeStatus, Options, RenewError, StartError, StartMode, Unavailable, Watch,
+    MemberError, Node, NodeStatus, Options, Outage, RenewError, StartError, StartMode, Unavailable, Watch,
 };
 pub use timing::Timing;

@@ -1,13 +1,13 @@
-//! The background tasks that run on every node: checkpoints, the disk monitor, the hash check, the connectivity
-//! probe, and the history's disk budget and backfill.
+//! The background tasks that run on every node: checkpoints, the disk monitor, the hash check, the
+//! history's disk budget and backfill, and the record of a rejected data directory.
 
 mod backfill;
 pub mod checkpoints;
-mod connectivity;
 mod disk_monitor;
 mod hash_check;
 mod history_space;
 mod log_retention;
+pub mod rejection;
 
 use std::sync::Arc;
 
@@ -21,6 +21,5 @@ pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture
         Box::pin(disk_monitor::run(node.clone())),
         Box::pin(history_space::run(node.clone())),
         Box::pin(backfill::run(node.clone())),
-        Box::pin(connectivity::run(node.clone())),
     ]
 }

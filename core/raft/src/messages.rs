@@ -7,15 +7,18 @@ pub(crate) mod gossip;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod notice;
+pub(crate) mod progress;
 
 use bytes::Bytes;
 use coracle_store::{FeatureLevel, Millis, Reply, Revision, SessionId, Timestamp};
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use crate::errors::{MemberError, Unavailable};
 use crate::messages::gossip::Gossip;
 use crate::messages::health::HealthReport;
 use crate::messages::history::{ChangesPart, RetentionLimits, RetentionReport, RevisionRange};
+use crate::messages::progress::{ProgressReport, Rehearsal, RehearsalRequest};
 use crate::options::{PartialSettings, SettingsChange};
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::types::{Member, NodeId};
@@ -100,6 +103,11 @@ pub enum PeerQuery {
     /// Asks whether the peer sees that the process of this term's leader has exited.
     #[n(19)]
     LeaderExited(#[n(0)] u64),
+    /// Gets the peer's progress. The bytes only make the request larger.
+    #[n(20)]
+    Progress(#[n(0)] ByteVec),
+    #[n(21)]
+    Rehearse(#[n(0)] RehearsalRequest),
 }
 
 /// The response to a [`PeerRequest`].
@@ -147,6 +155,11 @@ pub enum PeerResponse {
     /// If it does, the term and the index of the peer's last log entry.
     #[n(17)]
     LeaderExited(#[n(0)] Option<(u64, u64)>),
+    #[n(18)]
+    Progress(#[n(0)] ProgressReport),
+    /// `None` if the peer does not follow the leader that asked.
+    #[n(19)]
+    Rehearsal(#[n(0)] Option<Rehearsal>),
 }
 
 /// State hash at a revision.

@@ -29,8 +29,9 @@ pub use crate::node::past::PinnedReader;
 pub use crate::options::{Options, PartialSettings, SettingsChange, StartMode};
 use crate::state::inner::NodeInner;
 pub use crate::state::wake::Watch;
-pub use crate::status::{HistoryStatus, MemberStatus, NodeStatus, PendingMemberChange};
+pub use crate::status::{HistoryStatus, MemberStatus, NodeStatus, Outage, PendingMemberChange};
 pub use crate::storage::archive::{ChangeRun, KeyCount, KeySpan, PriorRecords, ReadBudget};
+pub use crate::storage::rejection::RejectionKind;
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};
@@ -70,7 +71,14 @@ impl Node {
     /// # Errors
     /// If that cannot be confirmed before the deadline.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Unavailable> {
-        self.0.read_barrier(deadline).await
+        let barrier = self.0.availability.unless_outage(self.0.read_barrier(deadline)).await;
+        barrier.unwrap_or_else(|| {
+            Err(if self.outage() == Some(Outage::Behind) {
+                Unavailable::Behind
+            } else {
+                Unavailable::NoLeader
+            })
+        })
     }
 
     /// Reads this node's local state. The closure blocks the applying of entries, so it must be short.
@@ -89,11 +97,12 @@ impl Node {
     /// Waits until this node has applied `revision`, which must come from a reply.
     ///
     /// # Errors
-    /// [`Unavailable::Behind`] if the deadline passes first.
+    /// [`Unavailable::Behind`] if the deadline passes first, or during an outage.
     pub async fn wait_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Unavailable> {
         let _timer = (self.0.shared.revision.reached() < revision.0)
             .then(|| request_trace::time_stage(TraceStage::CatchUp));
-        self.0.shared.revision.wait(revision.0, deadline).await.map_err(|_| Unavailable::Behind)
+        let reached = self.0.availability.unless_outage(self.0.shared.revision.wait(revision.0, deadline));
+        reached.await.and_then(Result::ok).ok_or(Unavailable::Behind)
     }
 
     /// Returns the revision up to which every [`Watch`] has been notified.
@@ -135,39 +144,30 @@ impl Node {
     /// Returns the time since this node last knew that it was up to date. Used for `max_stale`.
     #[must_use]
     pub fn staleness(&self) -> Duration {
-        self.0.connectivity.staleness()
+        self.0.availability.staleness()
     }
 
     /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.
     pub fn mark_fresh(&self, at: Instant) {
-        self.0.connectivity.mark_fresh(at);
+        self.0.availability.mark_fresh(at);
     }
 
-    /// Returns whether this node has been without a leader for longer than an election can explain.
+    /// Returns why this node cannot serve, or `None` if it can. During an outage, every call that would have to wait for
+    /// the cluster fails at once, so that the client tries another node.
     #[must_use]
-    pub fn is_cut_off(&self) -> bool {
-        self.0.connectivity.is_cut_off()
+    pub fn outage(&self) -> Option<Outage> {
+        self.0.availability.outage()
     }
 
-    /// Resolves the next time that this node detects that it is cut off, which happens about once a second while it is.
-    pub fn cut_off(&self) -> impl Future<Output = ()> {
-        self.0.connectivity.cut_off.notified()
+    /// Resolves when an outage begins, and twice a second while it lasts.
+    pub fn outage_lasts(&self) -> impl Future<Output = ()> {
+        self.0.availability.outage_lasts.notified()
     }
 
-    /// Runs one step of a session renewal, but gives up when this node is cut off, so that the client can use the
-    /// rest of the session's TTL to try another node. Do not use it for a write, whose effect would be unknown.
-    ///
-    /// # Errors
-    /// [`Unavailable::NoLeader`], or the error of the step.
-    pub async fn unless_cut_off<T, E: From<Unavailable>>(
-        &self,
-        step: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        tokio::select! {
-            biased;
-            done = step => done,
-            () = self.cut_off() => Err(Unavailable::NoLeader.into()),
-        }
+    /// Returns whether this node knows that it is behind other members. If that lasts, it becomes [`Outage::Behind`].
+    #[must_use]
+    pub fn is_lagging(&self) -> bool {
+        self.0.availability.is_lagging()
     }
 
     /// Renews a session and returns its TTL, which counts from the arrival of the renewal at this node.
@@ -176,7 +176,8 @@ impl Node {
     /// [`RenewError::Expired`], which is final, or [`RenewError::Unavailable`] if no leader confirmed the renewal.
     pub async fn renew(&self, session: SessionId, deadline: Instant) -> Result<Duration, RenewError> {
         let _timer = request_trace::time_stage(TraceStage::Confirm);
-        match self.unless_cut_off(self.0.query_leader(PeerQuery::Renew(session), deadline)).await {
+        let renewal = self.0.query_leader(PeerQuery::Renew(session), deadline);
+        match self.0.availability.unless_outage(renewal).await.unwrap_or(Err(Unavailable::NoLeader)) {
             Ok(PeerResponse::Renewed(ttl)) => Ok(Duration::from_millis(ttl.0)),
             Ok(PeerResponse::SessionExpired) => Err(RenewError::Expired),
             Ok(_) => Err(RenewError::Unavailable(Unavailable::NoLeader)),
@@ -217,7 +218,7 @@ impl Node {
         self.0.id
     }
 
-    /// Returns the current leader, or `None` if it has been silent for a while. Only reads atomics.
+    /// Returns the current leader, or `None` if it has been silent for a while or this node is cut off.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.0.leader()
@@ -277,12 +278,18 @@ impl Node {
         self.0.host.record_rejection(code, crate::runtime::wall_clock());
     }
 
-    /// Checks that a removed member's data is no longer needed.
+    /// Returns why this node's data directory never votes again, if the node has stopped for that reason.
+    #[must_use]
+    pub fn rejection(&self) -> Option<RejectionKind> {
+        self.0.shared.rejection()
+    }
+
+    /// Checks that the data of a removed or outdated member is no longer needed.
     ///
     /// # Errors
-    /// A message for operators, if no member responds, or the cluster was bootstrapped again without that data.
-    pub async fn confirm_removal(&self) -> Result<(), &'static str> {
-        self.0.confirm_removal().await
+    /// A message for operators, if no member confirms that, or the cluster was bootstrapped again without that data.
+    pub async fn confirm_replaceable(&self) -> Result<(), &'static str> {
+        self.0.confirm_replaceable().await
     }
 
     /// Whether a leader has contacted this process.

@@ -2,8 +2,8 @@
 //! `node` does.
 
 pub(crate) mod addresses;
+pub(crate) mod availability;
 pub(crate) mod committed_log;
-pub(crate) mod connectivity;
 pub(crate) mod foreign_cluster;
 pub(crate) mod history_budget;
 pub(crate) mod history_source;

@@ -14,6 +14,7 @@ pub struct NodeStatus {
     pub cluster: u128,
     pub term: u64,
     pub leader: Option<NodeId>,
+    pub outage: Option<Outage>,
     pub last_log: u64,
     pub committed: u64,
     pub applied: u64,
@@ -39,6 +40,31 @@ pub struct NodeStatus {
     pub state_full: bool,
     /// The reason, if the node has stopped itself.
     pub stopped: Option<Arc<str>>,
+}
+
+/// Why a node cannot serve. It then rejects requests at once, and ends its waits and streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// It cannot call a majority of the voters.
+    NoMajority,
+    /// No member has had a working leader for longer than an election takes.
+    NoLeader,
+    /// The others have a leader, from which this node does not hear.
+    LeaderUnheard,
+    /// It hears from the leader, but cannot call it, although others can.
+    CannotCallLeader,
+    /// It has a leader, but does not apply what the others apply.
+    Behind,
+    /// It is the leader, and its entries are not committed.
+    CannotCommit,
+}
+
+impl Outage {
+    /// Whether the node is without a working leader, as opposed to behind one.
+    #[must_use]
+    pub fn is_cut_off(self) -> bool {
+        self != Self::Behind
+    }
 }
 
 /// The retained history on one node.

@@ -6,6 +6,7 @@ pub mod checkpoint;
 pub(crate) mod data_dir;
 pub mod identity;
 pub mod member_key;
+pub(crate) mod rejection;
 pub mod snapshot;
 pub(crate) mod state_storage;
 pub mod wal;

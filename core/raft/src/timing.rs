@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use coracle_store::Millis;
+
 /// The Raft timing of one node, in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
@@ -46,8 +48,8 @@ impl Timing {
     /// The result is at least `base`.
     #[must_use]
     pub fn scale(self, base: Duration) -> Duration {
-        let scaled = millis(base).saturating_mul(millis(self.election_timeout));
-        base.max(Duration::from_millis(scaled / millis(Self::DEFAULT.election_timeout)))
+        let scaled = millis(base).0.saturating_mul(millis(self.election_timeout).0);
+        base.max(Duration::from_millis(scaled / millis(Self::DEFAULT.election_timeout).0))
     }
 
     /// Extends a timeout that must cover `count` consecutive round trips between members. Each adds the amount by which
@@ -74,7 +76,7 @@ impl Timing {
         self.scale(Duration::from_millis(500))
     }
 
-    /// How long a leader may be silent, or without a quorum, before this node stops treating it as the leader. Longer
+    /// How long a leader may be silent before this node stops treating it as the leader. Longer
     /// than the longest election timeout, so that a healthy cluster never reaches it.
     pub(crate) fn leader_silence(self) -> Duration {
         self.scale(Duration::from_secs(2))
@@ -83,18 +85,19 @@ impl Timing {
     /// The timing fields of openraft's configuration; all other fields have openraft's defaults.
     pub(crate) fn raft_config(self) -> openraft::Config {
         openraft::Config {
-            heartbeat_interval: millis(self.heartbeat_interval),
-            election_timeout_min: millis(self.election_timeout),
-            election_timeout_max: millis(self.election_timeout_max()),
+            heartbeat_interval: millis(self.heartbeat_interval).0,
+            election_timeout_min: millis(self.election_timeout).0,
+            election_timeout_max: millis(self.election_timeout_max()).0,
             // Must be at least the lease plus the longest election timeout: 3.2 election timeouts.
-            quorum_loss_probe_interval: Some(millis(self.election_timeout * 4)),
+            quorum_loss_probe_interval: Some(millis(self.election_timeout * 4).0),
             ..openraft::Config::default()
         }
     }
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+/// Rounds down to whole milliseconds.
+pub(crate) fn millis(duration: Duration) -> Millis {
+    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -121,8 +124,8 @@ mod tests {
             (Timing::from_millis(100, 750), 2250, 1500),
             (Timing::from_millis(800, 4000), 12_000, 3600),
         ] {
-            assert_eq!(millis(timing.scale(base)), scaled, "{timing:?}");
-            assert_eq!(millis(timing.with_round_trips(base, 3)), with_round_trips, "{timing:?}");
+            assert_eq!(millis(timing.scale(base)).0, scaled, "{timing:?}");
+            assert_eq!(millis(timing.with_round_trips(base, 3)).0, with_round_trips, "{timing:?}");
         }
     }
 }

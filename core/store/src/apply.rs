@@ -293,12 +293,17 @@ impl EntryContext<'_> {
                 self.txn.state.calendar.correct(self.txn.state.now, offset);
                 Ok(Outcome::None)
             }
+            Action::CountDown(update) if self.txn.state.level.counts_down_sessions() => {
+                self.txn.state.countdown.apply(update);
+                Ok(Outcome::None)
+            }
             // Below the action's feature level, reject it exactly as a version that does not know it would.
             Action::Claim(_)
             | Action::Etcd(_)
             | Action::Auth(_)
             | Action::SetIncarnation(_)
             | Action::CorrectClocks(_)
+            | Action::CountDown(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
             | Action::Versions(_)

@@ -138,6 +138,10 @@ pub enum Action {
     /// Proposed by the leader: the clocks are now this many milliseconds ahead of log time. Requires feature level 9.
     #[n(18)]
     CorrectClocks(#[n(0)] i64),
+    /// Proposed by the leader: record the remaining TTLs of unrenewed sessions for its successor. Requires feature
+    /// level 10.
+    #[n(19)]
+    CountDown(#[n(0)] crate::Countdown),
 }
 
 impl Action {

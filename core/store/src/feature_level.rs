@@ -40,8 +40,10 @@ impl FeatureLevel {
     /// Level 9: compaction leaves no old value readable, the quota has a reserve, and clocks can be
     /// corrected. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);
+    /// Level 10, unreleased: sessions run out across leader changes. `CHANGELOG.md` marks its changes with (10).
+    pub const SESSION_COUNTDOWN: Self = Self(10);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::STRICT_COMPACTION;
+    pub const NEWEST: Self = Self::SESSION_COUNTDOWN;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -290,5 +292,10 @@ rules! {
         /// A schedule can have a priority and limit when and how often a run starts, and its runs record their attempts.
         /// Below, they record only their result.
         tracks_run_attempts,
+    }
+    SESSION_COUNTDOWN {
+        /// A leader can log the remaining TTLs of unrenewed sessions, and its successor continues from them. Below, the
+        /// entry is rejected as malformed, and every new leader grants the full TTL.
+        counts_down_sessions,
     }
 }

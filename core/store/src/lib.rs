@@ -55,6 +55,7 @@ pub use restore::epoch::Epoch;
 pub use restore::lineage::Predecessor;
 pub use session::Session;
 pub use session::claim::{ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Requester};
+pub use session::countdown::{Countdown, ListedSession};
 pub use store::{HistoryError, Order, RangePage, RangeRead, Store};
 pub use testing::injected_bug::InjectedBug;
 pub use trace::Trace;

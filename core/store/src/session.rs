@@ -5,6 +5,7 @@
 //! deadlines (see the Raft crate).
 
 pub mod claim;
+pub mod countdown;
 mod expiry;
 mod liveness;
 

@@ -23,7 +23,8 @@ use crate::quota::ReserveUse;
 use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
 use crate::session::claim::ClaimTable;
-use crate::session::{Session, SessionIndex};
+use crate::session::countdown::CountdownList;
+use crate::session::{self, Session, SessionIndex};
 use crate::trace::Trace;
 use crate::versions::VersionPolicies;
 use crate::view::View;
@@ -51,6 +52,8 @@ pub struct State {
     pub(crate) etcd_compact_revision: Revision,
     pub(crate) keys: KeyMap,
     pub(crate) sessions: SessionIndex,
+    /// See [`Store::remaining_ttl_after`]. Not persisted.
+    pub(crate) countdown: CountdownList,
     pub(crate) policy: Policy,
     pub(crate) waiters: WaiterIndex,
     pub(crate) write_rates: WriteRates,
@@ -87,6 +90,9 @@ impl State {
     /// Sets or removes one key, updates all totals and indexes, and returns the previous record.
     pub(crate) fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = self.keys.replace(key, record);
+        if let Some(id) = session::id_of(key).filter(|_| record.is_none()) {
+            self.countdown.remove(id);
+        }
         self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.version_policies.on_key_changed(key, record.map(|record| &**record));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coracle_api::{ErrorCode, Span};
 use coracle_host::log_throttle::LogReminder;
 use coracle_host::{Config, otlp};
-use coracle_raft::node::Node;
+use coracle_raft::node::{Node, Outage};
 use coracle_raft::runtime;
 use coracle_store::{Epoch, Revision, SessionId, Store};
 use tokio::sync::{Notify, watch};
@@ -228,10 +228,16 @@ impl App {
         let _ = receiver.wait_for(|drain| *drain).await;
     }
 
-    /// Whether this node has lost contact with its cluster.
+    /// Whether this node can serve. Otherwise it sends clients to other nodes: see [`Node::outage`].
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.node.outage().is_none()
+    }
+
+    /// Whether this node cannot serve because it has no working leader. Its state may then be the best that there is.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.node.is_cut_off()
+        self.node.outage().is_some_and(Outage::is_cut_off)
     }
 
     /// The ID of this node.
@@ -273,9 +279,7 @@ impl App {
         if sessions.is_empty() {
             return Vec::new();
         }
-        // A read that needs no leader must not wait for one here.
-        let deadline = if self.is_cut_off() { Instant::now() } else { self.deadline() };
-        let (from_leader, now) = (self.node.remaining_ttls(sessions, deadline).await, Instant::now());
+        let (from_leader, now) = (self.node.remaining_ttls(sessions, self.deadline()).await, Instant::now());
         let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
         from_leader.into_iter().zip(known).map(|(from_leader, known)| from_leader.or(known)).collect()
     }

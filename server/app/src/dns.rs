@@ -109,7 +109,7 @@ pub async fn leader(app: &App, client: IpAddr, name: &str) -> Result<Arc<Endpoin
     if !has_caught_up(app) && !app.is_cut_off() {
         return Err(LookupError::Loading);
     }
-    if app.is_cut_off() || app.node.staleness() > app.node.timing().scale(LEADER_MAX_STALENESS) {
+    if !app.can_serve() || app.node.staleness() > app.node.timing().scale(LEADER_MAX_STALENESS) {
         return Err(LookupError::CutOff);
     }
     let allowed = access::authorize(app, client, Family::Elections, name);

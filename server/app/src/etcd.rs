@@ -118,6 +118,12 @@ pub fn has_lost_leader(app: &App) -> bool {
         && app.node.staleness() >= app.node.timing().scale(LEADER_LOST_AFTER)
 }
 
+/// Whether a wait or a stream ends for this reason. One that began before this node's first leader keeps waiting for it.
+#[must_use]
+pub fn ends_wait(app: &App, why: EvictionReason) -> bool {
+    why != EvictionReason::CutOff || !app.is_cut_off() || has_had_leader(app)
+}
+
 fn has_had_leader(app: &App) -> bool {
     // Staleness is measured four times a second, and is the maximum until the first measurement succeeds.
     app.etcd.has_had_leader.load(Ordering::Relaxed) || app.node.staleness() < Duration::MAX
@@ -140,6 +146,11 @@ pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// etcd accepts no calls before its first leader, and its clients wait for that. They would not retry a rejected write.
+async fn await_first_leader(app: &App) -> Result<(), ApiError> {
+    if has_had_leader(app) { Ok(()) } else { Box::pin(await_leader(app, false)).await }
 }
 
 /// Ensures that all members support the etcd API, and that the revision is not 0, which etcd clients treat as unset.
@@ -175,6 +186,7 @@ async fn propose_request(
 }
 
 pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, ApiError> {
+    await_first_leader(app).await?;
     ensure_ready(app, &caller).await?;
     // etcd accepts any burst of writes, and its clients do not retry them.
     let reply = app.propose_with(caller, action, Backoff::UNTIL_DEADLINE).await?;
@@ -193,6 +205,9 @@ pub async fn prepare_read(
     what: &Selection,
     is_local: bool,
 ) -> Result<(), ApiError> {
+    if !is_local {
+        await_first_leader(app).await?;
+    }
     ensure_ready(app, caller).await?;
     let min_revision = is_local.then(|| Revision(app.etcd.returned_revision.load(Ordering::Acquire)));
     app.prepare_read(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await?;
@@ -208,7 +223,7 @@ pub async fn prepare_read(
 /// # Errors
 /// Even the local read cannot be prepared.
 pub async fn prepare_read_or_local(app: &App, caller: &Caller, what: &Selection) -> Result<(), ApiError> {
-    if !app.is_cut_off() && app.node.unless_cut_off(prepare_read(app, caller, what, false)).await.is_ok() {
+    if app.can_serve() && prepare_read(app, caller, what, false).await.is_ok() {
         return Ok(());
     }
     prepare_read(app, &caller.clone().with_deadline(app.deadline()), what, true).await

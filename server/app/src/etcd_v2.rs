@@ -114,7 +114,7 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
 
 /// Catches up with all acknowledged writes. Without `quorum`, it gives up after a short time.
 async fn prepare_read(app: &App, caller: &Caller, quorum: bool) -> Result<(), ApiError> {
-    if !quorum && app.leader().is_some() && !app.is_cut_off() {
+    if !quorum && app.leader().is_some() {
         let timeout = app.node.timing().with_round_trips(CATCH_UP_TIMEOUT, 5);
         let _ = app.read_barrier(caller.deadline.min(Instant::now() + timeout)).await;
     }

@@ -90,8 +90,6 @@ fn too_many_items<M: Message>() -> Status {
 pub struct EtcdCall {
     pub client: EtcdCaller,
     pub encoding: MessageEncoding,
-    /// The client sent `hasleader: true`: it prefers a `no leader` error to waiting for a leader.
-    pub needs_leader: bool,
     pub audit_detail: Option<AuditDetail>,
     pub slot: Option<AdmissionSlot>,
 }

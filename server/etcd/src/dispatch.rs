@@ -126,8 +126,7 @@ impl IncomingCall {
         };
         let needs_slot = client.needs_slot();
         let (is_queued, slot) = (needs_slot && slot.is_none(), slot.filter(|_| needs_slot));
-        let call =
-            EtcdCall { client, encoding, needs_leader, audit_detail: guard.audit_detail.clone(), slot };
+        let call = EtcdCall { client, encoding, audit_detail: guard.audit_detail.clone(), slot };
         let served = run(method, call, &guard.request, input, is_queued).await;
         let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
         match auth::finish(&mut guard, served).map_err(|status| reword_missing_token(status, has_no_token))? {

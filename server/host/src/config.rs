@@ -197,7 +197,7 @@ settings! {
         cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
         join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => validation::urls;
         join_peer: Vec<String> = "" "HOST:PORT,..." "Peer addresses of members of an existing cluster. A node with an empty data directory joins that cluster in the place that `etcdctl member add` has reserved for its peer address, and needs no access token [default: none]" => validation::peers;
-        auto_replace: bool = "false" "" "With an empty data directory, replace the member that has this node's name and peer address. If this member is removed, join as a new one at the next start. Requires --join";
+        auto_replace: bool = "false" "" "With an empty data directory, replace the member that has this node's name and peer address. If this member is removed or its directory is outdated, join as a new one at the next start. Requires --join";
         learner: bool = "false" "" "Join as a permanent learner, which replicates the log but never votes. Requires --join";
         join_token_file: Option<PathBuf> = "" "FILE" "File with the access token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if that file exists]";
         join_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the servers in --join when it uses HTTPS [default: the system's CAs and those in this node's other TLS files]";

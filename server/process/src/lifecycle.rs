@@ -15,7 +15,7 @@ use coracle_host::audit;
 use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
 use coracle_http::{AllowedHosts, Assets, ClientListener, DelegatedRequest, HttpState, ProbeListener};
-use coracle_raft::node::{Node, Options, PartialSettings, StartMode};
+use coracle_raft::node::{Node, Options, PartialSettings, RejectionKind, StartMode};
 use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
@@ -42,9 +42,9 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most of the grace period that is reserved for the process to exit.
 const PROCESS_EXIT_RESERVE: Duration = Duration::from_millis(600);
 
-/// Part of the stop reason that peers send to a removed member.
-const REMOVED: &str = "removed from the cluster";
 const REJOINS: &str = "this member was removed, and joins as a new one at its next start";
+const REPLACES_ITSELF: &str =
+    "this data directory is outdated, so the node replaces its member at its next start";
 
 /// Runs a server until `shutdown` resolves or SIGTERM or SIGINT arrives, then drains and stops it.
 ///
@@ -87,12 +87,17 @@ pub(crate) async fn run_with(
             tracing::error!(%reason, "the node stopped by itself");
             let (rejoins, data) = (server.edge.config.auto_replace, server.edge.config.data.clone());
             server.drain_after_stop().await;
-            if !reason.contains(REMOVED) {
+            let is_removed = node.rejection() == Some(RejectionKind::Removed);
+            let is_replaced = rejoins && node.rejection() == Some(RejectionKind::Outdated);
+            if !is_removed && !is_replaced {
                 return Err(RunError::Stopped(reason));
             }
             if rejoins {
-                node.confirm_removal().await.map_err(|reason| RunError::Stopped(reason.into()))?;
+                node.confirm_replaceable().await.map_err(|reason| RunError::Stopped(reason.into()))?;
                 removed::mark(&data).map_err(RunError::Rejoin)?;
+                if is_replaced {
+                    return Err(RunError::Stopped(REPLACES_ITSELF.into()));
+                }
                 if !node.has_had_leader() {
                     return Err(RunError::Stopped(REJOINS.into()));
                 }

@@ -1,12 +1,12 @@
 //! Tests data directories that do not match their node: wiped, rolled back, swapped, or from another cluster.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::files;
 use coracle_tests::node::Node;
-use coracle_tests::wait;
+use coracle_tests::{files, program, wait};
 
 /// Writes through a running node, so that there is data to lose.
 async fn write(cluster: &Cluster, through: usize, prefix: &str) {
@@ -53,6 +53,45 @@ async fn a_rolled_back_directory_is_refused() {
     let output = cluster.nodes[node].expect_start_failure().await;
     assert!(output.contains("rejected by member"), "{output}");
     write(&cluster, leader, "after").await;
+}
+
+/// The member that rejected it is down, and the third has missed the last writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_directory_never_votes_again() {
+    let mut cluster = Cluster::start_stable(3).await;
+    let leader = cluster.leader().await;
+    let outdated = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
+    write(&cluster, leader, "early").await;
+    cluster.converged().await;
+    let copy = cluster.folder().join("copy");
+    cluster.nodes[behind].kill9();
+    cluster.nodes[outdated].kill9();
+    files::copy(cluster.nodes[outdated].data(), &copy);
+    cluster.nodes[outdated].restart().await;
+    write(&cluster, leader, "late").await;
+    cluster.nodes[outdated].kill9();
+    files::restore(&copy, cluster.nodes[outdated].data());
+    cluster.nodes[outdated].expect_start_failure().await;
+
+    cluster.nodes[leader].kill9();
+    cluster.nodes[behind].start();
+    let output = cluster.nodes[outdated].expect_start_failure().await;
+    for expected in ["older than what peers have seen", "coracle reset", "coracle recover", "--auto-replace"]
+    {
+        assert!(output.contains(expected), "{output}");
+    }
+    cluster.nodes[leader].restart().await;
+    cluster.nodes[leader].http().get("/v1/kv/late/19").expect(200).await;
+
+    let mut recovered = Node::new("recovered", cluster.folder());
+    let mut recover = Command::new(program::path());
+    recover.args(["recover", "--trial", "--from"]).arg(cluster.nodes[outdated].data());
+    let output = recover.arg("--data").arg(recovered.data()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    recovered.name.clone_from(&cluster.nodes[outdated].name);
+    recovered.restart().await;
+    recovered.http().get("/v1/kv/early/0").expect(200).await;
 }
 
 /// Only the log is rolled back, which the high-water mark file reveals.

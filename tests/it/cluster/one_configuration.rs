@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::{ports, program, wait};
+use coracle_tests::{files, ports, program, wait};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::json;
 
@@ -89,6 +89,33 @@ async fn bootstrap_needs_every_initial_member_and_other_nodes_join() {
     assert_eq!(cluster.nodes[3].status().await.unwrap()["role"], "voter");
     cluster.nodes.iter_mut().for_each(Node::kill9);
     start(&mut cluster.nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outdated_directory_is_replaced_only_while_the_others_have_a_leader() {
+    let mut cluster = with_data(&["--auto-replace"]).await;
+    let copy = cluster.folder().join("copy");
+    let nodes = &mut cluster.nodes[..3];
+    let old_id = id(&nodes[2]).await;
+    nodes[2].terminate().await;
+    files::copy(nodes[2].data(), &copy);
+    nodes[2].restart().await;
+    nodes[2].http().put("/v1/kv/later", "x").expect(201).await;
+    nodes[2].http().get("/v1/kv/later").expect(200).await;
+    nodes[2].kill9();
+    files::restore(&copy, nodes[2].data());
+    nodes[2].remove_flag("--auto-replace");
+    assert!(nodes[2].expect_start_failure().await.contains("never votes again"));
+
+    nodes[2].add_args(&["--auto-replace"]);
+    nodes[..2].iter_mut().for_each(Node::kill9);
+    assert!(nodes[2].expect_start_failure().await.contains("kept until the other members have a leader"));
+    start(&mut nodes[..2]).await;
+    assert!(nodes[2].expect_start_failure().await.contains("replaces its member at its next start"));
+    nodes[2].restart().await;
+    assert_ne!(id(&nodes[2]).await, old_id);
+    assert!(nodes[2].data().join("removed/REJECTED").exists());
+    assert_have_data(nodes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,7 @@ pub const ALL: &[FaultKind] = kinds! {
     network::slow_links,
     network::isolation,
     network::one_way_cut,
+    network::half_failure,
     network::partition,
     network::unrest,
     network::reset,

@@ -3,6 +3,7 @@
 //! No guarantee covers the lost writes. But the two logs contradict each other, so neither node may serve a read with
 //! the other's help, and the returning node must stop.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use coracle_raft::Node;
 use coracle_store::{Action, Command, Principal};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, Machine, until};
+use crate::cluster::{Cluster, DATA, Machine, until};
 use crate::trace;
 use crate::verdict::{Verdict, ensure};
 
@@ -78,7 +79,13 @@ pub async fn run(cluster: &Cluster, Fork { new_entries, has_election }: Fork) ->
     let watch = async {
         let stops = async {
             let stopped = until(|| old_leader.last_exit().contains("acknowledged writes"));
-            timeout(TIME_LIMIT, stopped).await.map_err(|_| cluster.stuck("C1", "no node noticed the fork"))
+            timeout(TIME_LIMIT, stopped)
+                .await
+                .map_err(|_| cluster.stuck("C1", "no node noticed the fork"))?;
+            // Otherwise a snapshot could overwrite the only copy of those writes after a restart.
+            let is_recorded = old_leader.disk().contents(&Path::new(DATA).join("REJECTED")).is_some();
+            ensure!(is_recorded, "M1", "", "{} has not recorded why it stopped", old_leader.name);
+            Ok(())
         };
         verdict = tokio::select! {
             biased;

@@ -6,6 +6,7 @@
 
 mod client;
 mod cluster;
+mod drill;
 mod fault;
 mod fork;
 mod history_query;

@@ -24,6 +24,7 @@ pub fn minimize(mut plan: Plan) -> Plan {
         }
         (plan.loads.len(), plan.faults.len())
     };
+    attempt(&|plan| plan.drill = None);
     let mut size = attempt(&|plan| plan.has_few_callers = true);
     loop {
         let before = size;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use coracle_raft::Options;
 use coracle_store::{FeatureLevel, InjectedBug, Millis};
 
+use crate::drill::Drill;
 use crate::fault::{self, FaultKind};
 use crate::fork::Fork;
 use crate::load::{self, Load};
@@ -55,6 +56,8 @@ pub struct Plan {
     pub(crate) faults: Vec<PlannedFault>,
     /// If set, the run ends with a forked log.
     pub(crate) fork: Option<Fork>,
+    /// If set, and there is no fork, the run ends with this lasting fault.
+    pub(crate) drill: Option<Drill>,
     pub(crate) bug: Option<InjectedBug>,
 }
 
@@ -74,7 +77,7 @@ pub struct Setup {
     pub disk_millis: u64,
     checkpoint_interval: Duration,
     pub segment_bytes: u64,
-    keep_entries: u64,
+    pub keep_entries: u64,
     history_count: Option<u64>,
     history_bytes: Option<u64>,
     history_age: Option<Millis>,
@@ -152,6 +155,7 @@ impl Plan {
             fork: rng
                 .chance(0.2)
                 .then(|| Fork { new_entries: rng.draw(1..=10), has_election: rng.chance(0.5) }),
+            drill: rng.chance(0.5).then(|| Drill::pick(&rng)),
             bug: overrides.bug,
         }
     }

@@ -129,9 +129,10 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     cluster.check_identical_state().await?;
     // A fork can have two leaders in one term.
     drop(leaders);
-    match cluster.plan.fork {
-        Some(shape) => fork::run(&cluster, shape).await,
-        None => Ok(()),
+    match (cluster.plan.fork, cluster.plan.drill) {
+        (Some(shape), _) => fork::run(&cluster, shape).await,
+        (None, Some(drill)) => drill.run(&cluster).await,
+        (None, None) => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 //! changes.
 
 mod disconnect;
+mod drills;
 mod slow;
 mod timing;
 

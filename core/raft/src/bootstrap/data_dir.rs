@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_store::{Program, Store};
+use coracle_store::{InjectedBug, Program, Store};
 
 use super::integrity;
 use crate::errors::StartError;
@@ -13,10 +13,11 @@ use crate::runtime::{self, files};
 use crate::state::shared::AppliedState;
 use crate::storage::archive::{self, Archive, ArchiveOptions};
 use crate::storage::data_dir::{
-    HIGH_WATER, LOG, REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
+    HIGH_WATER, LOG, REJECTED, REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
 };
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::member_key::{self, MemberKey};
+use crate::storage::rejection::DirectoryRejection;
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::{self, Wal};
 use crate::transport::inquiry::DirectoryReport;
@@ -353,10 +354,23 @@ pub fn unfinished_restore_error(data: &Path) -> Option<StartError> {
     names.iter().any(|name| name == RESTORING).then(|| data_error(data, &reason))
 }
 
+/// Returns why this directory must not take part in consensus, if it has been rejected.
+pub fn read_rejection(data: &Path) -> Result<Option<DirectoryRejection>, StartError> {
+    let rejection = match DirectoryRejection::read(data) {
+        // Reading the identity explains this better.
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotADirectory) => None,
+        read => read.map_err(|error| data_error(&data.join(REJECTED), &error))?,
+    };
+    Ok(rejection.filter(|_| !InjectedBug::RejectionForgotten.is_on()))
+}
+
 /// Fails for a directory whose cluster is known to be replaced.
 pub fn check_not_replaced(data: &Path) -> Result<(), StartError> {
     let path = data.join(REPLACED);
     match files::read_text(&*files::current(), &path) {
+        Ok(cause) if cause.trim().is_empty() => {
+            Err(StartError::Refused(with_advice("this cluster was replaced", data)))
+        }
         Ok(cause) => Err(StartError::Refused(with_advice(cause.trim(), data))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(StartError::Data(format!("cannot read {}: {error}", path.display()))),

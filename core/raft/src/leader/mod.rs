@@ -8,6 +8,7 @@ pub mod feature_level;
 mod handover;
 pub mod incarnation;
 mod retention;
+mod session_countdown;
 mod session_expiry;
 mod session_renewals;
 pub mod settings;

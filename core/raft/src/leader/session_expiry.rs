@@ -1,17 +1,21 @@
 //! Expires sessions: the leader tracks every session's deadline, and proposes the expiry of those that have run out.
 
+use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_store::{
-    Action, Command, Event, Outcome, Principal, ResourceType, Revision, Selection, Session, limits,
+    Action, Command, Event, InjectedBug, Outcome, Principal, ResourceType, Revision, Selection, Session,
+    limits,
 };
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use super::session_countdown;
 use crate::state::inner::NodeInner;
 use crate::state::session_deadlines::{DueSessions, SessionDeadlines};
 use crate::types::{CommittedLeaderId, Payload, WriteResponder, WriteResult};
@@ -39,22 +43,30 @@ pub async fn run(node: Arc<NodeInner>) {
     }
 }
 
-/// Gives every session its full TTL, then expires sessions until this node stops being the leader of `term`.
+/// Takes over the sessions, and expires them until this node stops being the leader of `term`. It runs once per term,
+/// because a second table would not know which sessions the log counts down.
 async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
+    let leads = || node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term);
+    while node.shared.read().position.is_none_or(|position| position.leader_id != term) {
+        if !leads() {
+            return;
+        }
+        let _ = node.shared.index.wait(node.shared.index.reached() + 1, Instant::now() + TICK).await;
+    }
     let mut watch = node.shared.hub.watch(Selection::Prefix(vec![ResourceType::SESSION.0]));
-    let (mut seen, mut leases) = {
+    let (mut seen, mut leases, to_list) = {
         let applied = node.shared.read();
-        let (mut table, now) = (SessionDeadlines::default(), Instant::now());
-        applied.store.sessions().for_each(|session| table.arm(session, now));
+        let (table, to_list) = session_countdown::inherit(node, &applied, term);
         *node.deadlines() = Some(table);
-        (applied.store.revision(), applied.store.lease_events_after(0).0)
+        (applied.store.revision(), applied.store.lease_events_after(0).0, to_list)
     };
+    let mut countdown = pin!(session_countdown::run(node, term, to_list).fuse());
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut in_flight = FuturesUnordered::new();
-    while node.is_leader()
-        && node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term)
-    {
+    let mut probe = FuturesUnordered::new();
+    let mut is_due = false;
+    while leads() {
         tokio::select! {
             biased;
             first = watch.changed() => {
@@ -66,13 +78,19 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             }
             // Watchers are notified before replies are sent, so the entry's changes are read before the next tick.
             Some(()) = in_flight.next() => {}
-            _ = tick.tick(), if in_flight.len() < MAX_IN_FLIGHT => {
-                leases = sync_leases(node, leases);
-                let due = node.deadlines().as_mut().map(|table| table.due(Instant::now(), limits::EXPIRE_BATCH));
-                let Some(DueSessions { expired, suspect, renewed }) = due else { continue };
-                if [expired.len(), suspect.len(), renewed.len()].contains(&limits::EXPIRE_BATCH) {
-                    tick.reset_immediately();
+            _ = &mut countdown => {}
+            Some(_) = probe.next() => is_due = true,
+            _ = tick.tick() => {
+                is_due = true;
+                // Time counts only once a probe has confirmed it, and the monitor's next one may be too late.
+                if probe.is_empty() && node.deadlines().as_ref().is_some_and(|table| table.has_due(Instant::now())) {
+                    probe.push(confirm(node));
                 }
+            }
+            () = ready(()), if is_due && in_flight.len() < MAX_IN_FLIGHT => {
+                leases = sync_leases(node, leases);
+                let DueSessions { expired, suspect, renewed } = take_due(node);
+                is_due = [expired.len(), suspect.len(), renewed.len()].contains(&limits::EXPIRE_BATCH);
                 if !suspect.is_empty() || !renewed.is_empty() {
                     in_flight.push(propose_and_update(node, term, Action::MarkSuspect(suspect, renewed)));
                 }
@@ -82,6 +100,19 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
             }
         }
     }
+}
+
+async fn confirm(node: &NodeInner) -> Option<bool> {
+    let began = Instant::now();
+    Some(node.probe_applying(node.probe_read_index().await?, began).await)
+}
+
+fn take_due(node: &NodeInner) -> DueSessions {
+    let mut deadlines = node.deadlines();
+    let Some(table) = deadlines.as_mut() else { return DueSessions::default() };
+    let now =
+        if InjectedBug::OutageCountsAgainstSessions.is_on() { Instant::now() } else { table.confirmed() };
+    table.due(now, limits::EXPIRE_BATCH)
 }
 
 /// Updates the deadline table with the changes after revision `seen`. Returns the current revision.
@@ -163,7 +194,7 @@ async fn propose_and_update(node: &NodeInner, term: CommittedLeaderId, action: A
 }
 
 /// Appends an action to the log, in this term only. Returns its outcome if it is applied in time.
-async fn propose(node: &NodeInner, term: CommittedLeaderId, action: Action) -> Option<Outcome> {
+pub async fn propose(node: &NodeInner, term: CommittedLeaderId, action: Action) -> Option<Outcome> {
     let principal = Principal("cluster".into());
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
     let payload = Payload { time: node.shared.clock.stamp(), command: command.encode().into() };

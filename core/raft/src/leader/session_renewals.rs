@@ -1,12 +1,13 @@
 //! Batches session renewals, and acknowledges each batch after one read-index round has confirmed the leader.
 //!
 //! A deposed leader cannot complete the round, so it never acknowledges a renewal that its successor would not honor.
-//! The successor gives every session its full TTL when it takes over, which is after any acknowledged renewal.
+//! The successor gives every session its full TTL when it takes over, which is after any acknowledged renewal. The
+//! exception is a session that the log counts down, whose renewal is therefore logged first (`session_countdown`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{InjectedBug, Millis};
+use coracle_store::InjectedBug;
 use tokio::time::Instant;
 
 use crate::messages::{PeerFailure, PeerResponse};
@@ -15,9 +16,10 @@ use crate::state::inner::NodeInner;
 use crate::state::queues::PendingRenewal;
 use crate::state::read_barrier::ROUND_SPACING;
 use crate::state::session_deadlines::RenewalOutcome;
+use crate::timing::millis;
 
-/// How soon to retry the renewal of a session whose expiry is being decided.
-const EXPIRING_PAUSE: Duration = Duration::from_millis(20);
+/// How soon to retry the renewal of a session that waits for a log entry.
+const PENDING_PAUSE: Duration = Duration::from_millis(20);
 /// How long applying up to the read index may take.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +27,9 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(node: Arc<NodeInner>) {
     let node = &node;
     let round = |batch: Vec<PendingRenewal>| async move {
+        let began = Instant::now();
         if InjectedBug::RenewalWithoutRound.is_on() || confirm(node).await {
+            node.count_toward_ttls(began);
             apply_renewals(node, batch);
         } else {
             for renewal in batch {
@@ -52,23 +56,23 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
     {
         let applied = node.shared.read();
         let mut deadlines = node.deadlines();
+        let term = applied.position.map(|position| position.leader_id.term);
+        let mut table = deadlines.as_mut().filter(|table| Some(table.term) == term);
         for renewal in batch {
-            let response = match (applied.store.session(renewal.session), deadlines.as_mut()) {
+            let response = match (applied.store.session(renewal.session), table.as_mut()) {
                 (None, _) => PeerResponse::SessionExpired,
                 (Some(_), None) => PeerResponse::Failed(PeerFailure::NotLeader),
                 (Some(session), Some(table)) => {
                     // The session may have been created a moment ago and not be in the table yet.
                     table.arm(session, Instant::now());
                     match table.renew(renewal.session, renewal.arrival) {
-                        RenewalOutcome::Renewed(ttl) => {
-                            PeerResponse::Renewed(Millis(u64::try_from(ttl.as_millis()).unwrap_or(0)))
-                        }
+                        RenewalOutcome::Renewed(ttl) => PeerResponse::Renewed(millis(ttl)),
                         RenewalOutcome::Unknown => PeerResponse::Failed(PeerFailure::NotLeader),
-                        RenewalOutcome::Expiring if Instant::now() < renewal.deadline => {
+                        RenewalOutcome::Pending if Instant::now() < renewal.deadline => {
                             later.push(renewal);
                             continue;
                         }
-                        RenewalOutcome::Expiring => PeerResponse::Failed(PeerFailure::Unknown),
+                        RenewalOutcome::Pending => PeerResponse::Failed(PeerFailure::Unknown),
                     }
                 }
             };
@@ -79,9 +83,10 @@ fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
         done(response);
     }
     if !later.is_empty() {
+        node.renewal_to_log.notify_one();
         let node = node.clone();
         runtime::spawn(async move {
-            tokio::time::sleep(EXPIRING_PAUSE).await;
+            tokio::time::sleep(PENDING_PAUSE).await;
             for renewal in later {
                 node.renewals.push(renewal);
             }

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_store::{Action, Command, InjectedBug, Principal};
@@ -87,7 +86,7 @@ impl NodeInner {
                 }
                 // Without a quorum, or during a leadership transfer. Callers retry at once, so pace them here.
                 Err(error @ MemberError::Unavailable(Unavailable::NoLeader)) if self.is_leader() => {
-                    if self.majority_lost.load(Ordering::Acquire) {
+                    if self.leader().is_none() {
                         self.warn_blocked("the leader has no quorum");
                     }
                     let mut leader = self.shared.leader_changes();

@@ -14,6 +14,7 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::availability::campaign::RESIGNATION_MEMORY;
 use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::request::confirm_leader::is_quorum;
 use crate::state::inner::NodeInner;
@@ -53,7 +54,8 @@ impl NodeInner {
     async fn campaign_if_leader_exited(&self) {
         let server = self.raft.server_metrics().borrow_watched().clone();
         let (vote, term, membership) = (server.vote, server.vote.leader_id.term, &server.membership_config);
-        if !membership.voter_ids().any(|id| id == self.id) {
+        let has_resigned = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY)).is_some();
+        if has_resigned || !membership.voter_ids().any(|id| id == self.id) {
             return;
         }
         let Some(own) = self.log_end_if_leader_exited(term).await else { return };
@@ -83,7 +85,7 @@ impl NodeInner {
     /// Returns the term and the index of the last log entry, if this node follows the leader of `term`, and sees that its
     /// process has exited.
     pub async fn log_end_if_leader_exited(&self, term: u64) -> Option<(u64, u64)> {
-        let leader = self.leader()?;
+        let leader = self.known_leader()?;
         if !timeout(self.timing.election_timeout, self.peers.has_exited(leader)).await.ok()? {
             return None;
         }

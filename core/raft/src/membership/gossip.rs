@@ -14,6 +14,7 @@ use crate::messages::notice::AddressNotice;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::state::inner::NodeInner;
 use crate::state::peer_tracker::BOOTSTRAPPED_AGAIN;
+use crate::storage::rejection::RejectionKind;
 use crate::types::{MAX_INITIAL_MEMBERS, NodeId, PublicKey};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -40,7 +41,7 @@ impl NodeInner {
         if gossip.initial_member_keys.iter().any(differs) {
             // The two nodes have different histories. The one that has a majority continues.
             if gossip.has_leader && self.leader().is_none() {
-                self.shared.fail(BOOTSTRAPPED_AGAIN);
+                self.shared.reject(RejectionKind::Conflicting, BOOTSTRAPPED_AGAIN.to_owned());
             }
             return;
         }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::event_log::MemberEventLog;
 use crate::state::inner::NodeInner;
-use crate::status::MemberStatus;
+use crate::status::{MemberStatus, Outage};
 
 const TICK: Duration = Duration::from_secs(1);
 /// How long the cluster may have no leader before a warning is logged. An election takes less.
@@ -29,6 +29,9 @@ impl NodeInner {
         }
         if self.disk.is_installing() {
             return Some("no contact with the leader while this node installs its snapshot".to_owned());
+        }
+        if let Some(outage @ (Outage::CannotCallLeader | Outage::CannotCommit)) = self.availability.outage() {
+            return Some(format!("no leader that works: this node {}", self.explain(outage)));
         }
         let members = self.members();
         let voters = members.iter().filter(|member| member.voter);
@@ -57,6 +60,8 @@ impl NodeInner {
                 "no leader: the round trip to {name} takes {round_trip:?}, which is too long for an election timeout of {:?}: raise --heartbeat-interval and --election-timeout on all nodes",
                 self.timing.election_timeout
             )
+        } else if let Some(outage @ Outage::LeaderUnheard) = self.availability.outage() {
+            format!("no leader: this node {}", self.explain(outage))
         } else if 2 * there > all {
             format!("no leader yet: {there} of {all} voters are reachable, and will elect one")
         } else {

@@ -10,6 +10,7 @@ use crate::errors::MemberError;
 use crate::messages::PeerQuery;
 use crate::state::inner::NodeInner;
 use crate::state::peer_tracker::BOOTSTRAPPED_AGAIN;
+use crate::storage::rejection::RejectionKind;
 use crate::transport::PeerAddress;
 use crate::transport::inquiry;
 use crate::types::{Fingerprint, Member, NodeId};
@@ -42,19 +43,23 @@ impl NodeInner {
         }
     }
 
-    /// Checks that the cluster that reports this member as removed is the one whose data it has.
-    pub async fn confirm_removal(&self) -> Result<(), &'static str> {
+    /// Checks that the cluster that has rejected this member is the one whose data it has, and no longer needs that data.
+    pub async fn confirm_replaceable(&self) -> Result<(), &'static str> {
         let own = self.peer_tracker.incarnation(&self.shared.read().store);
         let others = self.members().into_iter().filter(|it| it.id != self.id).map(|it| it.member);
         let ask = |it: Member| async move {
             inquiry::inquire(self.peers.keyring(), &it.name, &PeerAddress::new(&it.peer)).await
         };
-        let mut theirs =
-            join_all(others.map(ask)).await.into_iter().flatten().filter_map(|it| it.incarnation).peekable();
-        if own.is_some() && theirs.peek().is_none() {
-            Err("this member seems to have been removed, but no member confirms that now")
-        } else if theirs.any(|theirs| Incarnation::conflict(own, Some(theirs))) {
+        let reports: Vec<_> = join_all(others.map(ask)).await.into_iter().flatten().collect();
+        let is_outdated = self.shared.rejection() == Some(RejectionKind::Outdated);
+        if reports.iter().any(|it| Incarnation::conflict(own, it.incarnation)) {
             Err(BOOTSTRAPPED_AGAIN)
+        } else if is_outdated && !reports.iter().any(|it| it.has_leader == Some(true)) {
+            Err(
+                "this data directory is outdated, but it is kept until the other members have a leader, and run 0.1.5 or later. If they cannot elect one, use `coracle recover`; to discard the directory, run `coracle reset`",
+            )
+        } else if own.is_some() && reports.iter().all(|it| it.incarnation.is_none()) {
+            Err("this member seems to have been removed, but no member confirms that now")
         } else {
             Ok(())
         }

@@ -43,6 +43,9 @@ pub struct HealthReport {
     /// The voters whose clocks are off, and by how many milliseconds they are ahead. Only the leader knows them.
     #[n(11)]
     pub wrong_clocks: Option<Vec<(NodeId, i64)>>,
+    /// The voters that receive the member's small packets, but not its large ones.
+    #[n(12)]
+    pub loses_large_packets_to: Option<Vec<NodeId>>,
 }
 
 /// Requests that were rejected with one error code, without a long pause between them or since the last one.

@@ -10,6 +10,8 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
+use crate::availability::campaign::RESIGNATION_MEMORY;
+use crate::availability::probe::LARGE_PACKET_BYTES;
 use crate::errors::Unavailable;
 use crate::leader::clocks::is_off;
 use crate::messages::health::HealthReport;
@@ -17,7 +19,8 @@ use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::files::DiskSpace;
 use crate::runtime::{self, wall_clock};
 use crate::state::inner::NodeInner;
-use crate::status::MemberStatus;
+use crate::status::{MemberStatus, Outage};
+use crate::transport::CallError;
 use crate::types::NodeId;
 
 /// How long a member may take for the read, the disk measurement and the probes of its report.
@@ -26,8 +29,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A member that has not responded to gossip for this long is unreachable, even if the connection is still open.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
-/// A disk that has worked on one write of the log for this long is stalled.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The outcome of querying one member for its health.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,9 +62,17 @@ impl NodeInner {
             Ok(PeerResponse::Health(report)) => MemberHealth::Reported(report),
             // This is how every version responds to a query that it does not know.
             Ok(PeerResponse::Failed(PeerFailure::Unknown)) => MemberHealth::OlderVersion,
-            _ => MemberHealth::Unreachable(
-                self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned()),
-            ),
+            _ => {
+                let error = self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned());
+                MemberHealth::Unreachable(if self.peers.is_pinged_by(member) {
+                    format!(
+                        "{error}; it can call {0}, so only calls from {0} to it fail",
+                        self.directory.name
+                    )
+                } else {
+                    error
+                })
+            }
         }
     }
 
@@ -71,17 +80,22 @@ impl NodeInner {
         let deadline = Instant::now() + self.timing.with_round_trips(CHECK_TIMEOUT, 4);
         let read = async {
             self.leader().ok_or(Unavailable::NoLeader)?;
-            self.read_barrier(deadline).await
+            self.availability.unless_outage(self.read_barrier(deadline)).await.ok_or(Unavailable::NoLeader)?
         };
-        let (read, disk, unreachable) =
-            tokio::join!(read, self.measure_disk(deadline), self.unreachable_members(deadline));
+        let (read, disk, unreachable, mut lossy) = tokio::join!(
+            read,
+            self.measure_disk(deadline),
+            self.unreachable_members(deadline),
+            self.voters_that_miss_large_packets(deadline)
+        );
+        lossy.retain(|member| !unreachable.contains(member));
         let space = disk.as_ref().and_then(|disk| disk.space);
         let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
-        let is_disk_stalled = disk.is_none() || self.wal.stats().busy_for() > STALLED_AFTER;
+        let is_disk_stalled = disk.is_none() || self.is_disk_stalled();
         let certificate_expires = self.host.certificates().values().min().copied();
         let problems = [
             (self.shared.failure().is_some(), "has stopped itself"),
-            (self.host.is_shutting_down.load(Ordering::Relaxed), "is shutting down"),
+            (self.host.is_shutting_down(), "is shutting down"),
             (is_disk_full, "has no disk space left"),
             (is_disk_stalled, "has a disk that does not respond"),
             (
@@ -91,10 +105,9 @@ impl NodeInner {
             // Its open connections still work, but it could not connect to a member that restarts.
             (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
             (self.disk.is_installing(), "is installing a snapshot"),
-            (matches!(read, Err(Unavailable::Behind)), "has not caught up with the leader"),
-            (read.is_err(), "has no contact with a leader"),
         ];
         let problem = problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()));
+        let problem = problem.or_else(|| self.consensus_problem(read.err().as_ref()));
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voter_sets = metrics.membership_config.get_joint_config().iter();
         let last_log = metrics.last_log_index.filter(|_| self.leader() == Some(self.id));
@@ -104,6 +117,7 @@ impl NodeInner {
             is_disk_full,
             voter_sets: voter_sets.map(|set| set.iter().copied().collect()).collect(),
             unreachable,
+            loses_large_packets_to: Some(lossy),
             lags: self.member_metrics(last_log).iter().filter_map(|it| Some((it.id, it.lag?))).collect(),
             disk_free_bytes: space.map(|space| space.free),
             disk_total_bytes: space.map(|space| space.size),
@@ -114,6 +128,29 @@ impl NodeInner {
                 self.clocks().clone().into_iter().filter(|(_, ahead)| is_off(*ahead)).collect(),
             ),
         }
+    }
+
+    /// A read that has just failed counts before it becomes an outage, because an operator may be about to restart a member.
+    fn consensus_problem(&self, read_error: Option<&Unavailable>) -> Option<String> {
+        let outage = self.availability.outage().or(read_error.map(|error| match error {
+            Unavailable::Behind => Outage::Behind,
+            _ => Outage::NoLeader,
+        }));
+        outage.map(|outage| self.explain(outage)).or_else(|| {
+            let cause = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY))?;
+            Some(format!("has just resigned as the leader, because {cause}"))
+        })
+    }
+
+    /// Finds links with a wrong MTU before a large entry does. The leader's probe would hold up its log entries.
+    async fn voters_that_miss_large_packets(&self, deadline: Instant) -> Vec<NodeId> {
+        let probe = |member: MemberStatus| async move {
+            let sent = self.send_test_bytes(member.id, LARGE_PACKET_BYTES, deadline).await;
+            matches!(sent, Err(CallError::Timeout | CallError::Lost)).then_some(member.id)
+        };
+        let others =
+            self.members().into_iter().filter(|it| it.voter && it.id != self.id && !self.is_leader());
+        join_all(others.map(probe)).await.into_iter().flatten().collect()
     }
 
     /// Probes the members that seem reachable, because a link that has just begun to drop packets still looks open.

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::leader::{clocks, epoch, feature_level, incarnation, settings};
@@ -75,11 +75,10 @@ pub async fn mirror_raft_state(node: Arc<NodeInner>) {
     }
 }
 
-/// Expires overdue waits, records what peers have acknowledged, and detects a lost majority or a stopped Raft instance.
+/// Expires overdue waits, records what peers have acknowledged, and detects a stopped Raft instance.
 pub async fn sweep(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(SWEEP_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut leading_since = None;
     let mut saving: Option<runtime::Task<()>> = None;
     for round in 1_u64.. {
         tick.tick().await;
@@ -93,21 +92,6 @@ pub async fn sweep(node: Arc<NodeInner>) {
         for (id, log) in metrics.replication.iter().flatten() {
             node.peer_tracker.acknowledged(*id, log.as_ref().map_or(0, |log| log.index).min(committed));
         }
-        if round % 10 != 0 {
-            continue;
-        }
-        let led = (metrics.state == ServerState::Leader).then_some(metrics.current_term);
-        if leading_since.map(|(term, _)| term) != led {
-            leading_since = led.map(|term| (term, now));
-        }
-        let alone = metrics.membership_config.membership().voter_ids().all(|id| id == node.id);
-        let silence = |since: Instant| match &metrics.last_quorum_acked {
-            Some(last_contact) => last_contact.elapsed().min(since.elapsed()),
-            None => since.elapsed(),
-        };
-        let lost =
-            leading_since.is_some_and(|(_, since)| !alone && silence(since) > node.timing.leader_silence());
-        node.majority_lost.store(lost, Ordering::Release);
         if round % 50 != 0 {
             continue;
         }

@@ -1,6 +1,6 @@
 //! Assembles a running node from its parts, starts its background tasks, and shuts it down.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use coracle_store::Program;
@@ -8,6 +8,7 @@ use futures::FutureExt;
 use openraft::{Config, SnapshotPolicy};
 use tokio::time::Instant;
 
+use crate::availability;
 use crate::bootstrap::data_dir;
 use crate::errors::StartError;
 use crate::leader;
@@ -20,7 +21,7 @@ use crate::restore::succession;
 use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
-use crate::state::connectivity::Connectivity;
+use crate::state::availability::Availability;
 use crate::state::history_budget::SharedHistoryBudget;
 use crate::state::history_source::HistorySource;
 use crate::state::host::HostHealth;
@@ -30,6 +31,7 @@ use crate::state::queues::RenewalQueue;
 use crate::state::read_barrier::ReadBarrier;
 use crate::state::shared::NodeShared;
 use crate::state::state_machine::StateMachine;
+use crate::storage::identity::NodeIdentity;
 use crate::storage::member_key::MemberKey;
 use crate::storage::state_storage::RaftSnapshotData;
 use crate::timing::Timing;
@@ -38,7 +40,8 @@ use crate::transport::{PeerClient, PeerServer, PeerServerLimits, RaftClientFacto
 impl NodeInner {
     pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
         let timing = options.timing;
-        let config = config(timing)
+        let rejection = data_dir::read_rejection(&options.data)?;
+        let config = Config { enable_elect: rejection.is_none(), ..config(timing) }
             .validate()
             .map_err(|error| StartError::Refused(format!("invalid Raft timing: {error}")))?;
         let listener = runtime::Listener::bind(options.peer_listen)
@@ -92,10 +95,11 @@ impl NodeInner {
             membership_lock: tokio::sync::Mutex::default(),
             blocked_changes: crate::transport::KeyedLogThrottle::default(),
             barrier: ReadBarrier::new(),
-            connectivity: Connectivity::default(),
+            availability: Availability::default(),
             renewals: RenewalQueue::default(),
             proposals: BatchQueue::default(),
             deadlines: Mutex::default(),
+            renewal_to_log: tokio::sync::Notify::new(),
             clocks: Mutex::default(),
             history_budget: SharedHistoryBudget::default(),
             history_source: HistorySource::default(),
@@ -112,18 +116,31 @@ impl NodeInner {
             failed: AtomicU64::default(),
             leader_changes: AtomicU64::default(),
             leaders_seen: AtomicU64::default(),
-            majority_lost: AtomicBool::default(),
             sessions_expired: AtomicU64::default(),
             checkpoint_metrics: Arc::default(),
             server: Mutex::default(),
             tasks: Mutex::default(),
         });
-        node.serve_peers(listener);
-        node.check_no_cluster_expects_this_address(&identity, &options, has_tried).await?;
-        node.announce_initial_addresses(&identity, &options).await?;
-        node.spawn_tasks(identity.votes, &options.data);
-        node.bootstrap(identity).await?;
+        match rejection {
+            None => node.enter_cluster(listener, identity, &options, has_tried).await?,
+            // The node neither dials nor listens. It exists only so that the server can decide what follows.
+            Some(rejection) => node.shared.fail_as_rejected(rejection, &options.data),
+        }
         Ok(node)
+    }
+
+    async fn enter_cluster(
+        self: &Arc<Self>,
+        listener: runtime::Listener,
+        identity: NodeIdentity,
+        options: &Options,
+        has_tried: bool,
+    ) -> Result<(), StartError> {
+        self.serve_peers(listener);
+        self.check_no_cluster_expects_this_address(&identity, options, has_tried).await?;
+        self.announce_initial_addresses(&identity, options).await?;
+        self.spawn_tasks(identity.votes, &options.data);
+        self.bootstrap(identity).await
     }
 
     fn serve_peers(self: &Arc<Self>, listener: runtime::Listener) {
@@ -142,6 +159,7 @@ impl NodeInner {
 
     fn spawn_tasks(self: &Arc<Self>, votes: bool, data: &std::path::Path) {
         let mut tasks = leader::background_tasks(self);
+        tasks.extend(availability::background_tasks(self));
         tasks.extend(maintenance::background_tasks(self));
         tasks.push(housekeeping::mirror_raft_state(self.clone()).boxed());
         tasks.push(succession::run(self.clone()).boxed());
@@ -159,6 +177,7 @@ impl NodeInner {
         tasks.push(async move { node.run_proposal_batcher().await }.boxed());
         let node = self.clone();
         tasks.push(async move { node.barrier.serve(|| node.fetch_read_index()).await }.boxed());
+        tasks.push(maintenance::rejection::run(self.clone(), data.to_owned()).boxed());
         let (wal, shared) = (self.wal.clone(), self.shared.clone());
         tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
         let shared = self.shared.clone();
@@ -176,10 +195,7 @@ impl NodeInner {
         }
         self.shared.stop();
         let _ = self.raft.shutdown().await;
-        if let Some(server) = self.server.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            server.close();
-        }
-        self.peers.close();
+        self.disconnect();
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         // Cancelling a checkpoint that waits for the archive would rule out the final one.
         let checkpoint = match self.shared.failure() {

@@ -18,7 +18,9 @@ use crate::runtime::{self, wall_clock};
 use crate::state::committed_log::CommittedLog;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
+use crate::status::Outage;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
+use crate::timing::millis;
 use crate::transport::inquiry::DirectoryReport;
 use crate::transport::join::JoinResponse;
 use crate::transport::{AppendResponse, BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
@@ -26,8 +28,6 @@ use crate::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 
 /// How long this node may take to handle a forwarded query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A follower whose log has not finished one write and fsync in this time stops acknowledging heartbeats.
-const DISK_HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// Handles requests from peers. The reference to the node is weak, because the node owns the listener.
 pub struct PeerHandler {
@@ -61,22 +61,6 @@ impl RaftService for RaftRpcHandler {
             let response = raft.append_entries(request).await.map_err(raft_unavailable)?.into();
             if !matches!(response, AppendResponse::HigherVote(_)) {
                 seen.heard();
-            }
-            Ok(response)
-        })
-    }
-
-    fn heartbeat(
-        &self,
-        request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (wal, response) = (self.log.wal.stats(), self.append_entries(request));
-        Box::pin(async move {
-            let response = response.await?;
-            // Otherwise a leader that needs this node for a majority would keep its lease without committing, and its
-            // other followers would not vote for a successor.
-            if !matches!(response, AppendResponse::HigherVote(_)) && wal.busy_for() >= DISK_HUNG_AFTER {
-                return Err(raft_unavailable("the disk does not respond"));
             }
             Ok(response)
         })
@@ -156,6 +140,7 @@ impl PeerService for PeerHandler {
         let mut report = node.directory.clone();
         report.incarnation = self.raft.seen.incarnation(&node.shared.read().store);
         report.knows_of_data |= self.raft.seen.has_data();
+        report.has_leader = Some(node.leader().is_some());
         Some(report)
     }
 
@@ -174,6 +159,15 @@ impl PeerService for PeerHandler {
             |failure, reply: ReplySender| reply.send_with(|out| PeerResponse::Failed(failure).encode(out));
         match PeerRequest::decode(&request) {
             None => failed(PeerFailure::Unknown, reply),
+            // Its votes are void, so it must not confirm a leader either.
+            Some(_) if node.shared.rejection().is_some() => failed(PeerFailure::Stopping, reply),
+            // So that the followers know that they cannot serve either.
+            Some(
+                PeerRequest::Write(_)
+                | PeerRequest::Query(PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_)),
+            ) if node.availability.outage() == Some(Outage::CannotCommit) => {
+                failed(PeerFailure::NotLeader, reply);
+            }
             Some(PeerRequest::Write(command)) => {
                 if node.is_leader() {
                     node.submit(command, move |result, took| {
@@ -258,6 +252,8 @@ impl NodeInner {
             PeerQuery::Changes(range, offset) => {
                 return PeerResponse::Changes(self.encoded_changes(range, offset).await);
             }
+            PeerQuery::Progress(_) => return PeerResponse::Progress(self.progress_report()),
+            PeerQuery::Rehearse(request) => return PeerResponse::Rehearsal(self.rehearse(request).await),
             PeerQuery::Settings(None) => return PeerResponse::Settings(self.effective_flags()),
             _ => {}
         }
@@ -294,6 +290,8 @@ impl NodeInner {
             | PeerQuery::LeaderExited(_)
             | PeerQuery::WallClock
             | PeerQuery::Health
+            | PeerQuery::Progress(_)
+            | PeerQuery::Rehearse(_)
             | PeerQuery::Retention(_)
             | PeerQuery::Changes(..)
             | PeerQuery::Settings(None)
@@ -307,9 +305,6 @@ impl NodeInner {
         let applied = self.shared.read();
         let (deadlines, now) = (self.deadlines(), Instant::now());
         let left = |id: &SessionId| deadlines.as_ref()?.remaining(applied.store.session(*id)?, now);
-        sessions
-            .iter()
-            .map(|id| left(id).map(|left| Millis(u64::try_from(left.as_millis()).unwrap_or(0))))
-            .collect()
+        sessions.iter().map(|id| left(id).map(millis)).collect()
     }
 }

@@ -27,7 +27,6 @@ use std::sync::Arc;
 use coracle_store::InjectedBug;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::async_runtime::WatchReceiver;
 use openraft::vote::RaftLeaderId;
 use openraft::{RaftState, ServerState};
 use tokio::time::{Instant, timeout};
@@ -70,7 +69,7 @@ impl Leadership {
 impl NodeInner {
     /// Runs one read-index round on behalf of all waiting reads.
     pub async fn fetch_read_index(&self) -> Result<u64, Unavailable> {
-        let leader = self.leader().ok_or(Unavailable::NoLeader)?;
+        let leader = self.known_leader().ok_or(Unavailable::NoLeader)?;
         if leader == self.id {
             return self.confirm_leadership().await;
         }
@@ -138,29 +137,6 @@ impl NodeInner {
             }
         }
         Some(index)
-    }
-
-    /// Returns whether enough voters respond to elect a leader.
-    pub async fn reaches_majority(&self) -> bool {
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let query = &PeerRequest::Query(PeerQuery::VotedTerm);
-        let deadline = Instant::now() + self.timing.read_round_timeout();
-        let mut reached = BTreeSet::from([self.id]);
-        let others = membership.voter_ids().filter(|voter| *voter != self.id);
-        let mut responses: FuturesUnordered<_> = others
-            .map(|voter| async move { (voter, self.call_peer(voter, query, deadline).await) })
-            .collect();
-        while !is_quorum(membership.get_joint_config(), &reached) {
-            let Some((voter, response)) = responses.next().await else { return false };
-            // An older version responds that it does not know the query, which shows that it is up.
-            if matches!(
-                response,
-                Ok(PeerResponse::VotedTerm(..) | PeerResponse::Failed(PeerFailure::Unknown))
-            ) {
-                reached.insert(voter);
-            }
-        }
-        true
     }
 
     /// Returns the highest term in which another voter has voted, read after this call began. Returns `None` if

@@ -51,17 +51,21 @@ impl NodeInner {
         }
         let request = PeerRequest::Write(command.clone());
         loop {
-            self.check_running()?;
-            let attempt = match self.leader() {
-                None => Err(Unavailable::NoLeader),
-                Some(leader) if leader == self.id => self.propose_locally(command.clone(), deadline).await,
-                Some(leader) => match self.call_peer(leader, &request, deadline).await? {
-                    PeerResponse::Reply(reply) => Ok(reply),
-                    PeerResponse::Failed(failure) => Err(failure.into()),
-                    _ => Err(Unavailable::Lost),
-                },
+            self.check_serving()?;
+            let attempt = async {
+                match self.leader() {
+                    None => Err(Unavailable::NoLeader),
+                    Some(leader) if leader == self.id => {
+                        self.propose_locally(command.clone(), deadline).await
+                    }
+                    Some(leader) => match self.call_peer(leader, &request, deadline).await? {
+                        PeerResponse::Reply(reply) => Ok(reply),
+                        PeerResponse::Failed(failure) => Err(failure.into()),
+                        _ => Err(Unavailable::Lost),
+                    },
+                }
             };
-            match attempt {
+            match self.availability.unless_outage(attempt).await.ok_or(Unavailable::CommitTimeout)? {
                 Err(Unavailable::NoLeader) => self.wait_for_leader(deadline).await?,
                 decided => return decided,
             }
@@ -81,7 +85,7 @@ impl NodeInner {
         let mut begun = false;
         let given_up = |begun, cause| if begun { Unavailable::Lost } else { cause };
         loop {
-            self.check_running().map_err(|cause| given_up(begun, cause))?;
+            self.check_serving().map_err(|cause| given_up(begun, cause))?;
             let leader = self.leader();
             begun |= leader.is_some() && query.changes_members();
             let response = match leader {
@@ -90,17 +94,15 @@ impl NodeInner {
                 Some(leader) => match self.call_peer(leader, &request, deadline).await {
                     Ok(response) => response,
                     Err(Unavailable::NoLeader) => PeerResponse::Failed(PeerFailure::NotLeader),
+                    // The renewal was on its way to a leader that has been replaced since.
+                    Err(_) if matches!(query, PeerQuery::Renew(_)) && self.leader() != Some(leader) => {
+                        PeerResponse::Failed(PeerFailure::NotLeader)
+                    }
                     Err(other) => return Err(other),
                 },
             };
             match response {
                 PeerResponse::Failed(failure) => match failure.into() {
-                    // Let the client use the rest of the session's TTL to try another node.
-                    Unavailable::NoLeader
-                        if matches!(query, PeerQuery::Renew(_)) && self.connectivity.is_cut_off() =>
-                    {
-                        return Err(Unavailable::NoLeader);
-                    }
                     Unavailable::NoLeader => {
                         self.wait_for_leader(deadline).await.map_err(|cause| given_up(begun, cause))?;
                     }
@@ -256,6 +258,12 @@ impl NodeInner {
             return Err(Unavailable::ShuttingDown);
         }
         Ok(())
+    }
+
+    /// Like [`Self::check_running`], and also fails during an outage, so that the client tries another node at once.
+    fn check_serving(&self) -> Result<(), Unavailable> {
+        self.check_running()?;
+        if self.availability.outage().is_some() { Err(Unavailable::NoLeader) } else { Ok(()) }
     }
 
     /// Waits briefly for a leader change.

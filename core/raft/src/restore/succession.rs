@@ -17,10 +17,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::data_dir::with_advice;
 use crate::errors::Unavailable;
+use crate::maintenance::rejection::record_stop;
 use crate::messages::gossip::Successor;
 use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::state::inner::NodeInner;
 use crate::storage::data_dir::REPLACED;
+use crate::storage::rejection::RejectionKind;
 
 /// How long a member may take to respond to gossip when a node starts or stops.
 const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -79,7 +81,7 @@ async fn stop(node: &NodeInner, successor: &Successor) {
     succession.is_cleared.send_replace(false);
     node.shared.stop();
     if let Some(reason) = node.peer_tracker.cannot_bootstrap(&successor.member) {
-        return node.shared.fail(&reason);
+        return node.shared.reject(RejectionKind::Conflicting, reason);
     }
     let cause = format!(
         "this cluster was replaced: {} now belongs to cluster {:032x}, which `coracle recover` or `coracle snapshot restore` created from this cluster's data",
@@ -87,6 +89,11 @@ async fn stop(node: &NodeInner, successor: &Successor) {
         successor.cluster()
     );
     // The others may not reach the successor, and may be a majority without this node.
-    tokio::join!(succession.write(REPLACED, format!("{cause}\n")), exchange_gossip(node, false));
+    let leave = async {
+        exchange_gossip(node, false).await;
+        node.disconnect();
+    };
+    let text = format!("{cause}\n");
+    tokio::join!(record_stop(&succession.data, REPLACED, &text), leave);
     node.shared.fail(&with_advice(&cause, &succession.data));
 }

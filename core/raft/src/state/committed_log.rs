@@ -9,6 +9,7 @@ use std::sync::Arc;
 use coracle_store::InjectedBug;
 
 use crate::state::shared::NodeShared;
+use crate::storage::rejection::RejectionKind;
 use crate::storage::wal::Wal;
 use crate::transport::RaftUnavailable;
 use crate::types::{LogId, Vote};
@@ -59,7 +60,7 @@ impl CommittedLog {
             "the leader is missing acknowledged writes: {evidence}, but this node has committed entry {} of term {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md",
             committed.index, committed.leader_id.term
         );
-        self.shared.fail(&reason);
+        self.shared.reject(RejectionKind::Conflicting, reason.clone());
         Err(RaftUnavailable(reason))
     }
 }

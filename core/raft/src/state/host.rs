@@ -1,7 +1,7 @@
 //! What the server around a node knows about the node's health. The node passes it on in its health reports.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_store::{Millis, Timestamp};
@@ -36,6 +36,10 @@ impl Streak {
 }
 
 impl HostHealth {
+    pub fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Relaxed)
+    }
+
     /// The expiry of each loaded certificate, by the setting that names its file.
     pub fn certificates(&self) -> MutexGuard<'_, BTreeMap<&'static str, Timestamp>> {
         self.certificates.lock().unwrap_or_else(PoisonError::into_inner)

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::errors::Unavailable;
 use crate::options::PartialSettings;
 use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
+use crate::state::availability::Availability;
 use crate::state::committed_log::CommittedLog;
-use crate::state::connectivity::Connectivity;
 use crate::state::history_budget::SharedHistoryBudget;
 use crate::state::history_source::HistorySource;
 use crate::state::host::HostHealth;
@@ -24,7 +26,7 @@ use crate::state::read_barrier::ReadBarrier;
 use crate::state::session_deadlines::SessionDeadlines;
 use crate::state::shared::NodeShared;
 use crate::state::state_machine::StateMachine;
-use crate::status::NodeStatus;
+use crate::status::{NodeStatus, Outage};
 use crate::storage::member_key::MemberKey;
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::Wal;
@@ -63,11 +65,13 @@ pub struct NodeInner {
     /// Limits the warnings about membership changes that cannot commit.
     pub blocked_changes: crate::transport::KeyedLogThrottle<&'static str>,
     pub barrier: Arc<ReadBarrier<Unavailable>>,
-    pub connectivity: Connectivity,
+    pub availability: Availability,
     pub renewals: RenewalQueue,
     pub proposals: BatchQueue<Proposal>,
     /// The expiry deadlines of all sessions, while this node is the leader.
     pub deadlines: Mutex<Option<SessionDeadlines>>,
+    /// Notified when a renewal must be logged before it is acknowledged.
+    pub renewal_to_log: Notify,
     /// How far the wall clocks of the voters are ahead of log time, in milliseconds, while this node leads.
     pub clocks: Mutex<BTreeMap<NodeId, i64>>,
     pub settings_flags: PartialSettings,
@@ -84,8 +88,6 @@ pub struct NodeInner {
     pub failed: AtomicU64,
     pub leader_changes: AtomicU64,
     pub leaders_seen: AtomicU64,
-    /// This node is the leader, but has not heard from a majority for longer than a brief disruption would explain.
-    pub majority_lost: AtomicBool,
     pub sessions_expired: AtomicU64,
     pub checkpoint_metrics: Arc<CheckpointMetrics>,
     pub server: Mutex<Option<PeerServer>>,
@@ -96,6 +98,14 @@ impl NodeInner {
     /// Returns the address on which this node listens for peers.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.server.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(PeerServer::address)
+    }
+
+    /// Closes the peer port and all connections to peers, for good.
+    pub fn disconnect(&self) {
+        if let Some(server) = self.server.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            server.close();
+        }
+        self.peers.close();
     }
 
     pub fn deadlines(&self) -> MutexGuard<'_, Option<SessionDeadlines>> {
@@ -110,19 +120,32 @@ impl NodeInner {
         CommittedLog { wal: self.wal.clone(), shared: self.shared.clone() }
     }
 
-    /// Returns the leader to send requests to. A leader that has lost its majority does not count, although Raft may
-    /// keep it in the leader state indefinitely.
+    /// Returns the leader to send requests to. A node that is cut off has none, although Raft may keep one indefinitely.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        let alone = || self.majority_lost.load(Ordering::Acquire);
+        self.known_leader().filter(|_| !self.availability.outage().is_some_and(Outage::is_cut_off))
+    }
+
+    /// Returns the leader that this node is or hears from, whether or not it works.
+    pub fn known_leader(&self) -> Option<NodeId> {
         self.shared.leader().filter(|leader| {
-            if *leader == self.id { !alone() } else { self.peer_tracker.heard_leader_recently() }
+            if *leader == self.id { self.is_leader() } else { self.peer_tracker.heard_leader_recently() }
         })
     }
 
+    /// Whether this node is Raft's leader, and is not resigning.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.shared.leader() == Some(self.id)
+        self.shared.leader() == Some(self.id) && !self.peers.is_muted()
+    }
+
+    /// Records that this leader accepted renewals at this moment. Only such time counts toward the TTLs of sessions.
+    pub fn count_toward_ttls(&self, at: Instant) {
+        if self.availability.outage().is_none()
+            && let Some(deadlines) = self.deadlines().as_mut()
+        {
+            deadlines.confirm(at);
+        }
     }
 
     /// Returns whether the disk has no space for the log, the checkpoint or the history archive to grow.
@@ -141,6 +164,7 @@ impl NodeInner {
             term: metrics.current_term,
             // The mirrored leader may be outdated. Do not report the leader of another term with this term.
             leader: self.leader().filter(|leader| metrics.current_leader == Some(*leader)),
+            outage: self.availability.outage(),
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: metrics.local_committed.map_or(0, |id| id.index),
             applied: applied.position.map_or(0, |id| id.index),

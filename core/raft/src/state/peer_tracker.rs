@@ -18,6 +18,7 @@ use crate::state::shared::{AppliedState, NodeShared};
 use crate::state::succession::Succession;
 use crate::storage::data_dir;
 use crate::storage::identity::NodeIdentity;
+use crate::storage::rejection::RejectionKind;
 use crate::storage::wal::Wal;
 use crate::timing::Timing;
 use crate::transport::{
@@ -174,8 +175,12 @@ impl PeerTracker {
         self.verified.read().unwrap_or_else(PoisonError::into_inner).contains(&member)
     }
 
-    /// Rejects consensus messages until the succession check has passed and the sender has been verified.
+    /// Rejects consensus messages until the succession check has passed and the sender has been verified, and once this
+    /// node has been rejected.
     pub fn check_member(&self, vote: &Vote) -> Result<(), RaftUnavailable> {
+        if self.shared.rejection().is_some() {
+            return Err(RaftUnavailable("this node's data directory was rejected".into()));
+        }
         if !self.succession.is_cleared() {
             return Err(RaftUnavailable(
                 "this node has not checked that its cluster was not replaced".into(),
@@ -354,11 +359,12 @@ impl LocalNode for PeerTracker {
         if let Some(successor) = self.successor(by, reject) {
             return self.succession.met_successor(successor);
         }
+        let member = self.foreign_clusters.describe_member(by);
+        let stop = |kind| self.shared.reject(kind, format!("rejected by {member}: {reject}"));
         match reject {
             RejectReason::RolledBack { .. } if self.shared.is_epoch_pending() && self.epoch.is_none() => {
-                self.shared.fail(&format!(
-                    "rejected by {}: it has already served with this member, after a restore with the same file and --epoch. If it is left over from an earlier attempt, stop it and restore it too, or restore all members with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join",
-                    self.foreign_clusters.describe_member(by)
+                self.shared.reject(RejectionKind::Outdated, format!(
+                    "rejected by {member}: it has already served with this member, after a restore with the same file and --epoch. If it is left over from an earlier attempt, stop it and restore all members again with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join"
                 ));
             }
             RejectReason::ForeignCluster { .. } | RejectReason::Restored(_) => {
@@ -367,15 +373,12 @@ impl LocalNode for PeerTracker {
                     self.shared.fail(&reason);
                 }
             }
-            RejectReason::Removed
-            | RejectReason::RolledBack { .. }
-            | RejectReason::DuplicateProcess { .. } => {
-                self.shared
-                    .fail(&format!("rejected by {}: {reject}", self.foreign_clusters.describe_member(by)));
-            }
+            RejectReason::Removed => stop(RejectionKind::Removed),
+            RejectReason::RolledBack { .. } => stop(RejectionKind::Outdated),
+            RejectReason::DuplicateProcess { .. } => stop(RejectionKind::Conflicting),
             RejectReason::WrongNode { .. } | RejectReason::NewerProtocol { .. } => {
                 if self.foreign_clusters.should_log(by, reject) {
-                    tracing::warn!("rejected by {}: {reject}", self.foreign_clusters.describe_member(by));
+                    tracing::warn!("rejected by {member}: {reject}");
                 }
             }
         }

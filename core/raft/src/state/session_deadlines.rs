@@ -1,6 +1,9 @@
 //! The leader's table of session deadlines. It uses the monotonic clock and exists only in memory.
 //!
-//! A new leader gives every session its full TTL. A renewal only moves a deadline. An expiry is proposed to the log,
+//! Only time in which the leader is confirmed to accept renewals counts. After an outage, each session gets its full
+//! TTL, but only once between two renewals. Further outages pause its TTL, so that it still runs out while a fault flaps.
+//!
+//! A renewal only moves a deadline. An expiry is proposed to the log,
 //! and until that entry is decided the session is *expiring*. Renewals wait for that decision, so that none is
 //! acknowledged for a session that an entry already in the log will end. (etcd#15247 shows what happens otherwise.)
 //!
@@ -11,22 +14,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coracle_store::command::Expiry;
-use coracle_store::{Session, SessionId};
+use coracle_store::{InjectedBug, Millis, Session, SessionId};
 use tokio::time::Instant;
+
+use crate::timing::{Timing, millis};
 
 /// How soon a session is proposed as suspect again, if the previous entry has not been applied.
 const SUSPECT_RETRY: Duration = Duration::from_secs(1);
+/// The time between two confirmations while the cluster works.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
+/// A longer time between two confirmations was an outage.
+const MAX_CONFIRMATION_GAP: Duration = Duration::from_millis(750);
+/// After an outage of this length, clients have been rejected and need time to return.
+const LONG_OUTAGE: Duration = Duration::from_secs(2);
 
 /// The deadlines of all live sessions.
-#[derive(Default)]
 pub struct SessionDeadlines {
+    /// The term in which this node leads.
+    pub term: u64,
+    timing: Timing,
+    /// The last moment at which this leader is known to have accepted renewals.
+    confirmed: Instant,
+    /// For how long it had accepted them by then.
+    elapsed: Duration,
+    /// When it took over, or its last long outage ended.
+    resumed: Instant,
     sessions: BTreeMap<SessionId, SessionDeadline>,
     /// When to check each session next. A renewal does not update it: a stale entry is rescheduled when it comes due.
     queue: BTreeSet<(Instant, SessionId)>,
     /// Sessions that are suspect according to the log, but have been renewed since.
     renewed: BTreeSet<SessionId>,
+    /// Sessions that the log counts down, or soon may.
+    listed: BTreeSet<SessionId>,
+    /// The listed sessions whose renewal waits to be logged.
+    renewals_to_log: BTreeSet<SessionId>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct SessionDeadline {
     at: Instant,
     ttl: Duration,
@@ -36,12 +60,19 @@ struct SessionDeadline {
     private: bool,
     /// Whether the log records the session as suspect.
     suspect: bool,
+    /// Whether the session has got its full TTL from an outage or a new leader since its last renewal.
+    is_extended: bool,
 }
 
 impl SessionDeadline {
     /// Returns when the session becomes suspect or expires if it is not renewed.
-    fn next_check(&self) -> Instant {
-        if self.private || self.suspect { self.at } else { self.suspect_at() }
+    /// After an outage that ended at `resumed`, its client gets half a TTL to return before it becomes suspect.
+    fn next_check(&self, resumed: Instant) -> Instant {
+        if self.private || self.suspect {
+            self.at
+        } else {
+            self.suspect_at().max(resumed + self.ttl / 2).min(self.at)
+        }
     }
 
     /// Returns the moment at which two thirds of the TTL have passed.
@@ -55,8 +86,8 @@ impl SessionDeadline {
 pub enum RenewalOutcome {
     /// The session is valid for this long from the renewal's arrival.
     Renewed(Duration),
-    /// An expiry is in the log. Retry once it is decided.
-    Expiring,
+    /// An expiry is in the log, or the renewal must be logged first. Retry once that entry is decided.
+    Pending,
     /// The session is not in the table.
     Unknown,
 }
@@ -73,6 +104,56 @@ pub struct DueSessions {
 }
 
 impl SessionDeadlines {
+    pub fn new(term: u64, timing: Timing, now: Instant) -> Self {
+        Self {
+            term,
+            timing,
+            confirmed: now,
+            elapsed: Duration::ZERO,
+            resumed: now,
+            sessions: BTreeMap::new(),
+            queue: BTreeSet::new(),
+            renewed: BTreeSet::new(),
+            listed: BTreeSet::new(),
+            renewals_to_log: BTreeSet::new(),
+        }
+    }
+
+    /// Adds a session of an earlier leader.
+    pub fn inherit(&mut self, session: &Session, remaining: Duration) {
+        self.insert(session, self.confirmed + remaining, true);
+    }
+
+    pub fn confirmed(&self) -> Instant {
+        self.confirmed
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
+    /// Records that this leader accepted renewals at `now`. If that ends an outage, the deadlines move.
+    pub fn confirm(&mut self, now: Instant) {
+        let gap = now.saturating_duration_since(self.confirmed);
+        self.confirmed += gap;
+        if gap <= self.timing.scale(MAX_CONFIRMATION_GAP) || InjectedBug::OutageCountsAgainstSessions.is_on()
+        {
+            self.elapsed += gap;
+            return;
+        }
+        self.elapsed += CONFIRMATION_INTERVAL;
+        let is_long = gap >= self.timing.scale(LONG_OUTAGE);
+        if is_long {
+            self.resumed = now;
+        }
+        for known in self.sessions.values_mut() {
+            let restarts = is_long && (!known.is_extended || InjectedBug::FlappingRenewsSessions.is_on());
+            let pause = if restarts { known.ttl + gap } else { gap.saturating_sub(CONFIRMATION_INTERVAL) };
+            known.at = (known.at + pause).min(now + known.ttl).max(known.at);
+            known.is_extended |= restarts;
+        }
+    }
+
     /// Gives a session its full TTL from `now`. A known session gets it again only if its generation has increased.
     pub fn arm(&mut self, session: &Session, now: Instant) {
         let ttl = Duration::from_millis(session.ttl.0);
@@ -87,6 +168,10 @@ impl SessionDeadlines {
                 known.generation = session.generation;
                 known.at = known.at.max(at);
                 known.expiring = false;
+                known.is_extended = false;
+                // The log's countdown applies only to the earlier generation.
+                self.listed.remove(&id);
+                self.renewals_to_log.remove(&id);
             }
             known.suspect = suspect;
             // The session was renewed while the entry that marks it as suspect was in flight.
@@ -95,12 +180,23 @@ impl SessionDeadlines {
             }
             return;
         }
-        let (generation, private) = (session.generation, session.private);
-        let mut deadline =
-            SessionDeadline { at, ttl, generation, queued: at, expiring: false, private, suspect };
-        deadline.queued = deadline.next_check();
-        self.queue.insert((deadline.queued, id));
-        self.sessions.insert(id, deadline);
+        self.insert(session, at, false);
+    }
+
+    fn insert(&mut self, session: &Session, at: Instant, is_extended: bool) {
+        let mut deadline = SessionDeadline {
+            at,
+            ttl: Duration::from_millis(session.ttl.0),
+            generation: session.generation,
+            queued: at,
+            expiring: false,
+            private: session.private,
+            suspect: session.suspect.is_some(),
+            is_extended,
+        };
+        deadline.queued = deadline.next_check(self.resumed);
+        self.queue.insert((deadline.queued, session.id));
+        self.sessions.insert(session.id, deadline);
     }
 
     /// Removes a session that has ended.
@@ -108,6 +204,7 @@ impl SessionDeadlines {
         if let Some(known) = self.sessions.remove(&id) {
             self.queue.remove(&(known.queued, id));
             self.renewed.remove(&id);
+            self.unlist(&[id]);
         }
     }
 
@@ -123,11 +220,16 @@ impl SessionDeadlines {
     pub fn renew(&mut self, id: SessionId, arrival: Instant) -> RenewalOutcome {
         match self.sessions.get_mut(&id) {
             None => RenewalOutcome::Unknown,
-            Some(known) if known.expiring => RenewalOutcome::Expiring,
+            Some(known) if known.expiring => RenewalOutcome::Pending,
             Some(known) => {
                 known.at = known.at.max(arrival + known.ttl);
+                known.is_extended = false;
                 if known.suspect {
                     self.renewed.insert(id);
+                }
+                if self.listed.contains(&id) && !InjectedBug::CountdownIgnoresRenewal.is_on() {
+                    self.renewals_to_log.insert(id);
+                    return RenewalOutcome::Pending;
                 }
                 RenewalOutcome::Renewed(known.ttl)
             }
@@ -141,6 +243,37 @@ impl SessionDeadlines {
         let (known, ttl) = (self.sessions.get(&session.id)?, Duration::from_millis(session.ttl.0));
         let is_behind = known.ttl != ttl || known.generation < session.generation;
         Some(if is_behind { ttl } else { known.at.saturating_duration_since(now) })
+    }
+
+    /// Begins the countdown of a session in the log, unless it has been renewed. Returns the value of [`Self::elapsed`]
+    /// at which it runs out.
+    pub fn list(&mut self, id: SessionId) -> Option<Millis> {
+        let known = self.sessions.get(&id).filter(|known| known.is_extended)?;
+        self.listed.insert(id);
+        let ends = self.elapsed + known.at.saturating_duration_since(self.confirmed);
+        // Rounded up, so that no session expires early.
+        Some(Millis(millis(ends).0 + 1))
+    }
+
+    pub fn has_listed(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    pub fn renewals_to_log(&self, limit: usize) -> Vec<SessionId> {
+        self.renewals_to_log.iter().copied().take(limit).collect()
+    }
+
+    /// Records that the log no longer counts these sessions down.
+    pub fn unlist(&mut self, ids: &[SessionId]) {
+        for id in ids {
+            self.listed.remove(id);
+            self.renewals_to_log.remove(id);
+        }
+    }
+
+    /// Whether [`Self::due`] has a session to check at this time.
+    pub fn has_due(&self, now: Instant) -> bool {
+        self.queue.first().is_some_and(|(when, _)| *when <= now)
     }
 
     /// Collects up to `limit` sessions of each kind to propose. Those whose TTL has run out are marked as expiring.
@@ -159,7 +292,7 @@ impl SessionDeadlines {
                 due.expired.push(expiry);
                 continue;
             }
-            known.queued = known.next_check();
+            known.queued = known.next_check(self.resumed);
             if known.queued <= now {
                 known.queued = known.at.min(now + SUSPECT_RETRY);
                 due.suspect.push(expiry);
@@ -179,7 +312,7 @@ impl SessionDeadlines {
         for expiry in expiries {
             if let Some(known) = self.sessions.get_mut(&expiry.session) {
                 known.expiring = false;
-                known.queued = known.next_check().max(now);
+                known.queued = known.next_check(self.resumed).max(now);
                 self.queue.insert((known.queued, expiry.session));
             }
         }
@@ -187,135 +320,4 @@ impl SessionDeadlines {
 }
 
 #[cfg(test)]
-mod tests {
-    use coracle_store::command::OnExpire;
-    use coracle_store::{Millis, Principal, Timestamp};
-
-    use super::*;
-
-    fn session(id: u64, generation: u64) -> Session {
-        // A private session never becomes suspect, which keeps the expiry tests simple.
-        Session {
-            id: SessionId(id),
-            ttl: Millis(9_000),
-            name: "".into(),
-            meta: "".into(),
-            on_expire: OnExpire::Delete,
-            owner: Principal("anonymous".into()),
-            opened: Timestamp(0),
-            generation,
-            progress: None,
-            note: None,
-            private: true,
-            lock_delay: None,
-            stall_after: None,
-            progressed_at: None,
-            stalled: None,
-            suspect: None,
-        }
-    }
-
-    fn expired(table: &mut SessionDeadlines, now: Instant) -> Vec<Expiry> {
-        table.due(now, 10).expired
-    }
-
-    fn open(id: u64, suspect: bool) -> Session {
-        let suspect = suspect.then_some(Timestamp(1));
-        Session { private: false, suspect, ..session(id, 1) }
-    }
-
-    const TTL: Duration = Duration::from_secs(9);
-
-    #[test]
-    fn renewal_moves_deadline_and_stale_queue_entry_is_skipped() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        table.arm(&session(1, 1), t0);
-        assert_eq!(table.renew(SessionId(1), t0 + TTL / 2), RenewalOutcome::Renewed(TTL));
-        assert_eq!(expired(&mut table, t0 + TTL), []);
-        assert_eq!(expired(&mut table, t0 + TTL * 3 / 2), [Expiry { session: SessionId(1), generation: 1 }]);
-        assert_eq!(expired(&mut table, t0 + TTL * 2), [], "proposed once");
-    }
-
-    #[test]
-    fn reused_lease_id_gets_its_full_ttl() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        table.arm(&session(1, 1), t0);
-        let (now, longer) = (t0 + TTL / 3, Session { ttl: Millis(18_000), ..session(1, 1) });
-        assert_eq!(table.remaining(&session(1, 1), now), Some(TTL * 2 / 3));
-        assert_eq!(table.remaining(&session(1, 2), now), Some(TTL));
-        assert_eq!(table.remaining(&longer, now), Some(TTL * 2));
-    }
-
-    #[test]
-    fn a_renewal_waits_while_an_expiry_is_in_the_log() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        table.arm(&session(1, 1), t0);
-        let due = expired(&mut table, t0 + TTL);
-        assert_eq!(table.renew(SessionId(1), t0 + TTL), RenewalOutcome::Expiring);
-        table.finish_expiry(&due, t0 + TTL);
-        assert_eq!(
-            table.renew(SessionId(1), t0 + TTL),
-            RenewalOutcome::Renewed(TTL),
-            "the proposal was lost"
-        );
-        assert_eq!(expired(&mut table, t0 + TTL), []);
-        table.remove(SessionId(1));
-        assert_eq!(table.renew(SessionId(1), t0 + TTL), RenewalOutcome::Unknown);
-        assert!(table.queue.is_empty());
-    }
-
-    #[test]
-    fn a_logged_renewal_rearms_and_ends_the_expiring_state() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        table.arm(&session(1, 1), t0);
-        let due = expired(&mut table, t0 + TTL);
-        table.arm(&session(1, 2), t0 + TTL);
-        table.finish_expiry(&due, t0 + TTL);
-        assert_eq!(expired(&mut table, t0 + TTL), []);
-        assert_eq!(expired(&mut table, t0 + TTL * 2), [Expiry { session: SessionId(1), generation: 2 }]);
-    }
-
-    #[test]
-    fn session_is_suspect_after_two_thirds_of_ttl_until_renewed() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        let expiry = Expiry { session: SessionId(1), generation: 1 };
-        table.arm(&open(1, false), t0);
-        table.arm(&session(2, 1), t0);
-        table.renew(SessionId(1), t0 + TTL / 3);
-        assert_eq!(table.due(t0 + TTL * 2 / 3, 10), DueSessions::default(), "renewed in time");
-        let suspect = DueSessions { suspect: vec![expiry], ..DueSessions::default() };
-        assert_eq!(table.due(t0 + TTL * 99 / 100, 10), DueSessions::default());
-        // The private one has run out.
-        let due = table.due(t0 + TTL, 10);
-        assert_eq!((due.suspect, due.expired.len()), (vec![expiry], 1));
-        assert_eq!(table.due(t0 + TTL, 10), DueSessions::default(), "proposed once");
-        assert_eq!(table.due(t0 + TTL + SUSPECT_RETRY, 10), suspect, "and again if that entry was lost");
-        table.arm(&open(1, true), t0 + TTL + SUSPECT_RETRY);
-        assert_eq!(table.due(t0 + TTL + SUSPECT_RETRY * 2, 10), DueSessions::default());
-        let now = t0 + TTL + SUSPECT_RETRY * 2;
-        assert_eq!(table.renew(SessionId(1), now), RenewalOutcome::Renewed(TTL));
-        let renewed = DueSessions { renewed: vec![SessionId(1)], ..DueSessions::default() };
-        assert_eq!(table.due(now, 10), renewed);
-        assert_eq!(table.due(now, 10), DueSessions::default());
-        // Each renewal proposes it again, until the log has cleared the suspicion.
-        table.renew(SessionId(1), now);
-        assert_eq!(table.due(now, 10), renewed);
-        table.arm(&open(1, false), now);
-        table.renew(SessionId(1), now);
-        assert_eq!(table.due(now, 10), DueSessions::default());
-        assert_eq!(table.due(now + TTL * 2 / 3, 10).suspect, [expiry]);
-        assert_eq!(table.due(now + TTL, 10).expired, [expiry]);
-    }
-
-    #[test]
-    fn concurrent_renewal_clears_suspicion() {
-        let (mut table, t0) = (SessionDeadlines::default(), Instant::now());
-        table.arm(&open(1, false), t0);
-        assert_eq!(table.due(t0 + TTL * 2 / 3, 10).suspect.len(), 1);
-        table.renew(SessionId(1), t0 + TTL * 3 / 4);
-        table.arm(&open(1, true), t0 + TTL * 4 / 5);
-        assert_eq!(table.due(t0 + TTL * 4 / 5, 10).renewed, [SessionId(1)]);
-        table.remove(SessionId(1));
-        assert!(table.queue.is_empty() && table.renewed.is_empty());
-    }
-}
+mod tests;

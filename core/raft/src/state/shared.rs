@@ -1,8 +1,10 @@
 //! The state of a node that is shared by the state machine, the request path and the background tasks.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use coracle_store::{Calendar, Revision, Store};
 use tokio::sync::watch;
@@ -14,6 +16,7 @@ use crate::state::progress::Progress;
 use crate::state::queues::CheckpointRequests;
 use crate::state::wake::WatchHub;
 use crate::storage::archive::Archive;
+use crate::storage::rejection::{DirectoryRejection, RejectionKind};
 use crate::storage::wal::Histogram;
 use crate::telemetry::metrics::MetricsBaseline;
 use crate::telemetry::read_cost::ReadCosts;
@@ -37,6 +40,14 @@ impl AppliedState {
     pub fn bytes(&self) -> u64 {
         self.store.live_bytes() + self.store.history().bytes as u64
     }
+}
+
+/// The last term in the log before that of the applied entry.
+#[derive(Debug, Clone, Copy)]
+pub struct PreviousTerm {
+    pub term: u64,
+    /// When this node began to apply it, or started if that is later.
+    pub began: Instant,
 }
 
 /// The applied state, and the progress, leadership and failure information that the parts of a node share.
@@ -75,6 +86,9 @@ pub struct NodeShared {
     pub lacks_hash_majority: AtomicBool,
     /// Mirrors [`Store::pending_epoch`], for proposals, which do not lock the state.
     is_epoch_pending: AtomicBool,
+    /// When this node began to apply the current term, and the term before it in the log.
+    terms: Mutex<(Instant, Option<PreviousTerm>)>,
+    rejection: watch::Sender<Option<DirectoryRejection>>,
     stopping: AtomicBool,
     stopped: watch::Sender<Option<Arc<str>>>,
 }
@@ -109,6 +123,8 @@ impl NodeShared {
             has_lost_delta: tokio::sync::Mutex::new(false),
             diverged: AtomicBool::new(false),
             lacks_hash_majority: AtomicBool::new(false),
+            terms: Mutex::new((Instant::now(), None)),
+            rejection: watch::Sender::new(None),
             stopping: AtomicBool::new(false),
             stopped: watch::Sender::new(None),
         }
@@ -138,6 +154,11 @@ impl NodeShared {
 
     pub fn applying(&self) -> Instant {
         *self.applying.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns for how long the current batch of entries has locked the state, or zero.
+    pub fn applying_for(&self) -> Duration {
+        if self.applied.try_read().is_ok() { Duration::ZERO } else { self.applying().elapsed() }
     }
 
     #[must_use]
@@ -177,6 +198,45 @@ impl NodeShared {
         let current = hash_at(&self.read().store);
         let hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
         hashes.iter().copied().chain([current]).collect()
+    }
+
+    /// Records that the first entry after this term is being applied.
+    pub fn end_term(&self, term: u64) {
+        let mut terms = self.terms.lock().unwrap_or_else(PoisonError::into_inner);
+        *terms = (Instant::now(), Some(PreviousTerm { term, began: terms.0 }));
+    }
+
+    /// It is out of date after a snapshot, which also discards the store's countdown of sessions.
+    pub fn previous_term(&self) -> Option<PreviousTerm> {
+        self.terms.lock().unwrap_or_else(PoisonError::into_inner).1
+    }
+
+    /// Stops the node for good, because its data directory must never vote again. Only the first cause is kept.
+    pub fn reject(&self, kind: RejectionKind, cause: String) {
+        self.stop();
+        self.rejection.send_if_modified(|known| {
+            let is_first = known.is_none();
+            known.get_or_insert(DirectoryRejection { kind, cause });
+            is_first
+        });
+    }
+
+    /// Stops the node for a rejection that its data directory records.
+    pub fn fail_as_rejected(&self, rejection: DirectoryRejection, data: &Path) {
+        let message = rejection.message(data);
+        self.reject(rejection.kind, rejection.cause);
+        self.fail(&message);
+    }
+
+    pub fn rejection(&self) -> Option<RejectionKind> {
+        self.rejection.borrow().as_ref().map(|rejection| rejection.kind)
+    }
+
+    /// Resolves after [`Self::reject`].
+    pub async fn rejected(&self) -> DirectoryRejection {
+        let rejection =
+            self.rejection.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        rejection.expect("the sender is part of this state")
     }
 
     /// Marks the node as shutting down. It accepts no new requests.

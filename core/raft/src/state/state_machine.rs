@@ -204,7 +204,11 @@ pub fn apply_entry(
     entry: &Entry,
     is_refused: bool,
 ) -> Reply {
-    applied.position = Some(entry.log_id);
+    if let Some(previous) = applied.position.replace(entry.log_id)
+        && previous.leader_id != entry.log_id.leader_id
+    {
+        shared.end_term(previous.leader_id.term);
+    }
     match &entry.payload {
         EntryPayload::Blank => Reply { revision: applied.store.revision(), ..Reply::default() },
         EntryPayload::Membership(membership) => {

@@ -104,15 +104,11 @@ impl Succession {
             trials.iter().fold(String::new(), |text, id| text + &format!("{id:032x}\n"))
         };
         self.found.send_if_modified(|found| found.take_if(|found| found == successor).is_some());
-        self.write(TRIALS, text).await;
-    }
-
-    pub async fn write(&self, file: &'static str, text: String) {
         let data = self.data.clone();
         let written =
-            runtime::spawn_blocking(move || data_dir::write_atomically(&data, file, text.as_bytes())).await;
+            runtime::spawn_blocking(move || data_dir::write_atomically(&data, TRIALS, text.as_bytes())).await;
         if let Err(error) = written.map_err(io::Error::other).flatten() {
-            tracing::error!(%error, file, "cannot write to the data directory");
+            tracing::error!(%error, file = TRIALS, "cannot write to the data directory");
         }
     }
 }

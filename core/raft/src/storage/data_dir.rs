@@ -15,6 +15,8 @@ pub const ADDRESSES: &str = "ADDRESSES";
 
 /// A node does not start on a directory that has this file. The file contains the reason.
 pub const REPLACED: &str = "REPLACED";
+/// A node on a directory that has this file takes no part in consensus. See [`super::rejection`].
+pub const REJECTED: &str = "REJECTED";
 /// The ids of the undeclared successors that were met while this cluster served, one per line.
 pub const TRIALS: &str = "TRIALS";
 
@@ -25,8 +27,18 @@ pub const REMOVED: &str = "removed";
 /// Marks a directory that a restore or recovery has not finished writing.
 pub const RESTORING: &str = "RESTORING";
 /// The files that a node keeps in its data directory, except for its key.
-const NODE_FILES: [&str; 9] =
-    ["IDENTITY", "IDENTITY.new", HIGH_WATER, "PEERS", ADDRESSES, "ADDRESSES.new", REPLACED, TRIALS, REJOIN];
+const NODE_FILES: [&str; 10] = [
+    "IDENTITY",
+    "IDENTITY.new",
+    HIGH_WATER,
+    "PEERS",
+    ADDRESSES,
+    "ADDRESSES.new",
+    REPLACED,
+    REJECTED,
+    TRIALS,
+    REJOIN,
+];
 const NODE_FOLDERS: [&str; 4] = [LOG, STATE, "snapshots", super::archive::FOLDER];
 
 /// Returns whether [`remove_node_files`] removes the file or folder with this name.
@@ -59,6 +71,16 @@ pub fn write_atomically(data: &Path, name: &str, bytes: &[u8]) -> std::io::Resul
     file.write_at(&[bytes], 0)?;
     file.sync_all()?;
     files.rename(&new, &data.join(name))?;
+    files.sync_dir(data)
+}
+
+/// Durably creates a file whose existence is what counts. A full disk may not take its text.
+pub fn write_marker(data: &Path, name: &str, text: &str) -> std::io::Result<()> {
+    let files = files::current();
+    let file = files.open_as(&data.join(name), OpenMode::Truncate)?;
+    if let Err(error) = file.write_at(&[text.as_bytes()], 0).and_then(|()| file.sync_all()) {
+        tracing::warn!(%error, file = name, "cannot record why this node stops");
+    }
     files.sync_dir(data)
 }
 

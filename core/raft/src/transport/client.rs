@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -70,6 +71,7 @@ struct Inner {
     runtime: Handle,
     dial: Arc<PeerDialer>,
     known: RwLock<KnownPeers>,
+    is_muted: AtomicBool,
 }
 
 struct KnownPeers {
@@ -92,6 +94,7 @@ impl PeerClient {
             runtime: Handle::current(),
             dial: Arc::new(PeerDialer { local, keyring }),
             known: RwLock::new(KnownPeers { members: BTreeMap::new(), closed: false }),
+            is_muted: AtomicBool::new(false),
         }))
     }
 
@@ -218,7 +221,42 @@ impl PeerClient {
         deadline: Instant,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> ResponseFuture {
-        self.request(to, ConnectionClass::Forward, FrameKind::Forward, deadline, encode)
+        self.forward_on(to, ConnectionClass::Forward, deadline, encode)
+    }
+
+    /// Like [`forward_async`](Self::forward_async), on the connection of this class.
+    pub(crate) fn forward_on(
+        &self,
+        to: NodeId,
+        class: ConnectionClass,
+        deadline: Instant,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> ResponseFuture {
+        self.request(to, class, FrameKind::Forward, deadline, encode)
+    }
+
+    /// Makes the requests that were forwarded to a member time out at `deadline` at the latest.
+    pub(crate) fn limit_forwarded(&self, to: NodeId, deadline: Instant) {
+        if let Some(peer) = read(&self.0.known).members.get(&to) {
+            peer.link(ConnectionClass::Forward).limit_deadlines(deadline);
+        }
+    }
+
+    /// The bytes that have arrived from a member in response to forwarded requests.
+    pub(crate) fn response_bytes_received(&self, id: NodeId) -> u64 {
+        read(&self.0.known)
+            .members
+            .get(&id)
+            .map_or(0, |peer| peer.link(ConnectionClass::Forward).counters.bytes().0)
+    }
+
+    /// Stops or resumes the sending of log entries and heartbeats. openraft has no way to make a leader step down.
+    pub(crate) fn mute(&self, is_muted: bool) {
+        self.0.is_muted.store(is_muted, Ordering::Release);
+    }
+
+    pub(crate) fn is_muted(&self) -> bool {
+        self.0.is_muted.load(Ordering::Acquire)
     }
 
     pub(super) fn request(

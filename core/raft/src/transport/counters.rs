@@ -104,11 +104,13 @@ impl ConnectionCounters {
 pub struct CountedIo<T> {
     inner: T,
     counters: Arc<ConnectionCounters>,
+    /// A further total of the bytes that are read.
+    pub sender_total: Option<Arc<AtomicU64>>,
 }
 
 impl<T> CountedIo<T> {
     pub fn new(inner: T, counters: Arc<ConnectionCounters>) -> Self {
-        Self { inner, counters }
+        Self { inner, counters, sender_total: None }
     }
 }
 
@@ -120,7 +122,11 @@ impl<R: AsyncRead + Unpin> AsyncRead for CountedIo<R> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
-        self.counters.bytes_in.fetch_add((buf.filled().len() - before) as u64, Relaxed);
+        let bytes = (buf.filled().len() - before) as u64;
+        self.counters.bytes_in.fetch_add(bytes, Relaxed);
+        if let Some(total) = &self.sender_total {
+            total.fetch_add(bytes, Relaxed);
+        }
         read
     }
 }

@@ -44,6 +44,9 @@ pub struct DirectoryReport {
     pub replaces: bool,
     #[n(6)]
     pub incarnation: Option<Incarnation>,
+    /// Whether the node can serve. `None` from releases up to 0.1.4.
+    #[n(7)]
+    pub has_leader: Option<bool>,
 }
 
 /// Returns the report of the node `name`, or a message for operators.

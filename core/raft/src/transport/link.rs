@@ -108,6 +108,16 @@ impl Link {
         true
     }
 
+    /// Makes the pending requests time out at `deadline` at the latest.
+    pub fn limit_deadlines(&self, deadline: Instant) {
+        let mut state = lock(&self.state);
+        for pending in state.pending.values_mut() {
+            pending.deadline = pending.deadline.min(deadline);
+        }
+        state.earliest = state.earliest.min(deadline);
+        self.deadline_changed.notify_one();
+    }
+
     /// Called when the peer's addresses have changed. Reconnects, unless the connected address is still one of them.
     pub fn redirect(&self) {
         let mut state = lock(&self.state);

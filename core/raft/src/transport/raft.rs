@@ -34,6 +34,9 @@ use crate::types::{CommittedLeaderId, LogId, Member, Membership, NodeId, RaftTyp
 /// append.
 const APPEND_DEADLINE: Duration = Duration::from_mins(1);
 
+/// For a voter to sync its vote. A late response counts for as long as the election lasts.
+const VOTE_DEADLINE: Duration = Duration::from_mins(1);
+
 /// Creates openraft's network clients. `S` is the type of snapshot that the state machine builds.
 pub struct RaftClientFactory<S> {
     peers: PeerClient,
@@ -137,16 +140,21 @@ impl<S: SnapshotSource> RaftClient<S> {
             ConnectionClass::Control => (self.class, self.peers.dial().local.timing().election_timeout_max()),
             _ => (ConnectionClass::Append, APPEND_DEADLINE),
         };
+        if self.peers.is_muted() {
+            let error = CallError::Unreachable("this leader is resigning".into());
+            return Either::Left(ready(Err(RPCError::Unreachable(Unreachable::new(&error)))));
+        }
         let call = (class, FrameKind::Append, RPCTypes::AppendEntries);
-        self.call(call, max_wait, &|out| m::put_append(out, request), m::append_response)
+        Either::Right(self.call(call, max_wait, &|out| m::put_append(out, request), m::append_response))
     }
 
     /// Sends the commit index without expecting a response. openraft counts this as acknowledged, so its quorum
     /// timestamp does not prove leadership. `request::confirm_leader` does.
     fn send_commit(&self, request: &AppendEntriesRequest<RaftTypes>) -> bool {
-        self.peers.send_one_way(self.target, ConnectionClass::Append, FrameKind::Commit, |out| {
-            m::put_append(out, request);
-        })
+        !self.peers.is_muted()
+            && self.peers.send_one_way(self.target, ConnectionClass::Append, FrameKind::Commit, |out| {
+                m::put_append(out, request);
+            })
     }
 
     fn control<T>(
@@ -161,6 +169,19 @@ impl<S: SnapshotSource> RaftClient<S> {
 }
 
 impl PeerClient {
+    /// Asks the target of a leadership transfer to start its election. The response is not needed.
+    pub(crate) fn request_campaign(&self, request: &TransferLeaderRequest<RaftTypes>) {
+        let deadline = Instant::now() + self.dial().local.timing().election_timeout;
+        let put = |out: &mut Vec<u8>| m::put_transfer(out, request);
+        drop(self.request(
+            *request.to_node_id(),
+            ConnectionClass::Control,
+            FrameKind::Transfer,
+            deadline,
+            put,
+        ));
+    }
+
     /// Returns the highest term that a peer knows of. It sends an empty append, which every version understands.
     pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         let nothing =
@@ -238,10 +259,10 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
     async fn vote(
         &mut self,
         request: VoteRequest<RaftTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Rpc<VoteResponse<RaftTypes>> {
-        let call = (FrameKind::Vote, RPCTypes::Vote);
-        self.control(call, &option, &|out| m::put_vote_request(out, &request), m::vote_response).await
+        let call = (ConnectionClass::Control, FrameKind::Vote, RPCTypes::Vote);
+        self.call(call, VOTE_DEADLINE, &|out| m::put_vote_request(out, &request), m::vote_response).await
     }
 
     async fn pre_vote(

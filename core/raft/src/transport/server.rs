@@ -34,8 +34,9 @@ use crate::runtime::{self, Listener, Socket};
 
 /// The limit on Raft requests in progress per connection.
 const MAX_IN_FLIGHT: usize = 128;
-/// How often the server checks whether a connected peer has been removed.
-const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the server checks whether a connected peer has been removed, or is slowly sending a large frame. It is shorter
+/// than the silence after which the peer gives up the connection.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to keep writing the remaining responses when a connection ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -187,6 +188,8 @@ impl<S: PeerService> PeerServerShared<S> {
         self.counters.connected();
         let out = CloseOnDrop(ResponseBuffer::new(self.counters.clone()));
         let (mut reader, mut writer) = reader.split(&self.counters);
+        let member = self.handshake.peers.addresses(hello.from);
+        reader.get_mut().sender_total = member.and_then(|member| member.presence.total_for(hello.class));
         let work = pin!(async {
             match hello.class {
                 ConnectionClass::Snapshot => snapshot::receive(&mut reader, &out.0, &self.service).await,
@@ -223,8 +226,9 @@ impl<S: PeerService> PeerServerShared<S> {
         let mut counted = count();
         let mut responses = FuturesUnordered::new();
         let mut silence = interval(self.limits.silence);
-        let mut still_member = interval(MEMBERSHIP_CHECK_INTERVAL);
-        still_member.reset();
+        let mut check = interval(CHECK_INTERVAL);
+        check.reset();
+        let mut buffered = 0;
         let mut has_received = true;
         loop {
             tokio::select! {
@@ -246,8 +250,15 @@ impl<S: PeerService> PeerServerShared<S> {
                     }
                     out.wait_for_capacity().await;
                 }
-                // A removed voter is noticed when it requests a vote, but a learner never does that.
-                _ = still_member.tick() => self.reject_if_removed(hello, out)?,
+                _ = check.tick() => {
+                    // A removed voter is noticed when it requests a vote, but a learner never does that.
+                    self.reject_if_removed(hello, out)?;
+                    // The peer's ping waits behind that frame. Without a response, it would start the frame over forever.
+                    let before = std::mem::replace(&mut buffered, reader.buffered_bytes());
+                    if buffered > 0 && buffered != before {
+                        put_pong(out, 0, from);
+                    }
+                }
                 _ = silence.tick() => {
                     if !std::mem::take(&mut has_received) && responses.is_empty() {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
@@ -278,9 +289,6 @@ impl<S: PeerService> PeerServerShared<S> {
             self.reject_if_removed(peer, &out)?;
         }
         Ok(Some(match kind {
-            FrameKind::Append if peer.class == ConnectionClass::Control => {
-                reply(out, id, raft.heartbeat(m::append(&body)?), m::put_append_response)
-            }
             FrameKind::Append => {
                 reply(out, id, raft.append_entries(m::append(&body)?), m::put_append_response)
             }
@@ -303,7 +311,10 @@ impl<S: PeerService> PeerServerShared<S> {
                 return Ok(None);
             }
             FrameKind::Ping => {
-                out.put(FrameKind::Pong, id, |out| out.extend(from.port().to_le_bytes()));
+                if let Some(member) = self.handshake.peers.addresses(peer.from) {
+                    member.presence.record_ping();
+                }
+                put_pong(&out, id, from);
                 return Ok(None);
             }
             FrameKind::RepeatHello => {
@@ -319,6 +330,10 @@ impl<S: PeerService> PeerServerShared<S> {
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "the frame is not a request")),
         }))
     }
+}
+
+fn put_pong(out: &ResponseBuffer, id: u64, from: SocketAddr) {
+    out.put(FrameKind::Pong, id, |out| out.extend(from.port().to_le_bytes()));
 }
 
 /// The ID of a request, and why Raft did not handle it.

@@ -79,13 +79,6 @@ pub trait RaftService: Send + Sync + 'static {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>>;
-    /// An append on the control connection. Its sender takes no replication progress from the response.
-    fn heartbeat(
-        &self,
-        request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        self.append_entries(request)
-    }
     /// `is_transfer` is set if the leader of the term before the candidate's has asked for this election.
     fn vote(
         &self,

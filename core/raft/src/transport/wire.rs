@@ -174,6 +174,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self.inner
     }
 
+    /// Returns the number of bytes that have arrived and are not part of a returned frame yet.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffer.len() + self.partial.as_ref().map_or(0, |(partial, _)| partial.len())
+    }
+
     /// Reads the next frame. Returns `None` if the peer closed the connection between frames. Cancel-safe.
     pub async fn next(&mut self) -> io::Result<Option<PeerFrame>> {
         loop {

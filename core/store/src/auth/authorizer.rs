@@ -194,6 +194,7 @@ impl Authorizer<'_> {
             | Action::RaiseLevel(_)
             | Action::SetIncarnation(_)
             | Action::CorrectClocks(_)
+            | Action::CountDown(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
             | Action::WithComment(..)

@@ -28,6 +28,7 @@ impl Action {
             | Self::Cleanup(_)
             | Self::Auth(_) => true,
             Self::MarkSuspect(..)
+            | Self::CountDown(_)
             | Self::Configure(_)
             | Self::RaiseLevel(_)
             | Self::SetIncarnation(_)

@@ -43,6 +43,18 @@ injected_bugs! {
     OneWitnessElects,
     /// A leader counts as exited once its connections have closed, although it still accepts new ones.
     ClosedConnectionElects,
+    /// A node forgets at a restart that its data directory was rejected.
+    RejectionForgotten,
+    /// A leader stays although a majority cannot call it.
+    UncallableLeaderStays,
+    /// A leader stays although it cannot commit.
+    StalledLeaderStays,
+    /// A leader resigns although the other voters are just as slow.
+    SlowLeaderResigns,
+    /// A node serves although it applies nothing.
+    StuckNodeServes,
+    /// An election times out while the votes are being synced.
+    ElectionIgnoresDisks,
     /// A node follows a leader whose log contradicts its own committed entries.
     ForkedLogIgnored,
     /// The newest rules are applied regardless of the feature level.
@@ -83,6 +95,12 @@ injected_bugs! {
     ExpiryWithoutGeneration,
     /// A leader acknowledges renewals without proof that it still leads.
     RenewalWithoutRound,
+    /// The time without a quorum counts against sessions.
+    OutageCountsAgainstSessions,
+    /// Every outage and every new leader grants each session its full TTL.
+    FlappingRenewsSessions,
+    /// A leader acknowledges the renewal of a session whose countdown is in the log, and does not log the renewal.
+    CountdownIgnoresRenewal,
 
     // Locks, elections and barriers.
     /// A grant does not wake its waiter.

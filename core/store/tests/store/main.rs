@@ -6,6 +6,7 @@ mod access;
 mod annotations;
 mod commands;
 mod cost;
+mod countdown;
 mod etcd;
 mod eviction;
 mod gaps;

@@ -182,7 +182,7 @@ impl App {
         let caught_up = match credentials {
             // These wait for this node to catch up only if they are rejected.
             RequestCredentials::Password(..) | RequestCredentials::Jwt(_) if self.is_auth_enabled() => Ok(()),
-            _ => self.node.unless_cut_off(self.read_barrier(self.deadline())).await,
+            _ => self.read_barrier(self.deadline()).await,
         };
         let is_auth_enabled = self.is_auth_enabled();
         if !is_auth_enabled && self.auth.is_enabling.load(Ordering::Relaxed) {

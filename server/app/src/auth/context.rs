@@ -326,7 +326,7 @@ impl AuthContext {
     /// # Errors
     /// The context is no longer valid, or the leader cannot be reached.
     pub async fn recheck_linearizable(&self, app: &App) -> Result<(), ApiError> {
-        app.node.unless_cut_off(app.read_barrier(app.deadline())).await?;
+        app.read_barrier(app.deadline()).await?;
         self.recheck(app)
     }
 

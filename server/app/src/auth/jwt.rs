@@ -53,7 +53,7 @@ impl App {
         let context = || self.node.read(|store| claims.context(store));
         if context().is_err() && claims.expires > runtime::wall_clock() {
             // The user may have just been created through another node.
-            self.node.unless_cut_off(self.read_barrier(self.deadline())).await?;
+            self.read_barrier(self.deadline()).await?;
         }
         context()
     }

@@ -173,8 +173,7 @@ impl App {
         let before = self.password_of(&Principal::user(user));
         let verdict = self.verify_password(client, user, given).await;
         if verdict.as_ref().is_err_and(|error| error.code == ErrorCode::Unauthenticated) {
-            self.node
-                .unless_cut_off(self.read_barrier(self.deadline()))
+            self.read_barrier(self.deadline())
                 .await
                 .map_err(|error| unconfirmed(&wrong_password(), error))?;
             if self.password_of(&Principal::user(user)) != before {

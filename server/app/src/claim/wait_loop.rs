@@ -103,7 +103,7 @@ pub fn leave_before_reporting(
     if undo_guard.is_disarmed() || error.effect == Effect::Unknown {
         return Err(error);
     }
-    if undo_guard.stays_for_retry() || app.is_cut_off() {
+    if undo_guard.stays_for_retry() || !app.can_serve() {
         return Err(error.with_unknown_effect());
     }
     Ok(error)

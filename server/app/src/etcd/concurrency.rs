@@ -24,7 +24,7 @@ use coracle_store::{
 use super::watch::{EtcdWatchUpdate, WatchSet, WatcherOptions};
 use super::{kv, lease, prepare_read, propose};
 use crate::request::undo::{Undo, UndoGuard};
-use crate::wait::wakeup::{EvictionReason, WakeReason};
+use crate::wait::wakeup::WakeReason;
 use crate::{ApiError, App, AppReply, Caller};
 
 /// The TTL of the lease that is granted to a request without one.
@@ -192,9 +192,8 @@ async fn wait_until_first(app: &App, name: &[u8], place: &WaiterKey) -> Result<R
                     _ = own.changed() => {}
                 }
             };
-            // A node that is cut off learns of the grant when it reconnects.
-            if let WakeReason::Evicted(EvictionReason::Draining) = app.wait_for_wakeup(changed, None).await {
-                return Err(EvictionReason::Draining.into());
+            if let WakeReason::Evicted(why) = app.wait_for_wakeup(changed, None).await {
+                return Err(why.into());
             }
         }
     }
@@ -253,12 +252,6 @@ impl ElectionObserver {
         prepare_read(app, caller, &oldest.keys.selection(), false).await?;
         let watch_ids = vec![Some(watches.add(caller, 0, WatcherOptions::all_of(&oldest.keys)).await?)];
         Ok(Self { app: app.clone(), oldest, watches, last_leader: None, pending_revisions: watch_ids })
-    }
-
-    /// See [`WatchSet::with_leader`].
-    #[must_use]
-    pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
-        Self { watches: self.watches.with_leader(leaves_when_cut_off), ..self }
     }
 
     /// Returns the next leader or value, and the revision at which it was read.

@@ -28,6 +28,9 @@ use crate::{AdmissionSlot, ApiError, App, Caller};
 use load::Loader;
 use watcher::{Watcher, WatcherRead};
 
+/// How soon progress notifications are tried again while the node lags.
+const PROGRESS_RETRY: Duration = Duration::from_millis(250);
+
 /// The parameters of one watch.
 #[derive(Debug, Clone)]
 pub struct WatcherOptions {
@@ -85,7 +88,6 @@ pub struct WatchSet {
     is_progress_requested: bool,
     /// The interval of periodic progress notifications, and when the next is due.
     progress_timer: Option<(Duration, Instant)>,
-    leaves_when_cut_off: bool,
     _slot: AdmissionSlot,
 }
 
@@ -141,16 +143,8 @@ impl WatchSet {
             is_progress_requested: false,
             progress_timer: progress_interval
                 .map(|progress_interval| (progress_interval, Instant::now() + progress_interval)),
-            leaves_when_cut_off: false,
             _slot: app.admit_stream()?,
         })
-    }
-
-    /// Sets whether the stream ends when this node is cut off from its cluster. Otherwise it waits for the node to
-    /// reconnect.
-    #[must_use]
-    pub fn with_leader(self, leaves_when_cut_off: bool) -> Self {
-        Self { leaves_when_cut_off, ..self }
     }
 
     #[must_use]
@@ -201,11 +195,14 @@ impl WatchSet {
             if self.app.is_draining() {
                 return Err(EvictionReason::Draining.into());
             }
+            // A progress notification would make the stream look healthy.
+            let postpones_progress = self.app.node.is_lagging();
             if self.round.is_none() {
                 self.due.extend(self.parked.drain(..));
                 let is_for_all =
                     self.is_progress_requested && !self.laggard.is_some_and(|id| self.is_lagging(id));
-                if is_for_all || self.progress_timer.is_some_and(|(_, at)| at <= Instant::now()) {
+                let is_due = is_for_all || self.progress_timer.is_some_and(|(_, at)| at <= Instant::now());
+                if is_due && !postpones_progress {
                     self.begin_round(is_for_all).await?;
                 }
             }
@@ -219,7 +216,7 @@ impl WatchSet {
                 });
                 self.read_watch(id, upto)?.0
             } else {
-                self.wait_for_wakeup().await.map(|()| None)?
+                self.wait_for_wakeup(postpones_progress).await.map(|()| None)?
             };
             if let Some(notification) = notification {
                 return Ok(notification);
@@ -227,19 +224,16 @@ impl WatchSet {
         }
     }
 
-    async fn wait_for_wakeup(&self) -> Result<(), ApiError> {
+    async fn wait_for_wakeup(&self, postpones_progress: bool) -> Result<(), ApiError> {
         let rung = poll_fn(|context| {
             self.woken.task.register(context.waker());
             let is_quiet = self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
             if is_quiet { Poll::Pending } else { Poll::Ready(()) }
         });
-        let timer = self.progress_timer.filter(|_| self.round.is_none());
-        match self.app.wait_for_wakeup(rung, timer.map(|(_, at)| at)).await {
-            WakeReason::Evicted(EvictionReason::CutOff)
-                if !(self.leaves_when_cut_off && super::has_lost_leader(&self.app)) =>
-            {
-                Ok(())
-            }
+        let timer = self.progress_timer.filter(|_| self.round.is_none()).map(|(_, at)| at);
+        let until = if postpones_progress { Some(Instant::now() + PROGRESS_RETRY) } else { timer };
+        match self.app.wait_for_wakeup(rung, until).await {
+            WakeReason::Evicted(why) if !super::ends_wait(&self.app, why) => Ok(()),
             WakeReason::Evicted(why) => Err(why.into()),
             WakeReason::Changed(()) | WakeReason::Timeout => Ok(()),
         }

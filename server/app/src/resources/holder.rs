@@ -38,7 +38,7 @@ pub struct RenewedHold {
 /// The session has no hold, the fencing token does not match, or the session or the caller's claim has ended.
 pub async fn renew(app: &App, caller: &Caller, hold: &HoldRef) -> Result<AppReply<RenewedHold>, ApiError> {
     let session = hold.session;
-    app.node.unless_cut_off(app.read_barrier(caller.deadline)).await?;
+    app.read_barrier(caller.deadline).await?;
     let (current, is_alive, revision) = app
         .node
         .read(|store| (hold.current_token(store), store.session(session).is_some(), store.revision()));

@@ -119,8 +119,7 @@ pub async fn renew(
     // current even on a lagging node, so it catches up. A leader that renews has already caught up.
     let leads = || app.node.leader() == Some(app.node.id());
     let led = leads();
-    let caught_up =
-        async { if led { Ok(()) } else { app.node.unless_cut_off(app.read_barrier(deadline)).await } };
+    let caught_up = async { if led { Ok(()) } else { app.read_barrier(deadline).await } };
     let (renewal, mut caught_up) = tokio::join!(app.node.renew(id, deadline), caught_up);
     if renewal.is_ok() && led && !leads() {
         // Leadership changed, so another node handled the renewal.
@@ -163,7 +162,7 @@ pub async fn hold(
     slot: AdmissionSlot,
 ) -> Result<AppReply<HoldStream<HeldSession>>, ApiError> {
     // The session may have been opened through another node a moment ago.
-    app.node.unless_cut_off(app.read_barrier(caller.deadline)).await?;
+    app.read_barrier(caller.deadline).await?;
     let known = app.node.read(|store| store.session(id).map(|session| session.ttl.0));
     let valid_for = app.node.renew(id, caller.deadline).await.map_err(|error| match error {
         RenewError::Expired => app.session_gone_error(id),

@@ -188,9 +188,10 @@ impl ChangesStream {
                 continue;
             }
             match self.skip_unchanged().await {
-                Some(true) => return Ok(ChangesFrame::Progress(self.after)),
+                Some(true) if !self.app.node.is_lagging() => return Ok(ChangesFrame::Progress(self.after)),
                 Some(false) => {}
-                None => heartbeat_due = Instant::now() + PROGRESS_RETRY,
+                // On a node that lags, a progress frame would make the stream look healthy.
+                Some(true) | None => heartbeat_due = Instant::now() + PROGRESS_RETRY,
             }
         }
     }

@@ -308,7 +308,7 @@ impl<H: HoldTarget> HoldStream<H> {
             return;
         }
         match self.holding.renewal.renew(&self.holding.app).await {
-            RenewalAttempt::RetryLater if self.holding.app.is_cut_off() && !self.can_stay_cut_off() => {
+            RenewalAttempt::RetryLater if !self.holding.app.can_serve() && !self.can_stay_cut_off() => {
                 self.bye(EvictionReason::CutOff);
             }
             RenewalAttempt::RetryLater if !self.heartbeat.is_frame_due() => {}

@@ -170,6 +170,8 @@ impl<S: WatchSource> WatchStream<S> {
                 WakeReason::Changed(first) => self.skip_before(first, read_up_to),
                 WakeReason::Evicted(EvictionReason::CutOff) if self.tolerates_partition => {}
                 WakeReason::Evicted(why) => return Some(self.bye(why)),
+                // A progress frame would make the stream look healthy.
+                WakeReason::Timeout if self.app.node.is_lagging() => quiet = Instant::now() + PROGRESS_RETRY,
                 WakeReason::Timeout => {
                     match Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await {
                         Ok((None, revision)) => {

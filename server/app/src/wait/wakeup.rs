@@ -26,14 +26,14 @@ pub enum WakeReason<T> {
 pub enum EvictionReason {
     /// The node is shutting down.
     Draining,
-    /// The node has lost contact with its cluster.
+    /// The node has lost contact with its cluster, or does not keep up with it.
     CutOff,
     /// The node cannot read the next changes of a stream, although the cluster retains them.
     HistoryMissing,
 }
 
 impl App {
-    /// Sleeps until `change` completes, `until` is reached, or the node starts draining or is cut off.
+    /// Sleeps until `change` completes, `until` is reached, or the node starts draining or cannot serve.
     pub async fn wait_for_wakeup<T>(
         &self,
         change: impl Future<Output = T>,
@@ -50,7 +50,7 @@ impl App {
             biased;
             () = self.drained() => WakeReason::Evicted(EvictionReason::Draining),
             changed = change => WakeReason::Changed(changed),
-            () = self.node.cut_off() => WakeReason::Evicted(EvictionReason::CutOff),
+            () = self.node.outage_lasts() => WakeReason::Evicted(EvictionReason::CutOff),
             () = moment => WakeReason::Timeout,
         }
     }
@@ -95,7 +95,7 @@ impl From<EvictionReason> for ApiError {
             }
             EvictionReason::CutOff => Self::new(
                 ErrorCode::NoLeader,
-                "the node has lost contact with its cluster; retry on another node",
+                "the node has lost contact with its cluster, or is behind it; retry on another node",
             ),
             EvictionReason::HistoryMissing => HistoryError::Missing.into(),
         }

@@ -120,7 +120,6 @@ pub async fn observe(
 ) -> GrpcResult<impl Stream<Item = GrpcResult<LeaderResponse>>> {
     require(&call, Verb::Read, &request.name).await?;
     let observer = ElectionObserver::open(&call.app, &call.caller(), &request.name).await.or_status()?;
-    let observer = observer.with_leader(call.needs_leader);
     Ok(stream::try_unfold((call, observer), |(call, mut observer)| async move {
         let (first, revision) = observer.next(&call.caller()).await.or_status()?;
         Ok(Some((leader_response(&call, &first, revision), (call, observer))))

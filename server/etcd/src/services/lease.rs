@@ -4,8 +4,8 @@ use bytes::Bytes;
 use coracle_api::ErrorCode::PermissionDenied;
 use coracle_app::auth::AuthRequirement;
 use coracle_app::auth::audit::PendingAudit;
-use coracle_app::etcd::{has_lost_leader, lease};
-use coracle_app::wait::wakeup::{EvictionReason, WakeReason};
+use coracle_app::etcd::{ends_wait, lease};
+use coracle_app::wait::wakeup::WakeReason;
 use coracle_store::auth::{NameSet, SessionAccess, Verb};
 use coracle_store::etcd::MAX_LEASE_TTL;
 use coracle_store::{Millis, SessionId};
@@ -56,7 +56,7 @@ pub fn keep_alive(
     requests: impl Stream<Item = GrpcResult<Lease>> + Send + 'static,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<LeaseTtlResponse>> + Send> {
     let (app, slot) = (call.app.clone(), call.app.admit_stream().or_status()?);
-    let (needs_leader, call) = (call.needs_leader, std::sync::Arc::new(call));
+    let call = std::sync::Arc::new(call);
     let renew = move |Lease { id }| {
         let call = call.clone();
         async move {
@@ -77,9 +77,7 @@ pub fn keep_alive(
         let _place = slot;
         loop {
             match app.wait_for_wakeup(future::pending::<()>(), None).await {
-                WakeReason::Evicted(why)
-                    if why == EvictionReason::Draining || (needs_leader && has_lost_leader(&app)) =>
-                {
+                WakeReason::Evicted(why) if ends_wait(&app, why) => {
                     return Some(Err(why.into()).or_status());
                 }
                 _ => {}

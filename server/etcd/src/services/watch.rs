@@ -34,8 +34,7 @@ pub fn watch(
     requests: impl Stream<Item = GrpcResult<WatchRequest>> + Send + Unpin,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<WatchResponse>> + Send> {
     let progress_interval = call.app.config.etcd_progress_interval.as_duration();
-    let watches =
-        WatchSet::open(&call.app, Some(progress_interval)).or_status()?.with_leader(call.needs_leader);
+    let watches = WatchSet::open(&call.app, Some(progress_interval)).or_status()?;
     let revocation_watcher =
         (!call.auth.is_anonymous()).then(|| RevocationWatcher::new(&call.app, call.auth.clone()));
     let state = EtcdWatchStream {

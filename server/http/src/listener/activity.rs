@@ -354,7 +354,7 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBod
                 Some(Ok(frames)) if frames.len() > SMALL => {
                     self.rest = Some(self.state.body_budget.keep(frames, 0));
                 }
-                None if self.state.is_cut_off() => {
+                None if !self.state.can_serve() => {
                     // The client must resume on another node, which behind a load balancer requires a new connection.
                     if let Some(InFlightRequest(activity)) = &self.open {
                         activity.command(ConnectionCommand::Drain);

@@ -15,6 +15,11 @@ pub fn consensus(page: &mut Samples<'_>, status: &NodeStatus, figures: &NodeMetr
     page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)])?;
     page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch)?;
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some())?;
+    page.flag(
+        "server_can_serve",
+        "Whether this node serves requests, instead of sending clients to another node",
+        status.outage.is_none(),
+    )?;
     page.flag("is_leader", "Whether this node is the leader", status.leader == Some(status.id))?;
     page.counter("leader_changes", "Times that this node found or lost a leader", figures.leader_changes)?;
     page.counter(

@@ -173,7 +173,7 @@ pub(super) fn problem_response(
     headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
     let sends_away = match problem.error_code() {
         // A healthy node also returns these codes, for a revision that does not exist or when its disk is slow.
-        ErrorCode::NotReady | ErrorCode::CommitTimeout => state.is_cut_off(),
+        ErrorCode::NotReady | ErrorCode::CommitTimeout => !state.can_serve(),
         _ => problem.retry == Retry::OtherNode,
     };
     // Behind a load balancer, only a new connection can reach another node.

@@ -1,4 +1,4 @@
-//! Lets a removed member with `--auto-replace` join again at its next start.
+//! Lets a removed or outdated member with `--auto-replace` join again at its next start.
 //! Its files are moved, and not deleted.
 
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use coracle_raft::storage::{REJOIN, REMOVED, is_node_file, member_key};
 
-/// Records that the member has been removed. If the mark is lost, the others tell the node again.
+/// Records that the files are to be moved. If the mark is lost, the next start sets it again.
 pub fn mark(data: &Path) -> io::Result<()> {
     fs::write(data.join(REJOIN), "")
 }

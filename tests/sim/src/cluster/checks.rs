@@ -133,7 +133,7 @@ async fn serves(machine: &Machine) -> bool {
         let is_answered =
             node.propose(&command, deadline).await.is_ok() && node.read_barrier(deadline).await.is_ok();
         let status = node.status();
-        is_answered && !status.full && !status.state_full && !node.is_cut_off()
+        is_answered && !status.full && !status.state_full && status.outage.is_none()
     };
     machine.operate(probe).await == Ok(true)
 }

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{FaultContext, trace_fault};
 use crate::cluster::{Machine, until};
+use crate::drill::half_failure::HalfFailure;
 use crate::world::Impairment;
 
 pub const CUT: Impairment = Impairment::Loss(1.0);
@@ -67,6 +68,14 @@ pub async fn one_way_cut(injection: &FaultContext) {
     }
     let how = if is_deaf { "cannot receive from any peer" } else { "cannot send to any peer" };
     injection.announce_and_wait(format_args!("{} {how}", victim.host.name)).await;
+}
+
+/// One case of the drills' matrix, among other faults.
+pub async fn half_failure(injection: &FaultContext) {
+    let victim = injection.victim();
+    let failure = injection.rng.pick(&HalfFailure::all());
+    trace_fault(format_args!("{} has the fault {failure:?} for {:?}", victim.host.name, injection.lasts));
+    failure.inject(&injection.cluster, &victim, injection.lasts).await;
 }
 
 /// Cuts random links, which can produce halves, bridges or rings.

@@ -85,7 +85,7 @@ fn a_follower_with_slow_fsyncs_serves_current_reads() {
 
 /// The leader reaches two of four followers, and the disk of one of them hangs. The other three can form a majority.
 #[test]
-fn a_follower_with_a_hung_disk_stops_supporting_the_leader() {
+fn a_leader_that_depends_on_a_hung_disk_resigns() {
     run([Timing::DEFAULT; 5], Duration::ZERO, async |cluster| {
         let leader = ready(&cluster).await;
         let followers = followers(&cluster, &leader);
@@ -97,9 +97,7 @@ fn a_follower_with_a_hung_disk_stops_supporting_the_leader() {
         }
         let is_replaced = || cluster.leader().is_some_and(|it| !Rc::ptr_eq(&it, &leader));
         drop(write(&leader));
-        sleep(Duration::from_secs(25)).await;
-        assert!(!is_replaced(), "the disk still counts as slow");
-        timeout(Duration::from_secs(20), until(is_replaced)).await.expect("another leader is elected");
+        timeout(Duration::from_secs(3), until(is_replaced)).await.expect("another leader is elected");
         assert!(serves(&followers[2]).await);
     });
 }

@@ -178,7 +178,7 @@ fn distant_nodes_work_with_the_documented_timing() {
                 sleep(Duration::from_millis(100)).await;
                 for machine in cluster.machines() {
                     assert_eq!(
-                        machine.inspect(|node| node.leader().is_some() && !node.is_cut_off()),
+                        machine.inspect(|node| node.leader().is_some() && node.outage().is_none()),
                         Some(true)
                     );
                 }

@@ -23,6 +23,8 @@ use crate::trace;
 
 /// Linux's initial retransmission timeout.
 const RESEND: Duration = Duration::from_millis(200);
+/// The most data in a packet that passes a link with a wrong MTU.
+const SMALL_PACKET_BYTES: usize = 1400;
 
 /// A degradation of a network link.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +37,22 @@ pub enum Impairment {
     Latency(u64),
     /// Connections between the two machines are reset, and new ones in this direction are refused.
     Refusal,
+    /// The connections that were or are opened in this direction lose all their packets, in both directions.
+    BlockedConnections,
+    /// Attempts to connect in this direction get no response.
+    NoNewConnections,
+    /// Packets that are not small are lost.
+    LargePacketLoss,
+    /// Each connection carries this many bytes per second. So heartbeats do not wait behind log entries.
+    Rate(u64),
+}
+
+/// What a packet carries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    /// A step of opening a connection.
+    Opening,
+    Bytes(usize),
 }
 
 /// A source and a destination address.
@@ -108,12 +126,37 @@ impl Network {
         self.wires().last_arrival
     }
 
-    /// When a packet arrives that is sent now.
-    fn arrival(&self, way: Route) -> Instant {
+    /// Returns the rate limit of a route, and when it ends.
+    fn rate(&self, way: Route) -> Option<(u64, Instant)> {
+        self.wires().harms.iter().find_map(|(on, harm, until)| match harm {
+            Impairment::Rate(rate) if *on == way && Instant::now() < *until => Some((*rate, *until)),
+            _ => None,
+        })
+    }
+
+    /// When a packet arrives that is first sent at `sent`, on a connection that was opened along `dialed`.
+    fn arrival(&self, way: Route, dialed: Route, content: Content, mut sent: Instant) -> Instant {
         let NetworkState { rng, latency, distance, harms, last_arrival, .. } = &mut *self.wires();
-        let harms = |at| harms.iter().filter(move |(on, _, until)| *on == way && at < *until).map(|it| it.1);
-        let (mut sent, mut resend) = (Instant::now(), RESEND);
-        while harms(sent).any(|harm| matches!(harm, Impairment::Loss(part) if rng.chance(part))) {
+        let applies = move |on: Route, harm: Impairment| match harm {
+            Impairment::BlockedConnections | Impairment::NoNewConnections => on == dialed,
+            _ => on == way,
+        };
+        let harms = |at| {
+            harms.iter().filter(move |(on, harm, until)| applies(*on, *harm) && at < *until).map(|it| it.1)
+        };
+        let is_lost = |harm| match harm {
+            Impairment::Loss(part) => rng.chance(part),
+            Impairment::BlockedConnections => true,
+            Impairment::NoNewConnections => content == Content::Opening,
+            Impairment::LargePacketLoss => {
+                matches!(content, Content::Bytes(bytes) if bytes > SMALL_PACKET_BYTES)
+            }
+            Impairment::Delay(_) | Impairment::Latency(_) | Impairment::Refusal | Impairment::Rate(_) => {
+                false
+            }
+        };
+        let mut resend = RESEND;
+        while harms(sent).any(is_lost) {
             sent += resend;
             resend *= 2;
         }
@@ -139,8 +182,9 @@ impl Network {
 
     pub(super) async fn connect(self, from: IpAddr, to: SocketAddr) -> io::Result<Connection> {
         let (there, back) = ((from, to.ip()), (to.ip(), from));
-        sleep_until(self.arrival(there)).await;
-        sleep_until(self.arrival(back)).await;
+        for way in [there, back] {
+            sleep_until(self.arrival(way, there, Content::Opening, Instant::now())).await;
+        }
         let refuses = |(on, harm, until): &(Route, Impairment, Instant)| {
             *on == there && matches!(harm, Impairment::Refusal) && Instant::now() < *until
         };
@@ -149,17 +193,32 @@ impl Network {
         }
         let port = self.wires().ports.get(&to).cloned().ok_or(ErrorKind::ConnectionRefused)?;
         let ((to_them, theirs), (to_us, ours)) = (unbounded_channel(), unbounded_channel());
-        let accepted = (self.end(back, to_us, theirs), SocketAddr::new(from, 0));
+        let accepted = (self.end(back, there, to_us, theirs), SocketAddr::new(from, 0));
         port.send(accepted).map_err(|_| ErrorKind::ConnectionRefused)?;
-        Ok(self.end(there, to_them, ours))
+        Ok(self.end(there, there, to_them, ours))
     }
 
-    fn end(&self, way: Route, out: UnboundedSender<Packet>, inbox: UnboundedReceiver<Packet>) -> Connection {
+    fn end(
+        &self,
+        way: Route,
+        dialed: Route,
+        out: UnboundedSender<Packet>,
+        inbox: UnboundedReceiver<Packet>,
+    ) -> Connection {
         let mut wires = self.wires();
         wires.open.retain(|(_, end)| !end.is_closed());
         wires.open.push((way, out.clone()));
         let arrived = Box::pin(sleep_until(Instant::now()));
-        Box::new(ConnectionEnd { network: self.clone(), way, out, inbox, next: None, arrived })
+        Box::new(ConnectionEnd {
+            network: self.clone(),
+            way,
+            dialed,
+            busy_until: Instant::now(),
+            out,
+            inbox,
+            next: None,
+            arrived,
+        })
     }
 }
 
@@ -167,6 +226,9 @@ impl Network {
 struct ConnectionEnd {
     network: Network,
     way: Route,
+    dialed: Route,
+    /// When a rate limit has let the data pass that was sent so far.
+    busy_until: Instant,
     out: UnboundedSender<Packet>,
     inbox: UnboundedReceiver<Packet>,
     /// What is read next, once it has `arrived`. The end and a reset stay here.
@@ -175,9 +237,23 @@ struct ConnectionEnd {
 }
 
 impl ConnectionEnd {
-    fn send(&self, bytes: &[u8]) {
+    fn send(&mut self, bytes: &[u8]) {
         trace::digest(bytes);
-        let _ = self.out.send((self.network.arrival(self.way), Ok(Bytes::copy_from_slice(bytes))));
+        match self.network.rate(self.way).filter(|_| !bytes.is_empty()) {
+            None => self.send_packet(bytes, Instant::now()),
+            Some((rate, until)) => {
+                for packet in bytes.chunks(SMALL_PACKET_BYTES) {
+                    let takes = Duration::from_micros(packet.len() as u64 * 1_000_000 / rate);
+                    self.busy_until = until.min(self.busy_until.max(Instant::now()) + takes);
+                    self.send_packet(packet, self.busy_until);
+                }
+            }
+        }
+    }
+
+    fn send_packet(&self, bytes: &[u8], at: Instant) {
+        let arrival = self.network.arrival(self.way, self.dialed, Content::Bytes(bytes.len()), at);
+        let _ = self.out.send((arrival, Ok(Bytes::copy_from_slice(bytes))));
     }
 }
 
@@ -210,7 +286,7 @@ impl AsyncRead for ConnectionEnd {
 
 impl AsyncWrite for ConnectionEnd {
     /// Now and then takes only a part, so that frames arrive in pieces.
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
@@ -223,7 +299,7 @@ impl AsyncWrite for ConnectionEnd {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.send(&[]);
         Poll::Ready(Ok(()))
     }

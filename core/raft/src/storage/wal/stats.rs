@@ -58,6 +58,7 @@ pub struct WalStats {
     pub(crate) appends: RecentAppends,
     /// Zero before the first fsync.
     last_sync_micros: AtomicU64,
+    previous_sync_micros: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
     segments: AtomicU64,
@@ -78,7 +79,15 @@ impl WalStats {
 
     pub(super) fn synced(&self, took: Duration) {
         self.sync_micros.time(took);
-        self.last_sync_micros.store(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1), Relaxed);
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
+        self.previous_sync_micros.store(self.last_sync_micros.swap(micros, Relaxed), Relaxed);
+    }
+
+    /// The shorter of the last two fsyncs, so that a single stall does not count.
+    pub(crate) fn sustained_sync_time(&self) -> Duration {
+        Duration::from_micros(
+            self.last_sync_micros.load(Relaxed).min(self.previous_sync_micros.load(Relaxed)),
+        )
     }
 
     /// The duration of the last fsync, in microseconds.

@@ -149,6 +149,28 @@ impl Assessed<'_> {
     fn cannot_reach(&self, other: &Self) -> bool {
         self.report.is_some_and(|report| report.unreachable.contains(&other.id))
     }
+
+    fn loses_large_packets_to(&self, other: &Self) -> bool {
+        self.report
+            .and_then(|it| it.loses_large_packets_to.as_ref())
+            .is_some_and(|ids| ids.contains(&other.id))
+    }
+
+    /// Describes what fails between two members, or returns `None` if nothing does.
+    fn link_problem(&self, other: &Self) -> Option<String> {
+        let (own, theirs) = (&self.summary.name, &other.summary.name);
+        let calls = (self.cannot_reach(other), other.cannot_reach(self));
+        let large_packets = (self.loses_large_packets_to(other), other.loses_large_packets_to(self));
+        Some(match (calls, large_packets) {
+            ((true, true), _) => theirs.clone(),
+            ((true, false), _) => format!("{theirs} (calls from {own} to {theirs} fail)"),
+            ((false, true), _) => format!("{theirs} (calls from {theirs} to {own} fail)"),
+            (_, (true, true)) => format!("{theirs} (large packets are lost in both directions)"),
+            (_, (true, false)) => format!("{theirs} (large packets from {own} to {theirs} are lost)"),
+            (_, (false, true)) => format!("{theirs} (large packets from {theirs} to {own} are lost)"),
+            (_, (false, false)) => return None,
+        })
+    }
 }
 
 /// Gives voters a problem until the remaining ones all reach each other. Two followers that reach only the leader work
@@ -157,8 +179,7 @@ fn exclude_disconnected(members: &mut [Assessed<'_>]) {
     loop {
         let healthy = || members.iter().enumerate().filter(|(_, member)| member.is_healthy_voter());
         let broken_links = healthy().map(|(index, one)| {
-            let others = healthy().filter(|(_, other)| one.cannot_reach(other) || other.cannot_reach(one));
-            (index, others.map(|(_, other)| other.summary.name.as_str()).collect::<Vec<_>>())
+            (index, healthy().filter_map(|(_, other)| one.link_problem(other)).collect::<Vec<_>>())
         });
         let worst = broken_links
             .filter(|(_, others)| !others.is_empty())

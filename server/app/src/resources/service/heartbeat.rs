@@ -34,7 +34,7 @@ pub async fn renew(
         let valid_for = app.node.renew(known?, deadline).await.ok()?;
         Some((known?, valid_for))
     };
-    let (found, early) = tokio::join!(app.node.unless_cut_off(find(app, named, deadline)), early);
+    let (found, early) = tokio::join!(find(app, named, deadline), early);
     let (mut instance, mut revision) = found?;
     if instance.session().is_some_and(|it| !app.may_renew_session(&caller.principal, it)) {
         let detail =

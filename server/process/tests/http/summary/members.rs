@@ -82,7 +82,7 @@ async fn the_fault_tolerance_follows_the_members() {
 
     let mut frames = Frames::open(n1.address(), "GET", "/v1/summary?watch=true&heartbeat=1s", &[]).await;
     tokio::join!(n2.stop(), n3.stop());
-    let summary = until(n1.address(), |it| it["leader"].is_null() && n1.node().is_cut_off()).await;
+    let summary = until(n1.address(), |it| it["leader"].is_null() && n1.node().outage().is_some()).await;
     assert_eq!((&summary["fault_tolerance"], &summary["healthy_voters"]), (&0.into(), &0.into()));
     assert_eq!(summary["attention"][0]["kind"], "no_leader");
     assert!(summary["attention"][0]["message"].as_str().unwrap().contains("local state"));

@@ -39,7 +39,7 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
             ..WatcherOptions::all_of(keys)
         });
         let request = async move |app: App, caller: Caller, out: ResponseSender<EtcdWatchUpdate>| {
-            let mut watches = WatchSet::open(&app, Some(Duration::from_millis(700)))?.with_leader(true);
+            let mut watches = WatchSet::open(&app, Some(Duration::from_millis(700)))?;
             for (id, wanted) in (0..).zip(wanted) {
                 watches.add(&caller, id, wanted).await?;
             }

@@ -1,0 +1,141 @@
+//! One observation of this node and its peers, and the thresholds by which observations are read.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::messages::progress::ProgressReport;
+use crate::request::confirm_leader::is_quorum;
+use crate::state::availability::{Measurements, PeerReports};
+use crate::timing::Timing;
+use crate::types::NodeId;
+
+/// A link that carries this many bytes per second is busy, and not broken.
+pub const BUSY_BYTES_PER_SECOND: u64 = 128 << 10;
+/// A commit takes a few consecutive waits for disks and CPUs. So a delay of a member explains a wait that is this many times
+/// as long.
+pub const DELAYS_PER_COMMIT: u32 = 4;
+
+/// What this node knows at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct Sample {
+    pub timing: Timing,
+    pub id: NodeId,
+    /// The time since the last sample in which this process was running.
+    pub step: Duration,
+    /// There are two sets during a membership change.
+    pub voters: Vec<BTreeSet<NodeId>>,
+    /// The leader that this node hears from, or this node.
+    pub leader: Option<NodeId>,
+    pub own: Measurements,
+    pub peers: PeerReports,
+    /// The result of the last successful probe.
+    pub read_index: u64,
+    pub last_log: u64,
+    pub committed: u64,
+    pub applied: u64,
+    pub purged: u64,
+    /// How long the log has been working on its current write.
+    pub disk_busy: Duration,
+    /// Whether writes are rejected because the history archive cannot be written.
+    pub is_archive_stuck: bool,
+}
+
+impl Sample {
+    pub fn leads(&self) -> bool {
+        self.leader == Some(self.id)
+    }
+
+    pub fn reports(&self) -> impl Iterator<Item = &ProgressReport> {
+        self.peers.values().flatten()
+    }
+
+    /// Whether this node and the peers that respond are a majority.
+    pub fn reaches_majority(&self) -> bool {
+        is_quorum(&self.voters, &self.peers.keys().copied().chain([self.id]).collect())
+    }
+
+    /// Returns the highest value within the majority that has the lowest ones, or `None` if no majority responds.
+    pub fn within_majority<T: Ord + Copy>(
+        &self,
+        own: T,
+        value_of: impl Fn(Option<&ProgressReport>) -> T,
+    ) -> Option<T> {
+        let peers = self.peers.iter().map(|(id, report)| (value_of(report.as_ref()), *id));
+        let sorted: BTreeSet<_> = peers.chain([(own, self.id)]).collect();
+        let mut members = BTreeSet::new();
+        sorted.into_iter().find_map(|(value, id)| {
+            members.insert(id);
+            is_quorum(&self.voters, &members).then_some(value)
+        })
+    }
+
+    /// The longest delay within the fastest majority.
+    pub fn majority_delay(&self) -> Duration {
+        let delay_of = |report: Option<&ProgressReport>| report.map_or(Duration::ZERO, ProgressReport::delay);
+        self.within_majority(self.own.delay, delay_of).unwrap_or_default()
+    }
+
+    /// The bytes of this leader's log that a majority has received in the last second.
+    pub fn replication_rate(&self) -> u64 {
+        let fastest = self.reports().map(|report| report.intake).max().unwrap_or(0);
+        // A follower that has the whole log holds nothing up.
+        let rate =
+            |report: &ProgressReport| if report.log_end.1 >= self.last_log { fastest } else { report.intake };
+        self.within_majority(Reverse(fastest), |report| Reverse(report.map_or(0, rate)))
+            .map_or(0, |rate| rate.0)
+    }
+}
+
+/// Whether a node that has been without a read index for this long has missed a probe.
+pub fn has_missed_probe(timing: Timing, unconfirmed: Duration) -> bool {
+    unconfirmed > timing.read_round_timeout()
+}
+
+/// Measures how long a position takes to reach the value that another one had earlier.
+#[derive(Debug, Default)]
+pub struct Chase {
+    target: u64,
+    /// For how long the current target has been out of reach.
+    pub waited: Duration,
+    /// How long the previous target took, unless there was nothing left to chase.
+    pub previous: Duration,
+}
+
+impl Chase {
+    pub fn observe(&mut self, reached: u64, newest: u64, step: Duration) {
+        if reached < self.target {
+            self.waited += step;
+        } else {
+            let previous = if reached < newest { self.waited } else { Duration::ZERO };
+            *self = Self { target: newest, waited: Duration::ZERO, previous };
+        }
+    }
+}
+
+#[cfg(test)]
+pub mod fixture {
+    use super::*;
+
+    pub const STEP: Duration = Duration::from_millis(100);
+
+    /// Node `id` of three that are healthy and idle. Node 1 leads.
+    pub fn healthy(id: NodeId) -> Sample {
+        let report = |peer| ProgressReport { leads: peer == 1, can_serve: true, ..ProgressReport::default() };
+        Sample {
+            id,
+            step: STEP,
+            voters: vec![BTreeSet::from([1, 2, 3])],
+            leader: Some(1),
+            own: Measurements { is_answered: true, ..Measurements::default() },
+            peers: (1..=3).filter(|peer| *peer != id).map(|peer| (peer, Some(report(peer)))).collect(),
+            ..Sample::default()
+        }
+    }
+
+    impl Sample {
+        pub fn peer(&mut self, id: NodeId) -> &mut ProgressReport {
+            self.peers.get_mut(&id).unwrap().as_mut().unwrap()
+        }
+    }
+}

@@ -1,0 +1,127 @@
+use coracle_store::Millis;
+
+use super::*;
+use crate::availability::sample::fixture::{STEP, healthy};
+
+/// Changes the sample before each step. Returns the first outage within a minute, and the second in which it began.
+fn first_outage(mut sample: Sample, change: impl Fn(&mut Sample)) -> Option<(Outage, u64)> {
+    let mut verdict = Verdict::default();
+    (1..=600).find_map(|steps| {
+        change(&mut sample);
+        verdict.update(&sample);
+        Some((verdict.outage?, (STEP * steps).as_secs()))
+    })
+}
+
+fn miss_probe(sample: &mut Sample) {
+    sample.own.unconfirmed += STEP;
+    sample.own.is_answered = false;
+}
+
+#[test]
+fn a_node_that_alone_cannot_get_a_read_index_has_an_outage_before_an_election_would() {
+    assert_eq!(first_outage(healthy(2), miss_probe), Some((Outage::CannotCallLeader, 2)));
+    assert_eq!(
+        first_outage(Sample { leader: None, ..healthy(2) }, miss_probe),
+        Some((Outage::LeaderUnheard, 2))
+    );
+    for id in [1, 2] {
+        let isolated = Sample { peers: [].into(), ..healthy(id) };
+        assert_eq!(first_outage(isolated, miss_probe), Some((Outage::NoMajority, 2)));
+    }
+}
+
+#[test]
+fn an_election_may_take_longer_on_slow_disks() {
+    for (delay, expected) in [(0, 6), (1000, 14)] {
+        let mut sample = Sample { leader: None, ..healthy(2) };
+        sample.peers.remove(&1);
+        sample.peer(3).unconfirmed = Millis(1000);
+        sample.peer(3).delay = Millis(delay);
+        assert_eq!(first_outage(sample, miss_probe), Some((Outage::NoLeader, expected)));
+    }
+}
+
+#[test]
+fn a_new_leader_ends_an_outage_until_it_fails_too() {
+    let mut sample = Sample { peers: [].into(), ..healthy(2) };
+    let mut verdict = Verdict::default();
+    for _ in 0..2 {
+        for expected in [None, Some(Outage::NoMajority)] {
+            for _ in 0..15 {
+                miss_probe(&mut sample);
+                verdict.update(&sample);
+            }
+            assert_eq!(verdict.outage, expected);
+        }
+        verdict.on_new_leader();
+    }
+}
+
+#[test]
+fn an_overloaded_leader_and_its_followers_keep_serving() {
+    let is_slow = |sample: &mut Sample| sample.own.unconfirmed += STEP;
+    let mut leader = healthy(1);
+    leader.own.cpu_delay = BUSY_DELAY;
+    assert_eq!(first_outage(leader, is_slow), None);
+    let mut all_wait = healthy(2);
+    all_wait.peer(3).unconfirmed = Millis(1000);
+    assert_eq!(first_outage(all_wait, is_slow), None);
+    let mut busy = healthy(2);
+    busy.peer(1).intake = BUSY_BYTES_PER_SECOND;
+    assert_eq!(first_outage(busy, is_slow), None);
+    assert_eq!(
+        first_outage(healthy(2), is_slow),
+        Some((Outage::CannotCallLeader, 2)),
+        "only its link is slow"
+    );
+}
+
+#[test]
+fn a_node_is_behind_only_if_others_apply_more() {
+    let all_lag = |sample: &mut Sample| sample.read_index += 10;
+    assert_eq!(first_outage(healthy(2), all_lag), None);
+    assert_eq!(first_outage(healthy(2), |sample| sample.peer(1).applied = 1), Some((Outage::Behind, 2)));
+    let trickle = |sample: &mut Sample| {
+        sample.peer(1).applied += 10;
+        sample.applied += 1;
+    };
+    assert!(matches!(first_outage(healthy(2), trickle), Some((Outage::Behind, ..=4))));
+    let mut with_older_leader = healthy(2);
+    with_older_leader.peers.insert(1, None);
+    assert_eq!(first_outage(with_older_leader, all_lag), Some((Outage::Behind, 2)));
+}
+
+#[test]
+fn a_node_that_was_behind_serves_once_it_has_caught_up() {
+    let mut sample = healthy(2);
+    let mut verdict = Verdict::default();
+    sample.peer(1).applied = 10;
+    for _ in 0..30 {
+        verdict.update(&sample);
+    }
+    sample.peer(1).applied = 20;
+    for (applied, outage) in [(10, Some(Outage::Behind)), (20, None)] {
+        sample.applied = applied;
+        verdict.update(&sample);
+        assert_eq!((verdict.outage, verdict.is_lagging), (outage, outage.is_some()));
+    }
+}
+
+#[test]
+fn a_leader_cannot_commit_unless_disks_or_large_entries_explain_the_wait() {
+    let waiting = || Sample { last_log: 1, ..healthy(1) };
+    assert_eq!(first_outage(waiting(), |_| {}), Some((Outage::CannotCommit, 2)));
+    assert_eq!(
+        first_outage(waiting(), |it| it.peer(2).delay = Millis(2000)),
+        Some((Outage::CannotCommit, 10))
+    );
+    assert_eq!(first_outage(waiting(), |it| it.peer(2).delay.0 += 100), Some((Outage::CannotCommit, 32)));
+    assert_eq!(first_outage(waiting(), |it| it.peer(2).intake = IDLE_BYTES_PER_SECOND), None);
+    assert_eq!(first_outage(waiting(), |it| _ = it.peers.insert(2, None)), Some((Outage::CannotCommit, 32)));
+    let overloaded = |sample: &mut Sample| {
+        sample.last_log += 10;
+        sample.applied += 1;
+    };
+    assert_eq!(first_outage(waiting(), overloaded), None);
+}

@@ -1,0 +1,124 @@
+//! The clients of a drill: writers, holders that renew their sessions, and holders that have died.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coracle_app::resources::session;
+use coracle_app::{App, Caller};
+use coracle_raft::{Node, RenewError, Unavailable};
+use coracle_store::command::OpenSession;
+use coracle_store::{Action, Command, Millis, Principal, SessionId};
+use futures::future::try_join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{Cluster, Machine};
+use crate::verdict::{Verdict, Violation, ensure};
+
+pub const TTL: Duration = Duration::from_secs(6);
+/// The server's default.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a holder waits for one node before it tries the next.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
+pub const PAUSE: Duration = Duration::from_millis(100);
+
+/// Starts a write of about this many bytes. It changes nothing, so it also works at a full quota.
+pub fn write(machine: &Machine, bytes: usize) -> oneshot::Receiver<Result<(), Unavailable>> {
+    write_within(machine, bytes, REQUEST_TIMEOUT)
+}
+
+pub fn write_within(
+    machine: &Machine,
+    bytes: usize,
+    time: Duration,
+) -> oneshot::Receiver<Result<(), Unavailable>> {
+    machine.operate(async move |node: Node, _| {
+        let principal = Principal("w".repeat(bytes).into());
+        let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
+        node.propose(&command, Instant::now() + time).await.map(drop)
+    })
+}
+
+/// Sends one small write after another. Returns only when none has succeeded for `max_gap`.
+pub async fn keep_writing(machine: &Machine, max_gap: Duration) -> Verdict {
+    loop {
+        let succeeds = async {
+            while write(machine, 1).await != Ok(Ok(())) {
+                sleep(PAUSE).await;
+            }
+        };
+        ensure!(
+            timeout(max_gap, succeeds).await.is_ok(),
+            "C17",
+            "",
+            "{} accepted no write for {max_gap:?}",
+            machine.name
+        );
+        sleep(PAUSE).await;
+    }
+}
+
+/// A session that a drill has opened.
+#[derive(Clone, Copy)]
+pub struct Holder(SessionId);
+
+impl Holder {
+    pub async fn open(cluster: &Cluster) -> Result<Self, Violation> {
+        let open = cluster.machine_at(0).operate(async |node: Node, app: App| {
+            let id = node.read(|store| store.epoch().session_id(coracle_raft::runtime::random()));
+            let caller = Caller::new(Principal("holder".into()), Instant::now(), app.deadline());
+            let ttl = Millis(TTL.as_secs() * 1000);
+            session::open(&app, caller, OpenSession::new(id, ttl)).await.ok()?;
+            Some(Self(id))
+        });
+        let holder =
+            open.await.ok().flatten().ok_or_else(|| cluster.stuck("C14", "a session cannot be opened"))?;
+        // All nodes apply it.
+        sleep(3 * PAUSE).await;
+        Ok(holder)
+    }
+
+    /// Whether the leader has applied the end of the session.
+    pub fn has_expired(self, cluster: &Cluster) -> bool {
+        let has_ended = |node: &Node| node.read(|store| store.session(self.0).is_none());
+        cluster.leader().and_then(|leader| leader.inspect(has_ended)) == Some(true)
+    }
+
+    /// Renews three times per TTL, and moves on from a node that fails. Returns only if the session expires or becomes suspect.
+    async fn keep_alive(self, cluster: &Cluster, mut turn: usize) -> Verdict {
+        loop {
+            let renew = cluster.machine_at(turn).operate(async move |node: Node, app: App| {
+                let is_suspect =
+                    node.read(|store| store.session(self.0).is_some_and(|it| it.suspect.is_some()));
+                node.renew(self.0, app.deadline()).await.map(|_| is_suspect)
+            });
+            let renewed = timeout(RENEWAL_TIMEOUT, renew).await.ok().and_then(Result::ok);
+            ensure!(
+                renewed != Some(Err(RenewError::Expired)),
+                "S6",
+                "",
+                "a session has expired although its holder kept trying"
+            );
+            ensure!(
+                renewed != Some(Ok(true)),
+                "S6",
+                "",
+                "a session has become suspect although its holder kept trying"
+            );
+            if renewed.is_some_and(|renewed| renewed.is_ok()) {
+                sleep(TTL / 3).await;
+            } else {
+                turn += 1;
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Opens one session for each node. The returned future renews them, at that node first.
+pub async fn live_holders(cluster: &Rc<Cluster>) -> Result<impl Future<Output = Verdict>, Violation> {
+    let holders = try_join_all(cluster.machines().iter().map(|_| Holder::open(cluster))).await?;
+    let renewals = holders.into_iter().enumerate().map(|(turn, holder)| holder.keep_alive(cluster, turn));
+    let renewals = try_join_all(renewals);
+    Ok(async { renewals.await.map(drop) })
+}

@@ -1,0 +1,49 @@
+//! Every drill, on three and on five nodes. Random runs pick one each.
+
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use coracle_store::FeatureLevel;
+
+use crate::drill::Drill;
+use crate::plan::{Plan, PlanOverrides};
+
+fn run_all(members: usize, round_trip: Duration) {
+    let fails = |drill: Drill| {
+        let mut plan = Plan {
+            initial_members: members,
+            may_join: false,
+            build: FeatureLevel::NEWEST,
+            ..Plan::generate(0, &PlanOverrides::default())
+        };
+        plan.setup.network_millis = 1;
+        plan.setup.disk_millis = 4;
+        plan.setup.keep_entries = 100_000;
+        plan.setup.segment_bytes = 256 << 10;
+        let result = crate::run::run(&plan, true, async move |cluster| {
+            cluster.world.network.set_round_trip(round_trip);
+            cluster.recovers().await?;
+            drill.run(&cluster).await
+        });
+        let trace = result.trace(true);
+        assert!(trace.contains(&format!("{drill:?} begins")) && result.violation().is_none(), "{trace}");
+    };
+    let failed: Vec<_> =
+        Drill::all().into_iter().filter(|drill| catch_unwind(|| fails(*drill)).is_err()).collect();
+    assert_eq!(failed, []);
+}
+
+#[test]
+fn three_nodes_pass_every_drill() {
+    run_all(3, Duration::ZERO);
+}
+
+#[test]
+fn five_nodes_pass_every_drill() {
+    run_all(5, Duration::ZERO);
+}
+
+#[test]
+fn distant_nodes_pass_every_drill() {
+    run_all(3, Duration::from_millis(80));
+}
