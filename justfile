@@ -93,6 +93,11 @@ conformance *args:
 company *args:
     tests/company/run "$@"
 
+# Make one node of a real cluster half fail; needs root
+[group('Test')]
+half-failures *args:
+    tests/half_failures/run "$@"
+
 # Compare responses with etcd's, and run etcdctl and clientv3
 [group('Test')]
 etcd-go *args:

@@ -1,0 +1,87 @@
+"""Runs each case in namespaces of its own, checks Coracle's results, and prints one row of a table per case."""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from . import faults
+from .trial import Result
+
+LOGS = Path("target/half-failures")
+ALL = [f"{role}:{fault}" for role in ("leader", "follower") for fault in faults.NAMES]
+SAMPLE = [
+    "leader:inbound-connections",
+    "leader:inbound-large-packets",
+    "leader:outbound-large-packets",
+    "leader:outbound-throttled",
+    "leader:hung-disk",
+    "leader:frozen",
+    "follower:inbound-large-packets",
+    "follower:outbound-connections",
+    "follower:hung-disk",
+]
+
+
+def trial(kind: str, program: str, nodes: int, case: str) -> Result:
+    arguments = [kind, program, str(nodes), *case.split(":"), str(LOGS)]
+    command = ["unshare", "--net", "--mount", sys.executable, "-m", "half_failures.trial", *arguments]
+    return Result(**json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout))
+
+
+def failures(case: str, result: Result) -> Iterator[str]:
+    """The write gap is only reported, because it depends on the machine."""
+    if not result.has_resumed:
+        yield "writes did not resume"
+    if result.lost:
+        yield f"{result.lost} locks and registrations were lost"
+    if result.is_watch_blind:
+        yield "a watch at the faulty node was blind"
+    if result.elections and case.startswith("follower"):
+        yield "a follower's fault caused an election"
+    # A rule against new connections changes nothing yet, and a throttled node may keep up with its share.
+    if result.problem is None and not case.endswith(("new-connections", "throttled")):
+        yield "the summary does not name the faulty node"
+
+
+def describe(result: Result) -> str:
+    gap = f"{result.write_gap:.1f} s" if result.has_resumed else "no recovery"
+    return f"{gap} | {result.lost}"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="tests/half_failures/run", description=__doc__)
+    parser.add_argument("cases", nargs="*", metavar="ROLE:FAULT", help=f"`all`, or some of: {', '.join(ALL)}")
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--etcd", metavar="PROGRAM", help="measure this etcd beside each case")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of cases that run at once")
+    options = parser.parse_args()
+    cases = ALL if options.cases == ["all"] else options.cases or SAMPLE
+    if unknown := set(cases) - set(ALL):
+        parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
+    shutil.rmtree(LOGS, ignore_errors=True)
+    LOGS.mkdir(parents=True)
+
+    def run(case: str) -> tuple[str, list[str]]:
+        ours = trial("coracle", os.environ["CORACLE_BIN"], options.nodes, case)
+        theirs = describe(trial("etcd", options.etcd, options.nodes, case)) if options.etcd else "– | –"
+        row = f"| {case} | {describe(ours)} | {theirs} | {ours.elections} | {ours.problem or '–'} |"
+        return row, [f"{case}: {failure}" for failure in failures(case, ours)]
+
+    print("| Fault | Write gap | Lost | etcd's gap | etcd lost | Elections | Summary |\n|---|--:|--:|--:|--:|--:|---|")
+    failed = []
+    with ThreadPoolExecutor(options.jobs) as threads:
+        for row, problems in threads.map(run, cases):
+            print(row)
+            failed.extend(problems)
+    for failure in failed:
+        print(f"FAILED {failure}. The logs are in {LOGS}", file=sys.stderr)
+    return 1 if failed else 0
+
+
+sys.exit(main())
