@@ -1,5 +1,6 @@
 package coracle.spring;
 
+import static coracle.spring.Fixtures.eventually;
 import static coracle.spring.Fixtures.starter;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
@@ -18,10 +19,15 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.health.contributor.Health;
 import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.health.contributor.Status;
+import org.springframework.cloud.client.CommonsClientAutoConfiguration;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
+import org.springframework.cloud.client.discovery.ReactiveDiscoveryClient;
+import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
+import org.springframework.cloud.client.discovery.health.DiscoveryClientHealthIndicator;
 import org.springframework.context.ApplicationContext;
 
 /** Tests the health indicator, and the permissions that the manual lists, on a real node. */
@@ -83,6 +89,35 @@ class HealthAndCredentialsTest {
                     .withPropertyValues("coracle.health-timeout=1m")
                     .run(context -> assertThat(health(context).getStatus()).isEqualTo(Status.UP));
         }
+    }
+
+    @Test
+    void discoveryIsHealthyWithoutThePermissionToList(TestServer server) throws Exception {
+        cli(server, "init");
+        cli(server, "role", "set", "app", "--allow", "read services/web");
+        cli(server, "token", "new", "app", "--role", "app", "--save", "app.token");
+        var application = starter(server)
+                .withConfiguration(AutoConfigurations.of(CommonsClientAutoConfiguration.class))
+                .withPropertyValues("coracle.token-file=" + folder.resolve("app.token"));
+        application.run(context -> {
+            assertThat(discoveryHealth(context).getStatus()).isEqualTo(Status.UP);
+            context.getBean(ReactiveDiscoveryClient.class).reactiveProbe().block();
+        });
+        cli(server, "role", "set", "app", "--allow", "read services/*");
+        application.run(context -> {
+            eventually(() -> assertThat(discoveryHealth(context).getDetails()).containsKey("services"));
+            cli(server, "role", "set", "app", "--allow", "read services/web");
+            eventually(() -> assertThat(discoveryHealth(context).getStatus()).isEqualTo(Status.UP));
+        });
+        application.withPropertyValues("coracle.timeout=2s").run(context -> {
+            server.close();
+            assertThat(discoveryHealth(context).getStatus()).isEqualTo(Status.DOWN);
+        });
+    }
+
+    private static Health discoveryHealth(ApplicationContext context) {
+        context.publishEvent(new InstanceRegisteredEvent<>(context, ""));
+        return context.getBean(DiscoveryClientHealthIndicator.class).health();
     }
 
     @Test

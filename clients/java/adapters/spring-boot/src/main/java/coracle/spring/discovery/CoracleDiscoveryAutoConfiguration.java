@@ -12,7 +12,7 @@ import org.springframework.cloud.client.ConditionalOnBlockingDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
 import org.springframework.cloud.client.ConditionalOnReactiveDiscoveryEnabled;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
-import org.springframework.context.ApplicationEventPublisher;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
@@ -31,7 +31,7 @@ import reactor.core.publisher.Flux;
 @ConditionalOnBean(CoracleAutoConfiguration.class)
 @ConditionalOnDiscoveryEnabled
 @ConditionalOnEnabled("coracle.discovery.enabled")
-@Import(LoadBalancerCacheDefault.class)
+@Import({LoadBalancerCacheDefault.class, HealthQueryDefault.class})
 public final class CoracleDiscoveryAutoConfiguration {
     CoracleDiscoveryAutoConfiguration() {}
 
@@ -41,8 +41,8 @@ public final class CoracleDiscoveryAutoConfiguration {
     }
 
     @Bean
-    Heartbeats coracleHeartbeats(Coracle coracle, ApplicationEventPublisher events) {
-        return new Heartbeats(coracle, events);
+    Heartbeats coracleHeartbeats(Coracle coracle, ApplicationContext context) {
+        return new Heartbeats(coracle, context, mayList -> HealthQueryDefault.set(context, mayList), Thread::sleep);
     }
 
     /** Spring Cloud's condition applies only to classes. */

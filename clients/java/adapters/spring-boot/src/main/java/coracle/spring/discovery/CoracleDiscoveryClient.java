@@ -31,6 +31,11 @@ public final class CoracleDiscoveryClient implements DiscoveryClient {
         return await(directory.services());
     }
 
+    @Override
+    public void probe() {
+        await(directory.probe());
+    }
+
     private static <T> T await(CompletableFuture<T> lookup) {
         try {
             return lookup.get();

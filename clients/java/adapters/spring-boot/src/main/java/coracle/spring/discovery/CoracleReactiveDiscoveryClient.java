@@ -27,4 +27,9 @@ public final class CoracleReactiveDiscoveryClient implements ReactiveDiscoveryCl
     public Flux<String> getServices() {
         return Mono.fromFuture(directory::services).flatMapIterable(names -> names);
     }
+
+    @Override
+    public Mono<Void> reactiveProbe() {
+        return Mono.fromFuture(directory::probe).then();
+    }
 }

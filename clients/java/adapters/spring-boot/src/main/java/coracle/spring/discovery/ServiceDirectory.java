@@ -50,6 +50,11 @@ final class ServiceDirectory implements AutoCloseable {
         return addServices(new ArrayList<>(), null);
     }
 
+    /** Succeeds if the cluster has a leader and accepts the credentials. It needs no permission. */
+    CompletableFuture<?> probe() {
+        return coracle.async().api().sessionsList(new Query().limit(1));
+    }
+
     private CompletableFuture<List<String>> addServices(List<String> names, @Nullable String cursor) {
         return coracle.async().api().servicesList(new Query().cursor(cursor)).thenCompose(response -> {
             var page = response.orElseThrow();
