@@ -7,10 +7,15 @@ import coracle.spring.ClientConfig;
 import coracle.spring.CoracleProperties;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import org.springframework.core.env.MapPropertySource;
 
 /** One {@code coracle:PREFIX} in {@code spring.config.import}, with everything that decides its properties. */
@@ -18,14 +23,42 @@ record ConfigImport(
         String prefix, boolean isOptional, String application, List<String> profiles, CoracleProperties settings) {
     static final String SCHEME = "coracle:";
 
-    /** The properties of an import at one revision. */
+    /** All properties of an import at one revision. */
     static final class Source extends MapPropertySource {
         final ConfigImport origin;
+        /** The properties that also override the application's own profile files. */
+        final MapPropertySource overrides;
 
-        Source(ConfigImport origin, Map<String, Object> properties) {
+        Source(ConfigImport origin, Map<String, Object> properties, Set<String> overriding) {
             super(SCHEME + origin.prefix, properties);
             this.origin = origin;
+            var subset = new LinkedHashMap<>(properties);
+            subset.keySet().retainAll(overriding);
+            overrides = new MapPropertySource(getName() + " (profiles and keys)", subset);
         }
+
+        /** In rising precedence. Both exist even if they are empty, because Spring decides their positions only once. */
+        List<MapPropertySource> layers() {
+            return List.of(this, overrides);
+        }
+    }
+
+    /**
+     * Keeps the overrides of each import from outranking the imports before it in this list, which is in falling
+     * precedence. Spring would put the overrides of all imports above the other properties of all imports.
+     */
+    static List<Source> rank(List<Source> sources) {
+        var ranked = new ArrayList<Source>();
+        for (Source source : sources) {
+            var overriding = new HashSet<>(source.overrides.getSource().keySet());
+            for (Source higher : ranked) {
+                overriding.removeAll(ConfigParser.replaced(
+                                source.getSource().keySet(), higher.getSource().keySet())
+                        .keySet());
+            }
+            ranked.add(new Source(source.origin, source.getSource(), overriding));
+        }
+        return ranked;
     }
 
     Coracle connect() {
@@ -37,18 +70,21 @@ record ConfigImport(
     }
 
     /**
-     * Reads all imports at the same revision.
+     * Reads all imports that have the same URLs at the same revision.
      *
      * @throws IllegalArgumentException if a key is invalid, or a required prefix is empty
      */
-    static List<Source> read(Coracle coracle, List<ConfigImport> imports, Consumer<String> warn) {
+    static List<Source> read(
+            Function<ConfigImport, Coracle> clients, List<ConfigImport> imports, Consumer<String> warn) {
         var sources = new ArrayList<Source>();
-        Long revision = null;
+        var revisions = new HashMap<String, Long>();
         for (ConfigImport it : imports) {
             var values = new TreeMap<String, Value>();
+            Long revision = revisions.get(it.settings.url());
             Query position = revision == null ? new Query() : new Query().revision(revision);
             while (position != null) {
-                var page = coracle.api()
+                var page = clients.apply(it)
+                        .api()
                         .kvList(position.prefix(it.prefix).limit(1000))
                         .orElseThrow();
                 for (var entry : page.items()) {
@@ -57,14 +93,14 @@ record ConfigImport(
                     }
                     values.put(entry.key().substring(it.prefix.length()), entry.value());
                 }
-                revision = revision == null ? page.revision() : revision;
+                revisions.putIfAbsent(it.settings.url(), page.revision());
                 position = page.nextCursor() == null ? null : new Query().cursor(page.nextCursor());
             }
             if (values.isEmpty() && !it.isOptional) {
                 throw new IllegalArgumentException(
                         "there are no keys under " + it.prefix + "; add one, or import optional:" + SCHEME + it.prefix);
             }
-            sources.add(new Source(it, new ConfigParser(it).parse(values, warn)));
+            sources.add(new ConfigParser(it).parse(values, warn));
         }
         return sources;
     }

@@ -5,6 +5,7 @@ import coracle.client.errors.UnreachableException;
 import coracle.spring.CoracleProperties;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.config.ConfigData;
 import org.springframework.boot.context.config.ConfigDataLoader;
@@ -79,16 +80,26 @@ final class ConfigLoader
         // Spring Cloud's refresh endpoint loads all imports again, and must also keep the last good values.
         var current = ConfigWatcher.current(origin);
         if (current != null) {
-            return new ConfigData(List.of(current));
+            return layers(current);
         }
         // Logging has not started yet. The watcher reads again, and reports the same problems.
         try (var coracle = origin.connect()) {
-            return new ConfigData(ConfigImport.read(coracle, List.of(origin), warning -> {}));
+            return layers(ConfigImport.read(it -> coracle, List.of(origin), warning -> {})
+                    .get(0));
         } catch (UnreachableException | ProblemException error) {
             if (!origin.isOptional() || error instanceof ProblemException problem && problem.status() < 429) {
                 throw error;
             }
-            return new ConfigData(List.of(new ConfigImport.Source(origin, Map.of())));
+            return layers(new ConfigImport.Source(origin, Map.of(), Set.of()));
         }
+    }
+
+    /** Spring Cloud Consul and Config mark their profiles' sources in the same way. */
+    private static ConfigData layers(ConfigImport.Source source) {
+        return new ConfigData(
+                source.layers(),
+                layer -> layer == source.overrides
+                        ? ConfigData.Options.of(ConfigData.Option.PROFILE_SPECIFIC)
+                        : ConfigData.Options.NONE);
     }
 }

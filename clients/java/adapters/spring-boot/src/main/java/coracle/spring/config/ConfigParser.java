@@ -4,11 +4,13 @@ import coracle.client.Value;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Consumer;
@@ -35,13 +37,15 @@ final class ConfigParser {
 
     private final ConfigImport origin;
     private final Map<String, Object> merged = new LinkedHashMap<>();
+    /** The names whose values come from a profile's document or a plain key. */
+    private final Set<String> overriding = new HashSet<>();
 
     ConfigParser(ConfigImport origin) {
         this.origin = origin;
     }
 
     /** The keys are sorted, and relative to the prefix. */
-    Map<String, Object> parse(Map<String, Value> values, Consumer<String> warn) {
+    ConfigImport.Source parse(Map<String, Value> values, Consumer<String> warn) {
         var documents = new TreeSet<String>();
         var plain = new LinkedHashMap<String, Object>();
         values.forEach((key, value) -> {
@@ -60,17 +64,20 @@ final class ConfigParser {
                         + origin.prefix() + key);
             }
         }
-        Stream.concat(Stream.of(""), origin.profiles().stream().map("-"::concat))
-                .flatMap(suffix -> names.stream().map(name -> name + suffix))
-                .flatMap(name -> EXTENSIONS.stream().map(name::concat))
-                .filter(documents::contains)
-                .forEachOrdered(
-                        key -> naming(key, () -> addFile(key, values.get(key).text())));
-        naming("", () -> override(plain));
-        return merged;
+        for (String suffix : Stream.concat(
+                        Stream.of(""), origin.profiles().stream().map("-"::concat))
+                .toList()) {
+            names.stream()
+                    .flatMap(name -> EXTENSIONS.stream().map((name + suffix)::concat))
+                    .filter(documents::contains)
+                    .forEachOrdered(key ->
+                            naming(key, () -> addFile(key, values.get(key).text(), !suffix.isEmpty())));
+        }
+        naming("", () -> override(plain, true));
+        return new ConfigImport.Source(origin, merged, overriding);
     }
 
-    private void addFile(String key, String text) {
+    private void addFile(String key, String text, boolean isForProfile) {
         boolean isYaml = !key.endsWith(".properties");
         var loader = isYaml ? new YamlPropertySourceLoader() : new PropertiesPropertySourceLoader();
         // Spring reads properties as ISO 8859-1.
@@ -84,14 +91,14 @@ final class ConfigParser {
                                 .collect(Collectors.joining()));
         try {
             for (var document : loader.load(key, new ByteArrayResource(escaped.getBytes(StandardCharsets.UTF_8)))) {
-                addDocument((EnumerablePropertySource<?>) document);
+                addDocument((EnumerablePropertySource<?>) document, isForProfile);
             }
         } catch (IOException error) {
             throw new IllegalArgumentException(error);
         }
     }
 
-    private void addDocument(EnumerablePropertySource<?> document) {
+    private void addDocument(EnumerablePropertySource<?> document, boolean isForProfile) {
         var properties = new LinkedHashMap<String, Object>();
         for (String name : document.getPropertyNames()) {
             properties.put(name, Objects.requireNonNullElse(document.getProperty(name), ""));
@@ -105,31 +112,54 @@ final class ConfigParser {
                 .orElseGet(() -> new String[0]);
         properties.keySet().removeIf(name -> root(name).equals(ConfigurationPropertyName.of(ON_PROFILE)));
         if (profiles.length == 0 || Profiles.of(profiles).matches(origin.profiles()::contains)) {
-            override(properties);
+            override(properties, isForProfile || profiles.length > 0);
         }
     }
 
-    /** As between Spring's own sources, a list is replaced as a whole, and {@code maxSize} overrides {@code max-size}. */
-    private void override(Map<String, Object> properties) {
-        var newLists = lists(properties.keySet());
-        var oldLists = lists(merged.keySet());
-        var roots = new HashMap<ConfigurationPropertyName, String>();
+    private void override(Map<String, Object> properties, boolean isOverriding) {
         for (String name : properties.keySet()) {
             if (STARTUP_ONLY.matcher(root(name).toString()).matches()) {
                 throw new IllegalArgumentException(
                         name + " is not supported here; set it in the application's own files");
             }
+        }
+        var updates = new LinkedHashMap<String, Object>();
+        replaced(merged.keySet(), properties.keySet()).forEach((older, newer) -> {
+            if (newer.isPresent()) {
+                updates.put(older, properties.get(newer.get()));
+            } else {
+                merged.remove(older);
+            }
+        });
+        updates.putAll(properties);
+        merged.putAll(updates);
+        if (isOverriding) {
+            overriding.addAll(updates.keySet());
+        } else {
+            overriding.removeAll(updates.keySet());
+        }
+    }
+
+    /**
+     * Maps each older name that a newer one overrides to that name, or to nothing if a list is involved. As between
+     * Spring's own sources, a list is replaced as a whole, and {@code maxSize} overrides {@code max-size}.
+     */
+    static Map<String, Optional<String>> replaced(Set<String> olderNames, Set<String> newerNames) {
+        var newLists = lists(newerNames);
+        var oldLists = lists(olderNames);
+        var roots = new HashMap<ConfigurationPropertyName, String>();
+        for (String name : newerNames) {
             roots.put(ConfigurationPropertyName.adapt(newLists.getOrDefault(name, name), '.'), name);
         }
-        for (String name : List.copyOf(merged.keySet())) {
+        var replaced = new HashMap<String, Optional<String>>();
+        for (String name : olderNames) {
             String newer = roots.get(ConfigurationPropertyName.adapt(oldLists.getOrDefault(name, name), '.'));
-            if (newer != null && (oldLists.containsKey(name) || newLists.containsKey(newer))) {
-                merged.remove(name);
-            } else if (newer != null) {
-                merged.put(name, properties.get(newer));
+            if (newer != null) {
+                boolean isList = oldLists.containsKey(name) || newLists.containsKey(newer);
+                replaced.put(name, isList ? Optional.empty() : Optional.of(newer));
             }
         }
-        merged.putAll(properties);
+        return replaced;
     }
 
     /** Maps each name in a list to its outermost list. Numeric map keys look like indexes, but do not count up from 0. */

@@ -2,7 +2,9 @@ package coracle.spring.config;
 
 import coracle.client.Coracle;
 import coracle.client.Mirror;
+import coracle.spring.CoracleProperties;
 import coracle.spring.config.ConfigImport.Source;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -12,14 +14,15 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Function;
 import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.event.ApplicationStartedEvent;
-import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.env.MapPropertySource;
 import org.springframework.util.ClassUtils;
 
 /** Replaces an application's imported properties when their keys change, and keeps the last good ones otherwise. */
@@ -28,47 +31,42 @@ final class ConfigWatcher {
     private static final Set<ConfigWatcher> RUNNING = ConcurrentHashMap.newKeySet();
     private static final String KEEPING = "keeping the last good configuration: ";
 
-    /** Runs a watcher for as long as an application with imports runs. */
-    static final class Initializer implements ApplicationContextInitializer<ConfigurableApplicationContext> {
-        @Override
-        public void initialize(ConfigurableApplicationContext context) {
-            var sources = context.getEnvironment().getPropertySources().stream()
-                    .filter(Source.class::isInstance)
-                    .map(Source.class::cast)
-                    .toList();
-            if (sources.isEmpty()) {
-                return;
-            }
-            var watcher = new ConfigWatcher(context, sources);
-            var thread = new Thread(watcher::run, "coracle-config");
-            thread.setDaemon(true);
-            context.addApplicationListener(event -> {
-                if (event instanceof ApplicationStartedEvent started && started.getApplicationContext() == context) {
-                    RUNNING.add(watcher);
-                    thread.start();
-                } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
-                    RUNNING.remove(watcher);
-                    thread.interrupt();
-                }
-            });
-        }
-    }
-
     private final ConfigurableApplicationContext context;
+    private final ImportedEnvironment environment;
     private final List<ConfigImport> imports;
-    private volatile List<Source> current;
+    private final @Nullable BeanRefresh beans;
     private boolean isCutOff;
 
-    private ConfigWatcher(ConfigurableApplicationContext context, List<Source> sources) {
+    private ConfigWatcher(ConfigurableApplicationContext context, ImportedEnvironment environment) {
         this.context = context;
-        imports = sources.stream().map(source -> source.origin).toList();
-        current = sources;
+        this.environment = environment;
+        imports = environment.sources().stream().map(source -> source.origin).toList();
+        boolean hasCloud = ClassUtils.isPresent(
+                "org.springframework.cloud.context.refresh.ContextRefresher", context.getClassLoader());
+        beans = hasCloud ? BeanRefresh.attach(context) : null;
+    }
+
+    /** Runs a watcher for as long as the application runs. The context must not have created its beans yet. */
+    static void attach(ConfigurableApplicationContext context, ImportedEnvironment environment) {
+        var watcher = new ConfigWatcher(context, environment);
+        var thread = new Thread(watcher::run, "coracle-config");
+        thread.setDaemon(true);
+        context.addApplicationListener(event -> {
+            if (event instanceof ApplicationStartedEvent started && started.getApplicationContext() == context) {
+                context.getBeanProvider(Coracle.class).ifUnique(it -> ClusterCheck.warnIfOther(watcher.imports, it));
+                RUNNING.add(watcher);
+                thread.start();
+            } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
+                RUNNING.remove(watcher);
+                thread.interrupt();
+            }
+        });
     }
 
     /** Returns the properties of an import that this process already watches. */
     static @Nullable Source current(ConfigImport origin) {
         return RUNNING.stream()
-                .flatMap(watcher -> watcher.current.stream())
+                .flatMap(watcher -> watcher.environment.sources().stream())
                 .filter(source -> source.origin.equals(origin))
                 .findAny()
                 .orElse(null);
@@ -77,8 +75,8 @@ final class ConfigWatcher {
     private void run() {
         try {
             while (RUNNING.contains(this)) {
-                try (var coracle = imports.get(0).connect()) {
-                    follow(coracle);
+                try {
+                    connectAndFollow();
                 } catch (RuntimeException | ExecutionException error) {
                     setCutOff(error.toString());
                     Thread.sleep(1000);
@@ -89,16 +87,27 @@ final class ConfigWatcher {
         }
     }
 
+    /** Imports from different files can have different settings, and a restart would read each with its own. */
+    private void connectAndFollow() throws InterruptedException, ExecutionException {
+        var clients = new HashMap<CoracleProperties, Coracle>();
+        try {
+            follow(it -> clients.computeIfAbsent(it.settings(), settings -> it.connect()));
+        } finally {
+            clients.values().forEach(Coracle::close);
+        }
+    }
+
     /** The mirrors only signal changes, because two of them need not be at the same revision. */
-    private void follow(Coracle coracle) throws InterruptedException, ExecutionException {
-        var mirrors =
-                imports.stream().map(it -> coracle.kv().mirror(it.prefix())).toList();
+    private void follow(Function<ConfigImport, Coracle> clients) throws InterruptedException, ExecutionException {
+        var mirrors = imports.stream()
+                .map(it -> clients.apply(it).kv().mirror(it.prefix()))
+                .toList();
         while (RUNNING.contains(this)) {
             var changes = mirrors.stream()
                     .map(it -> it.awaitChangeAsync(it.revision()))
                     .toArray(CompletableFuture<?>[]::new);
             try {
-                apply(ConfigImport.read(coracle, imports, LOG::warn));
+                apply(ConfigImport.rank(ConfigImport.read(clients, imports, LOG::warn)));
             } catch (IllegalArgumentException invalid) {
                 LOG.error(KEEPING + invalid.getMessage());
             }
@@ -129,14 +138,11 @@ final class ConfigWatcher {
     }
 
     private void apply(List<Source> sources) {
-        var previous = current;
+        var previous = environment.sources();
         var names = new TreeSet<String>();
         for (int at = 0; at < sources.size(); at++) {
-            var before = previous.get(at).getSource();
-            var after = sources.get(at).getSource();
-            Stream.concat(before.keySet().stream(), after.keySet().stream())
-                    .filter(name -> !Objects.equals(before.get(name), after.get(name)))
-                    .forEach(names::add);
+            addChanges(previous.get(at), sources.get(at), names);
+            addChanges(previous.get(at).overrides, sources.get(at).overrides, names);
         }
         if (names.isEmpty()) {
             return;
@@ -147,19 +153,22 @@ final class ConfigWatcher {
         } catch (RuntimeException rejected) {
             if (RUNNING.contains(this)) {
                 LOG.error(KEEPING + "the application rejects the change of " + names, rejected);
-                install(previous, names);
+                if (environment.sources() != previous) {
+                    install(previous, names);
+                }
             }
         }
     }
 
+    private static void addChanges(MapPropertySource before, MapPropertySource after, Set<String> names) {
+        Stream.concat(before.getSource().keySet().stream(), after.getSource().keySet().stream())
+                .filter(name -> !Objects.equals(before.getProperty(name), after.getProperty(name)))
+                .forEach(names::add);
+    }
+
     private void install(List<Source> sources, Set<String> names) {
-        Runnable replace = () -> {
-            current = sources;
-            sources.forEach(it -> context.getEnvironment().getPropertySources().replace(it.getName(), it));
-        };
-        boolean hasCloud = ClassUtils.isPresent(
-                "org.springframework.cloud.context.refresh.ContextRefresher", context.getClassLoader());
-        if (!hasCloud || !BeanRefresh.after(replace, context, names)) {
+        Runnable replace = () -> environment.replace(sources);
+        if (beans == null || !beans.after(replace, names)) {
             replace.run();
             LOG.warn(
                     "only the Environment has the new configuration; beans need spring-cloud-context with refresh enabled");

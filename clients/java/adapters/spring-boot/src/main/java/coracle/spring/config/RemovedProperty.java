@@ -3,60 +3,40 @@ package coracle.spring.config;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
-import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.BeanUtils;
 import org.springframework.beans.BeanWrapperImpl;
 import org.springframework.beans.DirectFieldAccessor;
-import org.springframework.boot.context.properties.ConfigurationPropertiesBean;
-import org.springframework.boot.context.properties.bind.BindMethod;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
-import org.springframework.boot.context.properties.source.ConfigurationPropertyState;
-import org.springframework.cloud.context.properties.ConfigurationPropertiesRebinder;
-import org.springframework.context.ApplicationContext;
+import org.springframework.core.env.Environment;
 import org.springframework.util.ClassUtils;
 
-/** Restores a property's default in mutable beans, because Spring Cloud 4 rebinds only the properties that are set. */
+/** Restores a property's default in a mutable bean, because binding changes only the properties that are set. */
 final class RemovedProperty {
-    private final ApplicationContext context;
+    private final Environment environment;
+    private final BeanDefaults known;
+    private final PropertiesBean owner;
     private final ConfigurationPropertyName name;
 
-    RemovedProperty(ApplicationContext context, String name) {
-        this.context = context;
-        this.name = ConfigurationPropertyName.adapt(name, '.');
+    RemovedProperty(Environment environment, BeanDefaults known, PropertiesBean owner, ConfigurationPropertyName name) {
+        this.environment = environment;
+        this.known = known;
+        this.owner = owner;
+        this.name = name;
     }
 
     /** Does nothing if any source still sets the property. */
-    void resetBeans() {
-        var rebinder =
-                context.getBeanProvider(ConfigurationPropertiesRebinder.class).getIfUnique();
-        if (rebinder == null || isSet(name)) {
-            return;
-        }
-        var excluded = rebinder.getNeverRefreshable();
-        for (String id : rebinder.getBeanNames()) {
-            if (excluded.contains(id) || !context.containsBean(id)) {
-                continue;
+    void reset() {
+        try {
+            if (!isSet(name)) {
+                reset(owner.instance(), null, owner.prefix());
             }
-            Object proxy = context.getBean(id);
-            Object bean = Objects.requireNonNullElse(AopProxyUtils.getSingletonTarget(proxy), proxy);
-            var bound = ConfigurationPropertiesBean.get(context, bean, id);
-            if (bound == null
-                    || bound.asBindTarget().getBindMethod() == BindMethod.VALUE_OBJECT
-                    || excluded.contains(bean.getClass().getName())) {
-                continue;
-            }
-            var prefix = ConfigurationPropertyName.of(bound.getAnnotation().prefix());
-            try {
-                reset(bean, null, prefix);
-            } catch (RuntimeException error) {
-                LogFactory.getLog(RemovedProperty.class)
-                        .warn("the bean " + id + " may keep the removed property " + name + "; give it @RefreshScope: "
-                                + error);
-            }
+        } catch (RuntimeException error) {
+            LogFactory.getLog(RemovedProperty.class)
+                    .warn("the bean " + owner.id() + " may keep the removed property " + name
+                            + "; give it @RefreshScope: " + error);
         }
     }
 
@@ -77,11 +57,18 @@ final class RemovedProperty {
                 continue;
             }
             Object value = read(target, field);
-            Object initial = read(
-                    defaults == null ? BeanUtils.instantiateClass(ClassUtils.getUserClass(target)) : defaults, field);
-            if (!isSet(child) && bean.isWritableProperty(field)) {
+            Object initial = known.get(
+                    owner.instance(),
+                    child,
+                    () -> read(
+                            defaults == null ? BeanUtils.instantiateClass(ClassUtils.getUserClass(target)) : defaults,
+                            field));
+            if (value == initial) {
+                // Spring has bound into this object, so only its fields can be restored.
+                reset(value, null, child);
+            } else if (!isSet(child) && bean.isWritableProperty(field)) {
                 bean.setPropertyValue(field, initial);
-            } else if (!isSet(child) && value != initial && value instanceof Collection<?> items) {
+            } else if (!isSet(child) && value instanceof Collection<?> items) {
                 items.clear();
                 ((Collection<Object>) items).addAll(initial instanceof Collection<?> all ? all : List.of());
             } else {
@@ -122,12 +109,6 @@ final class RemovedProperty {
     }
 
     private boolean isSet(ConfigurationPropertyName path) {
-        for (var source : ConfigurationPropertySources.get(context.getEnvironment())) {
-            if (source.getConfigurationProperty(path) != null
-                    || source.containsDescendantOf(path) == ConfigurationPropertyState.PRESENT) {
-                return true;
-            }
-        }
-        return false;
+        return BeanDefaults.isSet(ConfigurationPropertySources.get(environment), path);
     }
 }

@@ -1,6 +1,6 @@
 package coracle.spring;
 
-import static coracle.spring.Fixtures.eventually;
+import static coracle.spring.Applications.eventually;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
