@@ -1,3 +1,4 @@
+import coracle.client.Config;
 import coracle.client.Coracle;
 import coracle.client.Resolver;
 import coracle.client.testing.TestServer;
@@ -6,6 +7,8 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -16,17 +19,21 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
+import java.util.regex.Pattern;
 
 /**
  * Replaces both applications while they call each other, and fails if any call does. Nothing retries a call. While
  * two instances run behind the gateway, it also pushes a wrong price and rolls it back.
  *
- * <p>The arguments are the example's folder, and then options for the applications' JVMs.
+ * <p>Each application has only the role that the manual gives it. The arguments are that page, the example's folder,
+ * and then options for the applications' JVMs.
  */
 public final class RollingRestart {
     private static final Duration PATIENCE = Duration.ofMinutes(3);
     private static final int CALLS_PER_STEP = 10;
     private static final String CONFIG = "config/shop/";
+    private static final Pattern ROLE = Pattern.compile("(?m)^coracle role set (\\w+) ((?:.*\\\\\\n)*.*)");
+    private static final Pattern RULE = Pattern.compile("--allow '(.*?)'");
 
     private final HttpClient http = HttpClient.newHttpClient();
     private final List<Process> started = new ArrayList<>();
@@ -34,26 +41,64 @@ public final class RollingRestart {
     private final Map<String, Integer> responses = new ConcurrentHashMap<>();
     private final List<String> arguments;
     private final String url;
+    private final Path tokens;
     private final Coracle coracle;
     private volatile boolean isCalling = true;
 
-    private RollingRestart(List<String> arguments, String url, Coracle coracle) {
+    private RollingRestart(List<String> arguments, String url, Path tokens, Coracle coracle) {
         this.arguments = arguments;
         this.url = url;
+        this.tokens = tokens;
         this.coracle = coracle;
     }
 
     public static void main(String[] arguments) throws Exception {
-        try (var server = TestServer.start();
-                var coracle = server.newClient()) {
-            var check = new RollingRestart(List.of(arguments), server.url(), coracle);
-            try {
-                check.run();
-            } finally {
-                check.isCalling = false;
-                check.started.forEach(Process::destroyForcibly);
+        Path tokens = Files.createTempDirectory("shop");
+        try (var server = TestServer.start()) {
+            createRoles(Files.readString(Path.of(arguments[0])), server.url(), tokens);
+            try (var coracle = new Coracle(new Config().url(server.url()).tokenFile(tokens.resolve("admin.token")))) {
+                var check = new RollingRestart(List.of(arguments), server.url(), tokens, coracle);
+                try {
+                    check.run();
+                } finally {
+                    check.isCalling = false;
+                    check.started.forEach(Process::destroyForcibly);
+                }
             }
+        } finally {
+            try (var files = Files.list(tokens)) {
+                for (Path file : files.toList()) {
+                    Files.delete(file);
+                }
+            }
+            Files.delete(tokens);
         }
+    }
+
+    /** Enables authentication, and saves a token for each {@code coracle role set} in the manual. */
+    private static void createRoles(String manual, String url, Path tokens) throws IOException, InterruptedException {
+        cli(url, tokens, List.of("init"));
+        for (var role : ROLE.matcher(manual).results().toList()) {
+            String name = role.group(1);
+            var command = new ArrayList<>(List.of("role", "set", name));
+            RULE.matcher(role.group(2)).results().forEach(rule -> command.addAll(List.of("--allow", rule.group(1))));
+            cli(url, tokens, command);
+            cli(url, tokens, List.of("token", "new", name, "--role", name, "--save", name + ".token"));
+        }
+    }
+
+    private static void cli(String url, Path tokens, List<String> arguments) throws IOException, InterruptedException {
+        var command = new ArrayList<>(List.of(System.getenv().getOrDefault("CORACLE_BIN", "coracle")));
+        command.addAll(arguments);
+        var builder = new ProcessBuilder(command).directory(tokens.toFile()).redirectErrorStream(true);
+        builder.environment().keySet().removeIf(name -> name.startsWith("CORACLE_"));
+        builder.environment().put("CORACLE_URL", url);
+        if (Files.exists(tokens.resolve("admin.token"))) {
+            builder.environment().put("CORACLE_TOKEN_FILE", "admin.token");
+        }
+        Process process = builder.start();
+        var output = process.inputReader().lines().toList();
+        expect(arguments + " succeeds: " + output, process.waitFor() == 0);
     }
 
     private void run() throws Exception {
@@ -74,6 +119,7 @@ public final class RollingRestart {
         awaitPriceAtBoth(2500);
         coracle.kv().prefixVersions(CONFIG).rollback(goodRevision);
         awaitPriceAtBoth(25);
+        checkGateway(inventory);
         stop(oldOrders);
         awaitCalls(orders, inventory);
         isCalling = false;
@@ -96,11 +142,13 @@ public final class RollingRestart {
     private Process start(String service) throws IOException, InterruptedException {
         long before = healthy(service);
         var command = new ArrayList<>(List.of("java"));
-        command.addAll(arguments.subList(1, arguments.size()));
-        command.addAll(List.of("-jar", arguments.get(0) + "/" + service + "/target/" + service + ".jar"));
+        command.addAll(arguments.subList(2, arguments.size()));
+        command.addAll(List.of("-jar", arguments.get(1) + "/" + service + "/target/" + service + ".jar"));
         var builder = new ProcessBuilder(command).inheritIO();
         builder.environment().keySet().removeIf(name -> name.startsWith("CORACLE_"));
         builder.environment().put("CORACLE_URL", url);
+        builder.environment()
+                .put("CORACLE_TOKEN_FILE", tokens.resolve(service + ".token").toString());
         Process process = builder.start();
         started.add(process);
         await(service + " is ready", () -> {
@@ -173,10 +221,19 @@ public final class RollingRestart {
         System.out.println(answers + " after " + (System.nanoTime() - start) / 1_000_000 + " ms");
     }
 
+    /** The gateway imports the same keys, so it has refreshed too. */
+    private void checkGateway(Process inventory) throws IOException, InterruptedException {
+        try (var gateway = coracle.service("gateway").resolver()) {
+            String handler = send(gateway, "POST", "/inventory/reserve");
+            expect("the gateway calls inventory, not " + handler, handler.equals("inventory-" + inventory.pid()));
+        }
+    }
+
     private void checkActuator() throws IOException, InterruptedException {
         try (var orders = coracle.service("orders").resolver()) {
             String health = send(orders, "GET", "/actuator/health");
             expect("Coracle is up in " + health, health.contains("\"coracle\":{\"status\":\"UP\"}"));
+            expect("discovery is up in " + health, health.contains("\"discoveryClient\":{\"status\":\"UP\"}"));
             String status = send(orders, "GET", "/actuator/serviceregistry");
             expect("the instance is up, but it is " + status, status.contains("UP"));
         }
