@@ -12,8 +12,8 @@ use std::time::Duration;
 use coracle_app::resources::session;
 use coracle_app::stream::hold::{HoldOptions, HoldSession, HoldState, HoldStream, HoldTarget};
 use coracle_app::{ApiError, App, Caller};
-use coracle_raft::Node;
 use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
+use coracle_raft::{Node, Timing};
 use coracle_store::command::OpenSession;
 use coracle_store::{FeatureLevel, Millis, Principal, SessionId};
 use tokio::time::{Instant, sleep, timeout};
@@ -60,7 +60,14 @@ fn peer_acknowledgements_survive_power_loss() {
 fn forked_log_serves_no_reads() {
     // The new log ends before or after the old one.
     for (new_entries, has_election) in [(1, false), (60, false), (1, true), (60, true)] {
-        script(3, async move |cluster| fork::run(&cluster, Fork { new_entries, has_election }).await);
+        script(3, async move |cluster| {
+            // The node that is reverted must lose the election. A hand-over would be a second election, after which
+            // a longer log with the same terms shows no fork.
+            let leader = cluster.leader().unwrap();
+            let reverted = cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &leader)).unwrap();
+            reverted.timing.set(Timing::from_millis(100, 1000));
+            fork::run(&cluster, Fork { new_entries, has_election }).await
+        });
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::campaign::RESIGNATION_MEMORY;
 use super::probe::LARGE_PACKET_BYTES;
-use super::sample::has_missed_probe;
+use super::sample::{BUSY_BYTES_PER_SECOND, has_missed_probe};
 use crate::messages::progress::{Rehearsal, RehearsalRequest};
 use crate::state::inner::NodeInner;
 use crate::types::NodeId;
@@ -39,10 +39,12 @@ impl NodeInner {
             Some((voter, report.ok()??))
         };
         let to_leader = async {
+            // Enough to find a throttled link, and little enough to fit beside the traffic of a busy one.
+            let bytes = bytes.clamp(LARGE_PACKET_BYTES, bytes_to_beat(BUSY_BYTES_PER_SECOND));
             // Long enough for TCP to resend a lost packet.
             let deadline = self.transfer_deadline(leader) + TRANSFER_TIME / 2;
             !has_missed_probe(self.timing, self.availability.measured().unconfirmed)
-                && self.send_test_bytes(leader, LARGE_PACKET_BYTES, deadline).await.is_ok()
+                && self.send_test_bytes(leader, bytes, deadline).await.is_ok()
         };
         let (reached, reaches_leader) = join(join_all(others.map(send)), to_leader).await;
         let has_resigned = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY)).is_some();

@@ -49,9 +49,9 @@ impl StallTracker {
         let calls = calls_fail_for(sample).min(self.responsive_for);
         let disk =
             sample.disk_busy.saturating_sub(sample.timing.scale(OWN_DISK_GRACE)).max(self.archive_stuck_for);
-        // If a follower gets no responses at all, the leader's traffic does not explain that calls fail.
+        // If a follower gets no responses at all, replication does not explain that calls fail.
         let is_congested = commits >= limit || sample.reports().all(|report| report.is_answered);
-        let rate = if is_congested { sample.replication_rate().max(sample.own.intake) } else { 0 };
+        let rate = sample.own.intake.max(if is_congested { sample.replication_rate() } else { 0 });
         (commits.max(calls).max(disk) >= limit).then_some(Stalls { commits, disk, calls, rate })
     }
 }

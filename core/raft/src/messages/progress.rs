@@ -70,7 +70,7 @@ pub struct Rehearsal {
     /// The follower itself, and the voters apart from the leader that have received its bytes in time.
     #[n(0)]
     pub reached: Vec<(NodeId, ProgressReport)>,
-    /// Whether a large packet has reached the leader in time.
+    /// Whether data has also reached the leader in time.
     #[n(1)]
     pub reaches_leader: bool,
     /// Whether the follower is willing to take over.

@@ -152,6 +152,8 @@ async fn member_is_reached_after_its_address_changes() {
         cluster.nodes[moved] = Some(Node::start(options, program).await.unwrap());
         let knows = |n: usize| cluster.node(n).members()[moved].member.peer == address;
         until("everybody knows the new address", || (0..3).all(knows)).await;
+        // It was cut off until then.
+        until("it serves again", || cluster.node(moved).status().outage.is_none()).await;
         cluster.node(moved).read_barrier(soon()).await.unwrap();
     }
     cluster.stop_all().await;

@@ -18,8 +18,9 @@ use crate::world::Impairment;
 
 /// Long enough for a follower with a hung disk to fall behind.
 const LASTS: Duration = Duration::from_secs(18);
-/// The other nodes accept a write at least this often.
+/// The other nodes accept a write at least this often, apart from the round trips of a rehearsal and an election.
 const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
+const FAILOVER_ROUND_TRIPS: u32 = 12;
 /// A node rejects requests before it is this far behind.
 const MAX_LAG: Duration = Duration::from_secs(5);
 const LARGE_WRITE_BYTES: usize = 2 << 10;
@@ -96,6 +97,13 @@ impl HalfFailure {
         sleep(lasts).await;
     }
 
+    fn max_write_gap(self, round_trip: Duration) -> Duration {
+        // Simulated connections need no acknowledgments, so a leader that receives nothing still sends heartbeats
+        // until it gives up the connections. TCP would stop sending earlier.
+        let unacknowledged = u64::from(self == Self::Network(Direction::Inbound, Traffic::Packets));
+        MAX_WRITE_GAP + FAILOVER_ROUND_TRIPS * round_trip + Duration::from_secs(unacknowledged)
+    }
+
     /// Whether a leader with this fault cannot do its work. Open connections survive a rule against new ones.
     fn disables_leader(self) -> bool {
         !matches!(self, Self::Network(_, Traffic::NewConnections))
@@ -133,8 +141,9 @@ pub(super) async fn run(
         failure.inject(cluster, victim, LASTS).await;
         Ok(())
     };
+    let max_gap = failure.max_write_gap(cluster.world.network.round_trip());
     let serve =
-        |machine| try_join(clients::keep_writing(machine, MAX_WRITE_GAP), never_sends_clients_away(machine));
+        |machine| try_join(clients::keep_writing(machine, max_gap), never_sends_clients_away(machine));
     let checks = async {
         tokio::select! {
             biased;

@@ -124,9 +124,10 @@ fn round_trips_are_measured_on_an_idle_cluster() {
     });
 }
 
-/// The first change is in the log and cannot commit. The second is retried by a client for over a minute.
+/// The first change is in the log and cannot commit. The second is retried by a client for over a minute, and is rejected
+/// at once from the time that the leader has an outage.
 #[test]
-fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
+fn a_membership_change_that_cannot_commit_does_not_flood_the_log() {
     for are_followers_down in [false, true] {
         run([Timing::DEFAULT; 3], Duration::ZERO, async move |cluster| {
             let leader = ready(&cluster).await;
@@ -148,13 +149,13 @@ fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
             while Instant::now() < end {
                 let remove = async move |node: Node, _| node.remove(id, deadline()).await;
                 assert!(leader.operate(remove).await.unwrap().is_err());
+                sleep(Duration::from_millis(100)).await;
             }
+            assert!(leader.status().unwrap().outage.is_some());
             assert_eq!(trace::lines_with("step error"), [""; 0], "openraft logs no rejection");
             let warnings = trace::lines_with("a membership change cannot be committed");
-            assert!((2..=3).contains(&warnings.len()), "{warnings:#?}");
-            // Each reason is limited separately, and followers with hung disks stop counting for the quorum after 30 s.
-            let (first, last) = (warnings.first().unwrap(), warnings.last().unwrap());
-            assert!(first.contains("repeated=0") && !last.contains("repeated=0"), "{warnings:#?}");
+            // Each of the two reasons is limited separately.
+            assert!((1..=2).contains(&warnings.len()), "{warnings:#?}");
         });
     }
 }

@@ -113,6 +113,11 @@ impl Network {
         self.wires().distance = round_trip / 2;
     }
 
+    /// The constant part of every round trip.
+    pub fn round_trip(&self) -> Duration {
+        2 * self.wires().distance
+    }
+
     /// Resets a machine's connections. Each end notices after its own random delay, and loses data sent from now on.
     pub fn reset(&self, machine: IpAddr) {
         let wires = self.wires();
