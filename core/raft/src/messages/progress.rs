@@ -9,6 +9,7 @@ use crate::types::NodeId;
 
 /// A member's progress, from memory. It fits into one packet. Fields that later versions add must be optional.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent properties")]
 pub struct ProgressReport {
     /// Whether the member is the leader.
     #[n(0)]

@@ -56,6 +56,10 @@ async fn member_that_lost_its_disk_cannot_elect_a_leader_without_acknowledged_wr
     let reason = stopped(cluster.node(0)).await;
     assert!(reason.contains("rejected by member 2"), "{reason}");
     cluster.restart(2).await;
+    until("it has a majority again", || {
+        cluster.node(1).status().outage.is_none() && cluster.node(1).leader().is_some()
+    })
+    .await;
     cluster.node(1).read_barrier(soon()).await.unwrap();
     assert_eq!(value(cluster.node(1), "w29").as_deref(), Some("v"));
     cluster.stop_all().await;

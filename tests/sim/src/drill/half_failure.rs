@@ -126,7 +126,7 @@ pub(super) async fn run(
     let observe = async {
         sleep(LASTS / 2).await;
         let term_halfway = term(cluster);
-        sleep(LASTS / 2 - 2 * PAUSE).await;
+        sleep((LASTS / 2).saturating_sub(2 * PAUSE)).await;
         ensure!(term(cluster) == term_halfway, "C17", "", "elections continue");
         if hits_leader && failure.disables_leader() {
             let is_replaced = cluster.leader().is_some_and(|leader| !Rc::ptr_eq(&leader, victim));

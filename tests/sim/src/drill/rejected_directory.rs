@@ -17,7 +17,9 @@ pub(super) async fn run(cluster: &Rc<Cluster>, roles: &Roles) -> Verdict {
     let (outdated, others) = roles.followers.split_first().expect("a drill has followers");
     let (behind, ahead) = others.split_at(roles.followers.len() / 2);
     let copy = outdated.disk().copy();
-    behind.iter().for_each(|machine| machine.hold_down());
+    for machine in behind {
+        machine.hold_down();
+    }
     for _ in 0..10 {
         let result = clients::write(&roles.leader, 1).await;
         ensure!(result == Ok(Ok(())), "C14", "", "a majority does not commit: {result:?}");
@@ -33,7 +35,9 @@ pub(super) async fn run(cluster: &Rc<Cluster>, roles: &Roles) -> Verdict {
             timeout(TIME_LIMIT, until(|| outdated.last_exit().contains("older than what peers have seen")));
         is_rejected.await.map_err(|_| cluster.stuck("M1", "an outdated directory was not rejected"))?;
         ahead.iter().chain([&roles.leader]).for_each(|machine| machine.hold_down());
-        behind.iter().for_each(|machine| machine.allow_start());
+        for machine in behind {
+            machine.allow_start();
+        }
         let has_leader = timeout(TIME_LIMIT, until(|| cluster.leader().is_some())).await.is_ok();
         ensure!(!has_leader, "M1", "", "a rejected directory has helped to elect a leader");
         cluster.switch_off(outdated);
