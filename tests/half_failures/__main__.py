@@ -1,4 +1,4 @@
-"""Runs each case in namespaces of its own, checks Coracle's results, and prints one row of a table per case."""
+"""Runs each case in namespaces of its own, checks Coracle's results, and prints a table."""
 
 import argparse
 import json
@@ -30,7 +30,15 @@ SAMPLE = [
 
 def trial(kind: str, program: str, nodes: int, case: str) -> Result:
     arguments = [kind, program, str(nodes), *case.split(":"), str(LOGS)]
-    command = ["unshare", "--net", "--mount", sys.executable, "-m", "half_failures.trial", *arguments]
+    command = [
+        "unshare",
+        "--net",
+        "--mount",
+        sys.executable,
+        "-m",
+        "half_failures.trial",
+        *arguments,
+    ]
     return Result(**json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout))
 
 
@@ -44,7 +52,7 @@ def failures(case: str, result: Result) -> Iterator[str]:
         yield "a watch at the faulty node was blind"
     if result.elections and case.startswith("follower"):
         yield "a follower's fault caused an election"
-    # A rule against new connections changes nothing yet, and a throttled node may keep up with its share.
+    # A rule against new connections changes nothing yet, and a throttled node may keep up.
     if result.problem is None and not case.endswith(("new-connections", "throttled")):
         yield "the summary does not name the faulty node"
 
@@ -56,7 +64,9 @@ def describe(result: Result) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/half_failures/run", description=__doc__)
-    parser.add_argument("cases", nargs="*", metavar="ROLE:FAULT", help=f"`all`, or some of: {', '.join(ALL)}")
+    parser.add_argument(
+        "cases", nargs="*", metavar="ROLE:FAULT", help=f"`all`, or some of: {', '.join(ALL)}"
+    )
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--etcd", metavar="PROGRAM", help="measure this etcd beside each case")
     parser.add_argument("--jobs", type=int, default=1, help="the number of cases that run at once")
@@ -69,11 +79,14 @@ def main() -> int:
 
     def run(case: str) -> tuple[str, list[str]]:
         ours = trial("coracle", os.environ["CORACLE_BIN"], options.nodes, case)
-        theirs = describe(trial("etcd", options.etcd, options.nodes, case)) if options.etcd else "– | –"
-        row = f"| {case} | {describe(ours)} | {theirs} | {ours.elections} | {ours.problem or '–'} |"
+        theirs = (
+            describe(trial("etcd", options.etcd, options.nodes, case)) if options.etcd else "- | -"
+        )
+        row = f"| {case} | {describe(ours)} | {theirs} | {ours.elections} | {ours.problem or '-'} |"
         return row, [f"{case}: {failure}" for failure in failures(case, ours)]
 
-    print("| Fault | Write gap | Lost | etcd's gap | etcd lost | Elections | Summary |\n|---|--:|--:|--:|--:|--:|---|")
+    print("| Fault | Write gap | Lost | etcd's gap | etcd lost | Elections | Summary |")
+    print("|---|--:|--:|--:|--:|--:|---|")
     failed = []
     with ThreadPoolExecutor(options.jobs) as threads:
         for row, problems in threads.map(run, cases):

@@ -17,13 +17,18 @@ DROPPED = {
 # Less than the large writes need.
 THROTTLE = ["root", "tbf", "rate", "100kbit", "burst", "4kb", "latency", "400ms"]
 
-NETWORK = [f"{direction}-{traffic}" for direction in DIRECTIONS for traffic in [*DROPPED, "throttled"]]
+NETWORK = [
+    f"{direction}-{traffic}" for direction in DIRECTIONS for traffic in [*DROPPED, "throttled"]
+]
 NAMES = [*NETWORK, "hung-disk", "frozen"]
 
 
 @contextmanager
 def inject(fault: str, machine: Machine) -> Iterator[None]:
-    """A network fault lasts as long as the namespaces. The others end with the block, so that the node can exit."""
+    """A network fault lasts as long as the namespaces.
+
+    The others end with the block, so that the node can exit.
+    """
     assert machine.process
     if fault == "hung-disk":
         run("fsfreeze", "--freeze", str(machine.disk))
@@ -47,6 +52,12 @@ def _impair_network(machine: Machine, direction: str, traffic: str) -> None:
             run(*machine.inside("tc", "qdisc", "add", "dev", "peers", *THROTTLE))
         return
     dropped = DROPPED[traffic]
-    rules = {"input": f'iifname "peers" {dropped} drop', "output": f'oifname "peers" {dropped} drop'}
-    chains = [f"chain {hook} {{\ntype filter hook {hook} priority 0\n{rules[hook]}\n}}\n" for hook in hooks]
+    rules = {
+        "input": f'iifname "peers" {dropped} drop',
+        "output": f'oifname "peers" {dropped} drop',
+    }
+    chains = [
+        f"chain {hook} {{\ntype filter hook {hook} priority 0\n{rules[hook]}\n}}\n"
+        for hook in hooks
+    ]
     run(*machine.inside("nft", "-f", "-"), script=f"table ip fault {{\n{''.join(chains)}}}\n")

@@ -1,4 +1,7 @@
-"""Gives each node its own network namespace and disk. The calling process must have namespaces of its own."""
+"""Gives each node its own network namespace and disk.
+
+The calling process must have namespaces of its own.
+"""
 
 import subprocess
 from dataclasses import dataclass
@@ -14,7 +17,7 @@ def run(*command: str, script: str | None = None) -> None:
 
 @dataclass
 class Machine:
-    """A machine has one interface for its peers and one for clients, so that a fault can spare the clients."""
+    """Peers and clients use separate interfaces, so that a fault can spare the clients."""
 
     number: int
     disk: Path
@@ -65,7 +68,11 @@ def _connect(machine: Machine) -> None:
         port = f"{bridge}-{machine.name}"
         other_end = ["peer", "name", bridge, "netns", machine.name]
         run("ip", "link", "add", "name", port, "up", "master", bridge, "type", "veth", *other_end)
-        run(*machine.inside("ip", "address", "add", f"10.0.{subnet}.{machine.number}/24", "dev", bridge))
+        run(
+            *machine.inside(
+                "ip", "address", "add", f"10.0.{subnet}.{machine.number}/24", "dev", bridge
+            )
+        )
         run(*machine.inside("ip", "link", "set", bridge, "up"))
 
 
@@ -74,7 +81,15 @@ def _mount_disk(machine: Machine) -> None:
     image = machine.disk.with_suffix(".img")
     with image.open("wb") as file:
         file.truncate(4 << 30)
-    run("mkfs.ext4", "-q", "-J", "size=16", "-E", "lazy_itable_init=1,lazy_journal_init=1", str(image))
+    run(
+        "mkfs.ext4",
+        "-q",
+        "-J",
+        "size=16",
+        "-E",
+        "lazy_itable_init=1,lazy_journal_init=1",
+        str(image),
+    )
     machine.disk.mkdir()
     run("mount", "-o", "loop,noinit_itable", str(image), str(machine.disk))
     image.unlink()

@@ -15,7 +15,9 @@ class UnavailableError(Exception):
     """The node has failed, or has not responded in time."""
 
 
-def call(machine: Machine, method: str, path: str, body: str = "", timeout: float = CALL_SECONDS) -> tuple[int, Any]:
+def call(
+    machine: Machine, method: str, path: str, body: str = "", timeout: float = CALL_SECONDS
+) -> tuple[int, Any]:
     connection = HTTPConnection(machine.client_address, timeout=timeout)
     try:
         connection.request(method, path, body)
@@ -30,7 +32,9 @@ def call(machine: Machine, method: str, path: str, body: str = "", timeout: floa
     return response.status, json.loads(text) if text.startswith(b"{") else text
 
 
-def expect(machine: Machine, method: str, path: str, body: str = "", timeout: float = CALL_SECONDS) -> Any:
+def expect(
+    machine: Machine, method: str, path: str, body: str = "", timeout: float = CALL_SECONDS
+) -> Any:
     status, response = call(machine, method, path, body, timeout)
     if status >= 300:
         raise RuntimeError(f"{method} {path} returned {status}: {response}")
@@ -61,7 +65,14 @@ class Coracle:
     def command(self, machine: Machine, members: list[Machine]) -> list[str]:
         cluster = ",".join(f"{member.name}={member.peer_address}" for member in members)
         addresses = ["--listen", machine.client_address, "--peer-listen", machine.peer_address]
-        identity = ["--name", machine.name, "--data", str(machine.disk / "data"), "--initial-cluster", cluster]
+        identity = [
+            "--name",
+            machine.name,
+            "--data",
+            str(machine.disk / "data"),
+            "--initial-cluster",
+            cluster,
+        ]
         return [self._program, "serve", *identity, *addresses]
 
     def put(self, machine: Machine, key: str, value: str) -> None:
@@ -70,8 +81,16 @@ class Coracle:
     def hold(self, machine: Machine, name: str) -> list[str]:
         lock = f"/v1/locks/{name}"
         instance = f"/v1/services/web/instances/{name}"
-        session = expect(machine, "POST", f"{lock}/acquire?ttl={TTL_SECONDS}s", timeout=5)["session"]
-        expect(machine, "PUT", f"{instance}?ttl={TTL_SECONDS}s", '{"address":"192.0.2.1","port":80}', timeout=5)
+        session = expect(machine, "POST", f"{lock}/acquire?ttl={TTL_SECONDS}s", timeout=5)[
+            "session"
+        ]
+        expect(
+            machine,
+            "PUT",
+            f"{instance}?ttl={TTL_SECONDS}s",
+            '{"address":"192.0.2.1","port":80}',
+            timeout=5,
+        )
         return [f"{lock}/renew?session={session}", f"{instance}/renew"]
 
     def renew(self, machine: Machine, held: str) -> bool:
@@ -104,7 +123,9 @@ class Etcd:
 
     def hold(self, machine: Machine, _name: str) -> list[str]:
         grant = json.dumps({"TTL": TTL_SECONDS})
-        return [expect(machine, "POST", "/v3/lease/grant", grant, timeout=5)["ID"] for _ in range(2)]
+        return [
+            expect(machine, "POST", "/v3/lease/grant", grant, timeout=5)["ID"] for _ in range(2)
+        ]
 
     def renew(self, machine: Machine, held: str) -> bool:
         response = expect(machine, "POST", "/v3/lease/keepalive", json.dumps({"ID": held}))

@@ -1,4 +1,4 @@
-"""Runs one fault against one new cluster, in namespaces of its own, and prints what its clients saw as JSON."""
+"""Runs one fault against one new cluster, and prints what its clients saw as JSON."""
 
 import contextlib
 import itertools
@@ -32,7 +32,8 @@ class Result:
     has_resumed: bool
     lost: int
     elections: int
-    # Whether a watch at the faulty node has neither ended nor seen the last quarter's writes. Only for Coracle.
+    # Whether a watch at the faulty node has neither ended nor seen the last quarter's writes.
+    # Only for Coracle.
     is_watch_blind: bool = False
     # What the summary reports about the faulty node. Only for Coracle.
     problem: str | None = None
@@ -55,7 +56,10 @@ class Clients:
         return times
 
     def renew(self, nodes: list[Machine], held: str) -> bool:
-        """Returns whether the claim was kept. A holder must assume a loss after a whole TTL without a renewal."""
+        """Returns whether the claim was kept.
+
+        A holder must assume a loss after a whole TTL without a renewal.
+        """
         valid_until = time.monotonic() + TTL_SECONDS
         for machine in itertools.cycle(nodes):
             with contextlib.suppress(UnavailableError):
@@ -109,12 +113,18 @@ def find_leader(service: Service, nodes: list[Machine]) -> Machine:
     # All connections between the members open.
     time.sleep(3)
     statuses = [(status(machine), machine) for machine in nodes]
-    return next(machine for found, machine in statuses if found["leader"] == found["header"]["member_id"])
+    return next(
+        machine for found, machine in statuses if found["leader"] == found["header"]["member_id"]
+    )
 
 
-def measure(service: Service, nodes: list[Machine], role: str, fault: str, threads: ThreadPoolExecutor) -> Result:
+def measure(
+    service: Service, nodes: list[Machine], role: str, fault: str, threads: ThreadPoolExecutor
+) -> Result:
     leader = find_leader(service, nodes)
-    victim = leader if role == "leader" else next(machine for machine in nodes if machine is not leader)
+    victim = (
+        leader if role == "leader" else next(machine for machine in nodes if machine is not leader)
+    )
     others = [machine for machine in nodes if machine is not victim]
     term = int(status(others[0])["raftTerm"])
     clients = Clients(service)
@@ -123,9 +133,13 @@ def measure(service: Service, nodes: list[Machine], role: str, fault: str, threa
         threads.submit(watch.follow)
     rotations = [nodes[first:] + nodes[:first] for first in range(len(nodes))]
     holders = [
-        threads.submit(clients.renew, order, held) for order in rotations for held in service.hold(order[0], order[0].name)
+        threads.submit(clients.renew, order, held)
+        for order in rotations
+        for held in service.hold(order[0], order[0].name)
     ]
-    writers = [threads.submit(clients.write, machine, "small", "v", PAUSE_SECONDS) for machine in others]
+    writers = [
+        threads.submit(clients.write, machine, "small", "v", PAUSE_SECONDS) for machine in others
+    ]
     try:
         with faults.inject(fault, victim):
             began = time.monotonic()
@@ -136,17 +150,25 @@ def measure(service: Service, nodes: list[Machine], role: str, fault: str, threa
             time.sleep(FAULT_SECONDS / 4)
             ended = time.monotonic()
             clients.stop.set()
-            successes = [[began, *(at for at in writer.result() if began < at < ended)] for writer in writers]
+            successes = [
+                [began, *(at for at in writer.result() if began < at < ended)] for writer in writers
+            ]
             result = Result(
-                write_gap=max(b - a for times in successes for a, b in itertools.pairwise([*times, ended])),
+                write_gap=max(
+                    b - a for times in successes for a, b in itertools.pairwise([*times, ended])
+                ),
                 has_resumed=all(times[-1] > last_quarter for times in successes),
                 lost=sum(not holder.result() for holder in holders),
                 elections=int(status(others[-1])["raftTerm"]) - term,
-                is_watch_blind=watch is not None and not watch.has_ended and watch.revision < revision,
+                is_watch_blind=watch is not None
+                and not watch.has_ended
+                and watch.revision < revision,
             )
             if isinstance(service, Coracle):
                 members = expect(others[-1], "GET", "/v1/summary", timeout=10)["members"]
-                result.problem = next(it.get("problem") for it in members if it["name"] == victim.name)
+                result.problem = next(
+                    it.get("problem") for it in members if it["name"] == victim.name
+                )
             return result
     finally:
         clients.stop.set()
@@ -154,7 +176,9 @@ def measure(service: Service, nodes: list[Machine], role: str, fault: str, threa
 
 def main(kind: str, program: str, count: str, role: str, fault: str, logs: str) -> None:
     service: Service = Coracle(program) if kind == "coracle" else Etcd(program)
-    nodes = machines.create(int(count), Path(tempfile.mkdtemp(prefix=f"{kind}-{role}-{fault}-", dir=logs)))
+    nodes = machines.create(
+        int(count), Path(tempfile.mkdtemp(prefix=f"{kind}-{role}-{fault}-", dir=logs))
+    )
     with ThreadPoolExecutor(64) as threads:
         try:
             for machine in nodes:
