@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from celery import Celery
 from cluster import DEADLINE, Cluster, wait_for
 from kombu import Connection
 from workload import make_app
@@ -126,6 +127,13 @@ def site(broker_url, deployment):
     """A deployment on one node."""
     deployment.configure(broker_url)
     return deployment
+
+
+@pytest.fixture
+def app(deployment: Deployment, broker_url: str) -> Celery:
+    """An application on one node, which also keeps its results."""
+    deployment.configure(broker_url, result_backend="coracle://")
+    return deployment.app
 
 
 @pytest.fixture

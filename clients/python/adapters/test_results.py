@@ -11,7 +11,6 @@ from celery.app.task import Context
 from celery.result import ResultSet
 from cluster import DEADLINE, Cluster, wait_for
 from conftest import Deployment
-from kombu.exceptions import EncodeError
 
 from coracle_client import Coracle
 from coracle_client.celery.store import Store
@@ -19,14 +18,8 @@ from coracle_client.errors import CoracleError
 from coracle_client.transport.retry import Transport
 
 
-@pytest.fixture
-def app(deployment: Deployment, broker_url: str) -> Celery:
-    deployment.configure(broker_url, result_backend="coracle://")
-    return deployment.app
-
-
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
-def test_chords_and_oversized_results(
+def test_chords_and_large_results(
     app: Celery, deployment: Deployment, coracle: Coracle, pool: str
 ) -> None:
     deployment.worker("--pool", pool)
@@ -34,14 +27,23 @@ def test_chords_and_oversized_results(
     assert group(echo.s(it) for it in range(20))().get(DEADLINE) == list(range(20))
     assert chord([echo.s(1), note.s("ignored")], echo.s())().get(DEADLINE) == [1, None]
     assert len(large.delay(1_000_000).get(DEADLINE)) == 1_000_000
-    for arguments in ([1_100_000], [5_000_000], [1_100_000, True]):
-        with pytest.raises(EncodeError, match="too large for Coracle"):
-            large.delay(*arguments).get(DEADLINE)
-    for ignore in (False, True):
-        header = [echo.s(1), large.s(1_100_000).set(ignore_result=ignore)]
-        with pytest.raises(exceptions.ChordError, match="too large for Coracle"):
-            chord(header, echo.s())().get(DEADLINE, follow_parents=False)
+    assert (large.s(1_100_000) | echo.s())().get(DEADLINE) == "x" * 1_100_000
+    with pytest.raises(ValueError, match="xxx"):
+        large.delay(600_000, True).get(DEADLINE)
+    header = [echo.s(1), large.s(1_100_000).set(ignore_result=True)]
+    assert chord(header, echo.s())().get(DEADLINE) == [1, "x" * 1_100_000]
     wait_for(lambda: not coracle.kv.keys("celery.", contains="chord/"))
+    for key in coracle.kv.keys("celery.results/"):
+        app.backend.delete(key)
+    wait_for(lambda: not coracle.kv.keys("celery.", contains="chunks/"))
+
+
+def test_mget_returns_a_list_as_with_redis(app: Celery) -> None:
+    backend = app.backend
+    backend.mark_as_done("a", 7)
+    values = backend.mget([backend.get_key_for_task(it) for it in "aba"])
+    assert [it and backend.decode_result(it)["result"] for it in values] == [7, None, 7]
+    assert [name for name, _ in backend.get_many(["b", "a"], interval=0, max_iterations=1)] == ["a"]
 
 
 def test_a_repeated_task_counts_once_in_its_chord(app: Celery, coracle: Coracle) -> None:
@@ -77,7 +79,7 @@ def test_waiting_does_not_poll(app: Celery, monkeypatch: pytest.MonkeyPatch, cou
     monkeypatch.setattr(Transport, "send", lambda *it: requests.append(it) or send(*it))
 
     def on_interval() -> None:
-        counts.append(len(requests))
+        counts.append(sum(".expiry" not in it[1].target for it in requests))  # Not the sweepers.
         if len(counts) == 10:
             app.backend.store_result("t0", None, "PROGRESS")
             for result in results:
@@ -179,8 +181,7 @@ def test_only_a_worker_retries_beyond_the_timeout(
         deployment.finish("a")
         with pytest.raises(CoracleError):
             result.ready()
-        wait_for(lambda: "Traceback" in worker.log())
+        wait_for(lambda: "the result backend is unavailable" in worker.log())
     finally:
         os.kill(pid, signal.SIGCONT)
-    assert "Failed operation _store_result. Retrying" in worker.log()
     assert result.get(DEADLINE) == [None]

@@ -9,7 +9,7 @@ import signal
 import time
 from pathlib import Path
 
-from celery import Celery, shared_task
+from celery import Celery, Task, shared_task
 from celery.exceptions import Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
@@ -66,6 +66,19 @@ def hold(name):
     while not Path(os.environ["JOURNAL"]).with_name(name).exists():
         time.sleep(0.05)
     record(f"end {name}")
+
+
+@shared_task(bind=True)
+def gated(self: Task, name: str, then: str = "return") -> str:
+    """Waits like `hold`, and then returns, fails, retries once or sends a `note`."""
+    hold(name)
+    if then == "fail":
+        raise KeyError(name)
+    if then == "retry" and not self.request.retries:
+        raise self.retry(countdown=0)
+    if then == "send":
+        note.delay(f"sent by {name}")
+    return name
 
 
 @shared_task(bind=True, max_retries=5)

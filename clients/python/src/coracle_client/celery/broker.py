@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from datetime import datetime
+from functools import partial
+from typing import Any
 from urllib.parse import unquote
 
 from ..client import Coracle
@@ -17,10 +20,16 @@ from ..runtime.background import log
 from ..topic import Topic
 from ..value import Value
 from .advice import warn_once
+from .callers import is_event, is_worker
+from .declarations import declare
 from .entities import Binding
+from .large_tasks import send_task
 from .messages import Placement
+from .reserve import fits_reserve, send_from_reserve
 from .revocations import Revocations
 from .settings import Settings
+from .space import wait_for_space
+from .store import Store
 
 _LISTENERS = Binding("fanout", "", None)
 _BROADCAST_RETENTION = "5m"
@@ -43,7 +52,8 @@ class Broker:
         self.settings = settings
         self.client = Coracle(settings.urls, **settings.client_options)
         self._bindings = f"{settings.namespace}.bindings/"
-        self.revocations = Revocations(self.client, settings)
+        self.store = Store(self.client, settings.namespace)
+        self.revocations = Revocations(self.store, settings)
         self._grouped: set[str] = set()
 
     def check(self) -> None:
@@ -83,6 +93,23 @@ class Broker:
 
     def send(self, queue: str, value: Value, place: Placement, ttl: float | None) -> None:
         """The `ttl` starts when the message is due."""
+        send = partial(self._configure_and_send, queue, place=place, ttl=ttl)
+        if place.is_task:
+            send = partial(send_task, send, delay=place.delay, chunks=self.store.chunks)
+        self._write(partial(send, value), value, place)
+
+    def _write(self, write: Callable[[], object], value: Value, place: Placement) -> None:
+        """Each copy of a message waits by itself, so that no queue gets it twice."""
+        if place.is_expendable:
+            write()
+        else:
+            wait_for_space(write, self.store, len(value.data))
+
+    def _configure_and_send(
+        self, queue: str, value: Value, place: Placement, ttl: float | None
+    ) -> None:
+        if place.is_task:
+            self.store.headroom.keep()
         if place.group and queue not in self._grouped:
             flow = self.create(queue).config
             # By default, a queue would run only one task of each group at a time.
@@ -118,13 +145,22 @@ class Broker:
         return message.expires if message else None
 
     def _send(self, queue: str, value: Value, place: Placement, ttl: float | None) -> None:
-        self.queue(queue).send(
-            value,
-            priority=place.priority or None,
-            group=place.group,
-            delay=min(place.delay, _MAX_TTL) or None,
-            ttl=ttl and min(ttl + place.delay, _MAX_TTL),
-        )
+        target, size = self.queue(queue), len(value.data)
+        options: dict[str, Any] = {
+            "priority": place.priority or None,
+            "group": place.group,
+            "delay": min(place.delay, _MAX_TTL) or None,
+            "ttl": ttl and min(ttl + place.delay, _MAX_TTL),
+        }
+        try:
+            target.send(value, **options)
+        except ProblemError as error:
+            if not (fits_reserve(size, error) and is_worker()) or is_event():
+                raise
+            namespace = self.settings.namespace
+            send_from_reserve(
+                self.store, namespace, size, lambda txn: txn.send(target.name, value, **options)
+            )
 
     def publish(
         self, exchange: str, routing_key: str, value: Value, place: Placement, ttl: float | None
@@ -136,7 +172,8 @@ class Broker:
         for queue, queue_ttl in queues.items():
             if queue is None:
                 headers, topic_ttl = {"routing-key": routing_key}, ttl and max(ttl, _MIN_TOPIC_TTL)
-                self.topic(exchange).publish(value, headers=headers, ttl=topic_ttl)
+                publish = self.topic(exchange).publish
+                self._write(partial(publish, value, headers=headers, ttl=topic_ttl), value, place)
             else:
                 self.send(queue, value, place, shortest(ttl, queue_ttl))
 
@@ -146,6 +183,9 @@ class Broker:
         return [(unquote(it.key.split("/")[1]), Binding(**it.value.json())) for it in entries]
 
     def bind(self, exchange: str, binding: Binding) -> None:
+        declare(partial(self._bind, exchange, binding), self.store)
+
+    def _bind(self, exchange: str, binding: Binding) -> None:
         key, value = self._key(exchange, binding), Value.from_json(asdict(binding))
         # Celery repeats some declarations for every task, and a read is cheaper than a write.
         if (entry := self.client.kv.get(key)) is None or entry.value != value:

@@ -15,6 +15,8 @@ from ..queue.inbox import Inbox
 from ..runtime.background import log
 from . import receivers
 from .entities import Declaration
+from .large_tasks import reference_in
+from .late_acks import attach_receipt
 from .messages import convert_priority, from_plain_task
 from .outages import reports_outages
 from .prefetch import Consumer, Prefetch, Received
@@ -144,6 +146,11 @@ class Channel(Topology):
         assert isinstance(stored, QueueMessage)
         self.broker.revocations.apply(message, stored.sent.timestamp())
 
+    @reports_outages
+    def _read_chunks(self, received: Received, reference: str) -> bytes | None:
+        received.prefixes = self.broker.store.chunks.prefixes(reference)
+        return self.broker.store.chunks.read(reference)
+
     def _check_open(self) -> None:
         if self.closed:
             raise RecoverableConnectionError("the channel is closed, and has requeued the message")
@@ -192,9 +199,10 @@ class Channel(Topology):
 
     def _open(self, received: Received) -> Any:
         """Returns kombu's message, or rejects a value that is not one and returns `None`."""
-        delivery = received.delivery
+        delivery, reference = received.delivery, reference_in(received.value)
+        data = self._read_chunks(received, reference) if reference else received.value.data
         try:
-            payload = loads(received.value.data)
+            payload = loads(data)
             run = delivery and (delivery.message.headers or {}).get("schedule-run")
             if delivery and run and "properties" not in payload:
                 queue = received.consumer.queue
@@ -207,9 +215,12 @@ class Channel(Topology):
             properties["delivery_tag"] = received.tag
             is_redelivered = bool(delivery and (delivery.message.deliveries or 1) > 1)
             properties.setdefault("delivery_info", {})["redelivered"] = is_redelivered
+            if delivery and not reference:  # Only the channel's own ack deletes chunks.
+                attach_receipt(properties, delivery, self.settings)
             message = self.Message(payload, channel=self)
         except Exception as error:
-            queue, reason = received.consumer.queue, "not a kombu message"
+            queue = received.consumer.queue
+            reason = "a task whose chunks are gone" if data is None else "not a kombu message"
             log.error("a message in the queue %r is %s: %r", queue, reason, error)
             self.prefetch.settle(received.tag, "nack", {"fatal": True, "reason": reason})
             return None

@@ -26,6 +26,9 @@ class Placement:
     priority: int
     delay: float = 0
     group: str | None = None
+    is_task: bool = False
+    is_expendable: bool = False
+    """Whether a worker drops it instead of waiting for space."""
 
 
 def own_body(message: dict[str, Any]) -> dict[str, Any]:
@@ -54,7 +57,7 @@ def place(message: dict[str, Any], priority: int, settings: Settings) -> Placeme
             "priority_order in broker_transport_options to highest_first or lowest_first"
         )
     delay = _delay(task) if settings.delay_on_server else 0
-    return Placement(convert_priority(priority, settings), delay, group)
+    return Placement(convert_priority(priority, settings), delay, group, is_task=True)
 
 
 def convert_priority(priority: int, settings: Settings) -> int:

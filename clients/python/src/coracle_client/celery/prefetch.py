@@ -25,6 +25,7 @@ from ..runtime.blocking import run
 from ..runtime.engine import Engine
 from ..runtime.signal import Signal
 from ..runtime.threads import Mutex
+from ..transport.request import write
 from ..value import Value
 from .wakeup import Wakeup
 
@@ -55,6 +56,8 @@ class Received:
     delivery: Delivery | None = None
     """`None` for a message from a topic."""
     tag: str = field(default_factory=lambda: str(uuid4()))
+    prefixes: list[str] = field(default_factory=list)
+    """The keys to delete once the message is acknowledged."""
 
 
 class Prefetch:
@@ -167,10 +170,14 @@ class Prefetch:
         received = self.unacked.pop(tag, None)
         self.changed.notify()
         if received and (delivery := received.delivery):
-            done = self.engine.background.spawn(
-                lambda: delivery.inbox.settle(delivery, verb, query),
-                f"the {verb} to the {delivery.inbox.source}",
-            ).done
+
+            async def settle() -> None:
+                await delivery.inbox.settle(delivery, verb, query)
+                for prefix in received.prefixes if verb == "ack" else ():
+                    await self.engine.keepalive.send(write("DELETE", "/v1/kv", {"prefix": prefix}))
+
+            what = f"the {verb} to the {delivery.inbox.source}"
+            done = self.engine.background.spawn(settle, what).done
             self._settling.add(done)
             done.subscribe(lambda: self._settling.discard(done))
             # A worker's event loop must not stall, and it closes the channel before it exits.

@@ -19,13 +19,18 @@ from kombu.utils.encoding import bytes_to_str, ensure_bytes
 from ..client import Coracle
 from ..clock import now
 from ..errors import CoracleError, ProblemError
+from ..runtime.background import log
 from ..transport.retry import is_transient
-from .outages import is_in_task
+from .callers import is_worker, on_behalf_of
+from .late_acks import commit_success
 from .settings import load_backend_settings
+from .space import is_full, warn_full
 from .store import Store
 from .waiting import Values, follow
 
 Meta = dict[str, Any]
+
+_MAX_STAND_IN = 16 * 1024
 
 _watched: ContextVar[Values | None] = ContextVar("coracle_watched_results", default=None)
 """Celery reads a result's parents at every interval of a wait. A watch has them already."""
@@ -44,6 +49,19 @@ def too_large(task_id: str, error: ProblemError) -> EncodeError:
         f"the result of the task {task_id} is too large for Coracle; store it elsewhere and "
         f"return a reference, or set result_compression: {error}"
     )
+
+
+def needs_upgrade(task_id: str) -> EncodeError:
+    """Returns the failure that release 0.1.4 reads in place of a result in chunks."""
+    return EncodeError(
+        f"the result of the task {task_id} is too large for Coracle's client 0.1.4; upgrade it"
+    )
+
+
+def start_sweeping(sender: Any, **details: Any) -> None:
+    """Receives the signal `worker_ready`. At a full quota, no task arrives to start the sweeper."""
+    if isinstance(backend := sender.app.backend, Results):
+        backend._store.keep_sweeping(backend.expires or math.inf)
 
 
 class Results(KeyValueStoreBackend):  # type: ignore[misc]
@@ -74,20 +92,34 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
         return self._settings.uri
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
-        return isinstance(exc, CoracleError) and is_transient(exc)
-
-    def _ensure_retryable(self, func: Callable[..., Any], *args: Any, **options: Any) -> Any:
         """A worker that gave up would report a success as a failure. Others must not hang."""
-        if self._retries_only_in_workers and not (is_in_task() or options.get("request")):
-            options.update(max_retries=0, fallback_exc=None)
-        return super()._ensure_retryable(func, *args, **options)
+        if not (isinstance(exc, CoracleError) and is_transient(exc)):
+            return False
+        if self._retries_only_in_workers and not is_worker():
+            return False
+        log.warning("the result backend is unavailable: %s", exc)  # Celery 5.6 retries silently.
+        return True
+
+    def store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: str | None = None,
+        request: Any = None,
+        **options: Any,
+    ) -> Any:
+        with on_behalf_of(request):
+            return super().store_result(task_id, result, state, traceback, request, **options)
 
     def get(self, key: str) -> bytes | None:
         watched = _watched.get() or {}
         return watched[key] if key in watched else self._store.get(key)
 
-    def mget(self, keys: list[str]) -> Values:
-        return self._store.get_many(keys)[0]
+    def mget(self, keys: list[str]) -> list[bytes | None]:
+        """Returns a list as Redis does. Celery also accepts a dict, but Airflow does not."""
+        values = self._store.get_many(keys)[0]
+        return [values[it] for it in keys]
 
     def set(self, key: str, value: str | bytes) -> None:
         self._store.update(key, lambda _: ensure_bytes(value), self.expires)
@@ -108,8 +140,11 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
         **options: Any,
     ) -> Any:
         try:
-            self._write(task_id, self._get_result_meta(result, state, traceback, request))
+            self._write(task_id, self._get_result_meta(result, state, traceback, request), request)
         except ProblemError as error:
+            if state == states.STARTED and is_full(error) and is_worker():
+                warn_full("tasks run without the state STARTED", error)
+                return result
             failure = too_large(task_id, error)
             if state not in states.EXCEPTION_STATES:
                 raise failure from error  # Celery then fails the task, and calls its errbacks.
@@ -117,14 +152,34 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
             self._write(task_id, {**meta, "children": []})
         return result
 
-    def _write(self, task_id: str, meta: Meta) -> None:
+    def _write(self, task_id: str, meta: Meta, request: Any = None) -> None:
         """Like the base class, it keeps a success, but atomically and in one request."""
-        data = ensure_bytes(self.encode({**meta, "task_id": bytes_to_str(task_id)}))
+        meta = {**meta, "task_id": bytes_to_str(task_id)}
+        data = ensure_bytes(self.encode(meta))
+        succeeded = request if meta["status"] == states.SUCCESS else None
         self._store.update(
             self.get_key_for_task(task_id),
             lambda old: None if old and self.decode(old)["status"] == states.SUCCESS else data,
             self.expires,
+            stand_in=lambda: self._stand_in(meta),
+            commit=lambda txn: commit_success(txn, task_id, succeeded, self._settings),
+            waits=meta["status"] != states.STARTED,  # Running the task may be what frees space.
         )
+
+    def _stand_in(self, meta: Meta) -> bytes:
+        """Omits the children if that is enough, and otherwise the result too."""
+        data: bytes
+        if meta["children"]:
+            data = ensure_bytes(self.encode({**meta, "children": []}))
+            if len(data) <= _MAX_STAND_IN:
+                return data
+        brief = {it: meta[it] for it in ("task_id", "status", "date_done")}
+        brief.update(result=None, traceback=None, children=[])
+        if meta["status"] in states.READY_STATES:
+            failure = self.prepare_exception(needs_upgrade(meta["task_id"]))
+            brief.update(status=states.FAILURE, result=failure)
+        data = ensure_bytes(self.encode(brief))
+        return data
 
     def wait_for_pending(
         self, result: Any, callback: Any = None, propagate: bool = True, **options: Any

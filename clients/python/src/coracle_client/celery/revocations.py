@@ -11,17 +11,19 @@ from typing import Any
 
 from kombu.utils.functional import maybe_list
 
-from ..client import Coracle
 from ..errors import ProblemError
+from ..generated import codes
 from ..value import Value
 from .advice import warn_once
+from .deadlines import unexpired
 from .settings import Settings
-from .store import Store, unexpired
+from .space import warn_full
+from .store import Store
 
 
 class Revocations:
-    def __init__(self, client: Coracle, settings: Settings) -> None:
-        self._store, self._ttl = Store(client, settings.namespace), settings.revocation_ttl
+    def __init__(self, store: Store, settings: Settings) -> None:
+        self._store, self._ttl = store, settings.revocation_ttl
         self._prefix = f"{settings.namespace}.revoked/"
 
     def record(self, command: Mapping[str, Any]) -> None:
@@ -45,15 +47,24 @@ class Revocations:
         """Tells this process's worker, if any, that the task in a message is revoked."""
         worker = sys.modules.get("celery.worker.state")
         task_id = message.headers.get("id") or message.properties.get("correlation_id")
-        if not (worker and task_id and self._mirror):
+        if not (worker and task_id):
             return
         stamps = message.headers.get("stamps")
         names = [(None, task_id), *(stamps.items() if isinstance(stamps, dict) else ())]
-        for key in self._keys(names):
-            revoked_at = unexpired(self._mirror.get(key))
+        for revoked_at in self._read(names):
             # As in Celery, an ID or a stamp can be used again after a while.
             if revoked_at and sent < float(revoked_at) + worker.REVOKE_EXPIRES:
                 worker.revoked.add(task_id)
+
+    def _read(self, stamps: Iterable[tuple[str | None, Any]]) -> Iterable[bytes | None]:
+        try:
+            mirror = self._mirror
+        except ProblemError as error:
+            if error.code != codes.LIMIT_REACHED:
+                raise
+            warn_full("the worker cannot watch revocations, and reads them for each task", error)
+            return self._store.get_many(self._keys(stamps))[0].values()
+        return [unexpired(mirror.get(it)) for it in self._keys(stamps)] if mirror else []
 
     @cached_property
     def _mirror(self) -> Mapping[str, Value]:

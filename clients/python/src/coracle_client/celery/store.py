@@ -2,62 +2,77 @@
 
 A key's own TTL does not fit: it is at most a day, and starts again with each new leader. Instead, a
 value starts with its deadline, and the same transaction writes one entry in an index by deadline.
-Readers ignore expired values, and every process that writes also deletes them.
+Readers ignore expired values, and every worker and every process that writes deletes them.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TypeVar
 
 from ..client import Coracle
-from ..errors import ClosedError, CoracleError
-from ..generated.models import Entry
+from ..clock import now
+from ..errors import ClosedError, CoracleError, ProblemError
+from ..generated.models import Entry, TxnResult
 from ..runtime.background import log
 from ..txn import Txn
 from ..value import Value
+from .chunks import MAX_VALUE, Chunks, is_reference
+from .deadlines import Index, deadline_after, header_of, timestamp, unexpired
+from .headroom import Headroom, byte_limit
+from .space import wait_for_space, warn_full
 
 T = TypeVar("T")
 
 _BATCH = 30
 """Keys per transaction. That many of the largest values fit into its response."""
-_NEVER = "never"
 _SWEEP_INTERVAL = 60.0
+_BRIEF_SWEEP = 1.0
 
 
 def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
     return (items[at : at + _BATCH] for at in range(0, len(items), _BATCH))
 
 
-def _timestamp(after: float = 0) -> str:
-    """Returns text that sorts by time, and before `_NEVER`."""
-    return f"{time.time() + after:016.3f}"
+def is_chunked(value: Value | None) -> bool:
+    return value is not None and is_reference(header_of(value))
 
 
-def unexpired(value: Value | None) -> bytes | None:
-    deadline, _, data = (value.data if value else b"").partition(b" ")
-    return data if deadline.decode() > _timestamp() else None
+def _unreadable() -> bytes:
+    return b"this value is split into chunks; upgrade coracle-client to read it"
 
 
 class Store:
     def __init__(self, client: Coracle, namespace: str) -> None:
-        self.client, self._index = client, f"{namespace}.expiry/"
+        self.client, self._index = client, Index(namespace)
+        self.chunks = Chunks(client, namespace)
+        self.headroom = Headroom(client, namespace)
         self._sweeping_pid = 0
 
     def get(self, key: str) -> bytes | None:
-        entry = self.client.kv.get(key)
+        return self.read(self.client.kv.get(key))
+
+    def read(self, entry: Entry | None) -> bytes | None:
+        """Returns an entry's data, or its successor's if its chunks have been replaced since."""
+        while entry and is_chunked(entry.value):
+            if (data := self.chunks.read(header_of(entry.value))) is not None:
+                return data
+            current = self.client.kv.get(entry.key)
+            entry = current if current and current.mod_revision != entry.mod_revision else None
         return unexpired(entry.value) if entry else None
 
     def get_many(self, keys: Sequence[str]) -> tuple[dict[str, bytes | None], int]:
         """Also returns a revision from which a watch misses no change."""
         # A transaction is a log entry, even if it only reads.
         if len(keys) == 1 and (page := self.client.api.kv_list(start=keys[0], end=f"{keys[0]}\0")):
-            return {keys[0]: unexpired(page.items[0].value) if page.items else None}, page.revision
+            return {keys[0]: self.read(page.items[0]) if page.items else None}, page.revision
         values, revisions = {}, []
         for batch in _batches(keys):
             txn = self.client.txn()
@@ -66,29 +81,48 @@ class Store:
             response = txn.commit()
             revisions.append(response.revision)
             for key, it in zip(batch, response.results, strict=True):
-                values[key] = unexpired(it.entry.value) if it.entry else None
+                values[key] = self.read(it.entry)
         return values, min(revisions, default=0)
 
     def update(
-        self, key: str, change: Callable[[bytes | None], bytes | None], ttl: float | None
+        self,
+        key: str,
+        change: Callable[[bytes | None], bytes | None],
+        ttl: float | None,
+        stand_in: Callable[[], bytes] = _unreadable,
+        commit: Callable[[Txn], TxnResult] = lambda txn: txn.commit(),
+        waits: bool = True,
     ) -> None:
-        """Atomically replaces a value, unless `change` returns `None`. It first assumes none."""
+        """Atomically replaces a value, unless `change` returns `None`. It first assumes none.
+
+        `stand_in` returns what release 0.1.4 reads in place of data that needs chunks. Without
+        `waits`, a worker too gets the rejection if there is no space.
+        """
         entry: Entry | None = None
-        while (data := change(unexpired(entry.value) if entry else None)) is not None:
-            txn = self._put(self.client.txn(), key, data, ttl, entry)
-            response = txn.otherwise().get(key).commit()
+        while (data := change(self.read(entry))) is not None:
+            replace = partial(self._replace, key, data, ttl, entry, stand_in, commit)
+            response = wait_for_space(replace, self, len(data)) if waits else replace()
             if response.succeeded:
+                if entry:
+                    self.chunks.discard(header_of(entry.value))
                 return
             entry = response.results[0].entry
 
     def put_many(self, keys: Sequence[str], data: bytes, ttl: float) -> None:
+        self.keep_sweeping(ttl)
         for batch in _batches(keys):
             txn = self.client.txn()
             for key in batch:
-                self._put(txn, key, data, ttl, None)
-            if not txn.commit().succeeded:
+                self._put(txn, key, deadline_after(ttl), data, None)
+            if not wait_for_space(txn.commit, self).succeeded:
                 for key in batch:
                     self.update(key, lambda _: data, ttl)
+
+    def put_beside(self, anchor: str, key: str, data: bytes) -> None:
+        """Writes a key with the deadline of the key `anchor`, if that exists. It never waits."""
+        if entry := self.client.kv.get(anchor):
+            txn = self.client.txn().when_revision(anchor, entry.mod_revision)
+            self._index.put(txn, key, header_of(entry.value), data).commit()
 
     def delete(self, key: str) -> None:
         while (entry := self.client.kv.get(key)) and not self.delete_entries([entry]):
@@ -96,12 +130,27 @@ class Store:
 
     def delete_entries(self, entries: Sequence[Entry]) -> bool:
         """Returns `False` if some remain, because one has changed since it was read."""
-        return self._delete([(it.key, it.mod_revision, self._index_key(it)) for it in entries])
+        for batch in _batches(entries):
+            if not self._delete([(it.key, it.mod_revision, self._index_key(it)) for it in batch]):
+                return False
+            for entry in batch:
+                self.chunks.discard(header_of(entry.value))
+        return True
 
-    def sweep(self) -> None:
+    def make_space(self, rejection: ProblemError) -> None:
+        """Frees what it can at once, because kombu closes a connection after a rejection."""
+        try:
+            self.sweep(until=now() + _BRIEF_SWEEP)
+            if byte_limit(rejection):
+                self.headroom.on_rejection()
+        except CoracleError as error:
+            warn_full("freeing space for Celery failed", error)
+
+    def sweep(self, until: float = math.inf) -> None:
         """Deletes the expired keys. It yields to another process that does the same."""
-        end = self._index + _timestamp()
-        while page := self.client.api.kv_list(start=self._index, end=end, limit=_BATCH):
+        end = self._index.prefix + timestamp()
+        read = partial(self.client.api.kv_list, start=self._index.prefix, end=end, limit=_BATCH)
+        while now() < until and (page := read()):
             # A value has the revision of its index entry, unless an operator has changed either.
             due = {it.key.split("/", 2)[2]: it for it in page.items}
             if not due:
@@ -121,31 +170,50 @@ class Store:
             arguments = (weakref.ref(self), min(max(interval, 1), _SWEEP_INTERVAL))
             threading.Thread(None, _sweep, "coracle-expiry", arguments, daemon=True).start()
 
-    def _put(self, txn: Txn, key: str, data: bytes, ttl: float | None, old: Entry | None) -> Txn:
-        deadline = _timestamp(ttl) if ttl else _NEVER
-        index_key = f"{self._index}{deadline}/{key}"
+    def _replace(
+        self,
+        key: str,
+        data: bytes,
+        ttl: float | None,
+        old: Entry | None,
+        stand_in: Callable[[], bytes],
+        commit: Callable[[Txn], TxnResult],
+    ) -> TxnResult:
+        def write(header: str, data: bytes) -> TxnResult:
+            txn = self._put(self.client.txn(), key, header, data, old)
+            return commit(txn.otherwise().get(key))
+
+        if ttl:
+            self.keep_sweeping(ttl)
+        try:
+            if len(data) < MAX_VALUE:
+                return write(deadline_after(ttl), data)
+        except ProblemError as error:
+            if error.status != 413:
+                raise
+        with self.chunks.stored(data, deadline_after(ttl)) as reference:
+            response = write(reference, stand_in())
+        if not response.succeeded:
+            self.chunks.discard(reference)
+        return response
+
+    def _put(self, txn: Txn, key: str, header: str, data: bytes, old: Entry | None) -> Txn:
         if old is None:
             txn.when_exists(key, False)
         else:
             txn.when_revision(key, old.mod_revision)
-            if self._index_key(old) != index_key:
+            if header_of(old.value) != header:
                 txn.delete(self._index_key(old))
-        if ttl:
-            self.keep_sweeping(ttl)
-            txn.put(index_key, b"")
-        return txn.put(key, b"%s %s" % (deadline.encode(), data))
+        return self._index.put(txn, key, header, data)
 
     def _index_key(self, entry: Entry) -> str:
-        return f"{self._index}{entry.value.data.partition(b' ')[0].decode()}/{entry.key}"
+        return self._index.key(header_of(entry.value), entry.key)
 
-    def _delete(self, values: Sequence[tuple[str, int, str]]) -> bool:
-        for batch in _batches(values):
-            txn = self.client.txn()
-            for key, revision, index_key in batch:
-                txn.when_revision(key, revision).delete(key).delete(index_key)
-            if not txn.commit().succeeded:
-                return False
-        return True
+    def _delete(self, batch: Sequence[tuple[str, int, str]]) -> bool:
+        txn = self.client.txn()
+        for key, revision, index_key in batch:
+            txn.when_revision(key, revision).delete(key).delete(index_key)
+        return txn.commit().succeeded
 
 
 def _sweep(reference: weakref.ref[Store], interval: float) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from typing import Any
 from uuid import uuid4
 
@@ -15,9 +17,12 @@ from ..errors import InvalidError, ProblemError
 from ..value import JSON, Value
 from .advice import warn_once
 from .broker import Broker, shortest
+from .callers import is_event
+from .declarations import declare
 from .entities import EXCHANGE_TYPES, Binding, Declaration, Listener
-from .messages import own_body, place
+from .messages import Placement, own_body, place
 from .outages import reports_outages
+from .space import is_full, warn_full
 
 _TRANSIENT = 1
 """The `delivery_mode` of a message that need not be kept."""
@@ -68,8 +73,10 @@ class Topology(virtual.Channel):  # type: ignore[misc]
             declaration.update(queue, options)
             self.declared[queue] = declaration
         # A queue that is not configured disappears by itself when it is empty.
-        is_created = not (passive or declaration.auto_delete)
-        state = self.broker.create(queue) if is_created else self.broker.show(queue)
+        if passive or declaration.auto_delete:
+            state = self.broker.show(queue)
+        else:
+            state = declare(partial(self.broker.create, queue), self.broker.store)
         if state is None and queue not in self.declared:
             raise NotFound(f"no queue {queue!r}")
         return queue_declare_ok_t(queue, state.ready if state else 0, 0)
@@ -128,17 +135,26 @@ class Topology(virtual.Channel):  # type: ignore[misc]
     def basic_publish(
         self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any
     ) -> None:
-        command = own_body(message) if exchange and exchange.endswith(".pidbox") else {}
+        is_control = bool(exchange and exchange.endswith(".pidbox"))
+        command = own_body(message) if is_control else {}
         self.broker.revocations.record(command)
-        try:
-            self._publish(message, exchange, routing_key)
-        except ProblemError as error:
-            if not (command.get("method") == "hello" and error.status == 413):
-                raise
-            warn_once("this worker has too many revocations for mingle, and starts without it")
-
-    def _publish(self, message: dict[str, Any], exchange: str, routing_key: str) -> None:
+        is_hello = command.get("method") == "hello"
         placement = place(message, self._get_message_priority(message), self.settings)
+        if is_hello or (is_control and exchange.startswith("reply.")):
+            placement = replace(placement, is_expendable=True)
+        try:
+            self._publish(message, exchange, routing_key, placement)
+        except ProblemError as error:
+            if is_full(error) and (placement.is_expendable or is_event()):
+                warn_full("events and remote control messages are dropped", error)
+            elif is_hello and error.status == 413:
+                warn_once("this worker has too many revocations for mingle, and starts without it")
+            else:
+                raise
+
+    def _publish(
+        self, message: dict[str, Any], exchange: str, routing_key: str, placement: Placement
+    ) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
         value = Value(dumps(message).encode(), JSON)
         ttl = _expiration(message)

@@ -1,0 +1,41 @@
+"""Keeps a worker's oversized task, such as the callback of a large chord, in chunks.
+
+The queue has only the reference. That is no kombu message, so a worker of 0.1.4 dead-letters it
+instead of running the task without its arguments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ..errors import ProblemError
+from ..value import Value
+from .callers import is_worker
+from .chunks import MAX_VALUE, Chunks, is_reference
+from .deadlines import deadline_after
+
+_FIELD = "coracle_chunks"
+_TTL = 30 * 86400.0
+"""An ack deletes the chunks. Those of a purged or dead-lettered task stay this long."""
+
+
+def send_task(send: Callable[[Value], None], value: Value, delay: float, chunks: Chunks) -> None:
+    try:
+        if len(value.data) <= MAX_VALUE or not is_worker():
+            send(value)
+            return
+    except ProblemError as error:
+        if error.status != 413 or not is_worker():
+            raise
+    with chunks.stored(value.data, deadline_after(delay + _TTL)) as reference:
+        send(Value.from_json({_FIELD: reference}))
+
+
+def reference_in(value: Value) -> str | None:
+    if not value.data.startswith(b'{"%s"' % _FIELD.encode()):
+        return None
+    try:
+        reference = str(value.json()[_FIELD])
+    except ValueError:
+        return None
+    return reference if is_reference(reference) else None
