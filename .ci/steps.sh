@@ -16,7 +16,7 @@ extended=(
 	'release:30m old_binaries:30m simulation_build:30m'
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
-	client_applications:40m client_adapters:75m celery_suites:90m
+	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
 	company:60m half_failures:30m generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
 	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:90m release_artifacts:45m'
 )
@@ -145,6 +145,8 @@ step_client_adapters() { need_python && need_maven && with_release clients/check
 step_company() { install_packages libfaketime && need_python && need_maven && with_release tests/company/run; }
 step_half_failures() { install_packages iproute2 nftables e2fsprogs && with_release tests/half_failures/run; }
 step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
+step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
+step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
 step_generators() { need_python && clients/check generators; }
 step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
 
