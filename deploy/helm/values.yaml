@@ -1,5 +1,7 @@
-# See docs/operations/kubernetes.md. All objects are named after the release.
+# See docs/operations/kubernetes.md and docs/operations/kubernetes-values.md.
 
+# The name of all objects. Empty means the name of the release. Set it in a subchart, but never change it: the volumes are named after it.
+fullnameOverride: ""
 image: coracle:0.1.5
 replicas: 3
 # The number of pods that bootstrap the cluster, if all of them are empty. Do not change it when you scale.
@@ -7,14 +9,16 @@ replicas: 3
 initialMembers: 3
 # A pod that has lost its volume replaces its old member, while a majority is up.
 autoReplace: true
-# Runs a Job before and after each upgrade, which requires healthy members and removes those beyond `replicas`.
+# Runs a Job before and after each upgrade and rollback, which removes the members beyond `replicas`.
 upgradeHooks: true
+# That Job rejects every upgrade while a member is down, even one that would repair it, unless `manualRollout` is set.
+requireHealthy: false
 # Changes reach a pod only when you delete it. Use it to repair a pod without restarting the healthy ones first.
 manualRollout: false
 
-# An existing Secret with the keys admin.token and peer.secret. Empty means the name of the release.
+# An existing Secret with the keys admin.token and peer.secret. Empty means the name of the objects.
 secret: ""
-# An existing Secret with the key admin.token, for the Jobs. Empty means `secret`.
+# An existing Secret with the key admin.token, for the Jobs. Empty means `secret`. A new cluster needs the token in `secret` too.
 jobSecret: ""
 # Further settings of the servers, such as {CORACLE_HOLD_LEVEL: true}. They override those of the chart.
 env: {}
@@ -34,11 +38,28 @@ jobResources:
 
 # The user and group ID of all pods. Set it to null on OpenShift, which assigns one.
 user: 65532
-# Further fields of all pods, such as nodeSelector, tolerations, imagePullSecrets or serviceAccountName.
+# Fields to merge into all pods, such as nodeSelector, tolerations, imagePullSecrets, securityContext or volumes.
+# Only the servers get containers, affinity.podAntiAffinity and topologySpreadConstraints.
 podSpec: {}
+podLabels: {}
 podAnnotations: {}
-# Requires a different machine for each server. Disable it to try the chart on one machine, or to set podSpec.affinity.
+# Fields to merge into the servers' pods only.
+serverPodSpec: {}
+# Further mounts of the servers' container, for volumes in `serverPodSpec` or `podSpec`.
+volumeMounts: []
+# Fields to merge into the Jobs' pods only.
+jobPodSpec: {}
+jobPodLabels: {}
+jobPodAnnotations: {}
+# Requires a different machine for each server. Disable it to try the chart on one machine.
 antiAffinity: true
+
+# The Service for clients.
+service:
+  # Empty means ClusterIP.
+  type: ""
+  labels: {}
+  annotations: {}
 
 tls:
   # An existing Secret with the keys tls.crt, tls.key and ca.crt. Setting it enables TLS for clients.
@@ -50,7 +71,7 @@ serviceAccountAuth:
   audience: coracle
 
 provision:
-  # The content of a file for `coracle apply`, which a Job applies after each installation and upgrade.
+  # The content of a file for `coracle apply`, which a Job applies after each installation, upgrade and rollback.
   file: ""
   # An existing Secret whose keys the file can read from /secrets.
   secret: ""
@@ -60,11 +81,13 @@ dns:
   role: ""
 
 backup:
-  # A directory in rclone's syntax, such as store:bucket/coracle. Setting it enables scheduled backups.
+  # A directory in rclone's syntax, such as store:bucket/coracle. Setting it enables scheduled backups. The bucket must exist.
   destination: ""
   schedule: "0 * * * *"
   # An existing Secret with environment variables for rclone.
   secret: ""
+  # The service account of the pods that upload and download backups, for access without a Secret.
+  serviceAccountName: ""
   image: rclone/rclone:1.73
 
 # Objects for the Prometheus Operator.

@@ -4,7 +4,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: coracle
+  name: "coracle"
   labels: {app.kubernetes.io/name: "coracle"}
 spec:
   maxUnavailable: 1
@@ -14,7 +14,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: coracle
+  name: "coracle"
   labels: {app.kubernetes.io/name: "coracle"}
 spec:
   selector: {app.kubernetes.io/name: "coracle"}
@@ -40,13 +40,15 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: coracle
+  name: "coracle"
   labels: {app.kubernetes.io/name: "coracle"}
 spec:
   replicas: 3
   serviceName: coracle-peers
   # The first pod cannot become ready alone. An update still replaces one pod at a time, even while another is down.
   podManagementPolicy: Parallel
+  # This is the default. Server-side apply can later remove only the fields that it has set.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   # With Parallel, some Kubernetes versions ignore this in a rollout. CORACLE_SHUTDOWN_DELAY does not depend on it.
   minReadySeconds: 5
   selector:
@@ -153,7 +155,7 @@ spec:
         # Optional, so that a cluster bootstrapped without this Secret keeps running. Any other cluster requires it. The mode is 0440.
         - name: secrets
           secret: {secretName: "coracle", optional: true, defaultMode: 288}
-  # Cannot be changed in place: see "Upgrade and scale" in docs/operations/kubernetes.md.
+  # Cannot be changed in place: see "Enlarge the volumes" in docs/operations/kubernetes.md.
   volumeClaimTemplates:
     - metadata:
         name: data

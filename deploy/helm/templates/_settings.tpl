@@ -1,6 +1,6 @@
 {{/* The servers' settings. None depends on `replicas`, so scaling restarts no pod. */}}
 {{- define "coracle.settings" -}}
-{{- $name := .Release.Name }}
+{{- $name := include "coracle.prefix" . }}
 {{- $scheme := include "coracle.scheme" . }}
 {{- $url := printf "%s://$(POD_NAME).$(PEERS).%s:7070" $scheme .Values.clusterDomain }}
 {{- $members := list }}
@@ -14,7 +14,7 @@ CORACLE_ADVERTISE_URL: {{ $url }}
 CORACLE_INITIAL_CLUSTER: {{ join "," . }}
 {{- end }}
 CORACLE_JOIN: {{ $scheme }}://$(PEERS).{{ .Values.clusterDomain }}:7070
-CORACLE_AUTO_REPLACE: {{ .Values.autoReplace }}
+CORACLE_AUTO_REPLACE: {{ not (empty .Values.autoReplace) }}
 CORACLE_ALLOWED_HOST: {{ $name }},{{ $name }}-peers,{{ $name }}.$(POD_NAMESPACE),*.$(POD_NAMESPACE).svc,*.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain }}
 CORACLE_ADMIN_TOKEN_FILE: /etc/coracle/admin.token
 CORACLE_DEFAULT_PEER_SECRET_FILE: /etc/coracle/peer.secret

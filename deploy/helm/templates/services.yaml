@@ -1,10 +1,18 @@
+{{- include "coracle.completeValues" . }}
+{{- $name := include "coracle.prefix" . -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ include "coracle.labels" . }}
+  name: {{ quote $name }}
+  labels: {{ include "coracle.withLabels" (list (include "coracle.serverLabels" .) .Values.service.labels) }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
-  selector: {{ include "coracle.labels" . }}
+  {{- with .Values.service.type }}
+  type: {{ . }}
+  {{- end }}
+  selector: {{ include "coracle.serverLabels" . }}
   ports:
     # With `tcp`, a service mesh neither retries requests nor times out streams.
     - {name: client, port: 7070, targetPort: client, appProtocol: tcp}
@@ -16,13 +24,13 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-peers
-  labels: {{ include "coracle.labels" . }}
+  name: {{ $name }}-peers
+  labels: {{ include "coracle.serverLabels" . }}
 spec:
   clusterIP: None
   # Pods must find each other before they are ready, and operators must reach them without a leader.
   publishNotReadyAddresses: true
-  selector: {{ include "coracle.labels" . }}
+  selector: {{ include "coracle.serverLabels" . }}
   ports:
     - {name: client, port: 7070, targetPort: client, appProtocol: tcp}
     - {name: peer, port: 7071, targetPort: peer, appProtocol: tcp}
@@ -32,13 +40,13 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
-  labels: {{ include "coracle.labels" . }}
+  name: {{ quote $name }}
+  labels: {{ include "coracle.serverLabels" . }}
 spec:
   podSelector:
-    matchLabels: {{ include "coracle.labels" . }}
+    matchLabels: {{ include "coracle.serverLabels" . }}
   ingress:
-    - from: [{podSelector: {matchLabels: {{ include "coracle.labels" . }}}}]
+    - from: [{podSelector: {matchLabels: {{ include "coracle.serverLabels" . }}}}]
     - from: [{podSelector: {matchLabels: {{ include "coracle.jobLabels" . }}}}]
       ports: [{port: 7070}]
     - from: {{ toJson .Values.networkPolicy.from }}
