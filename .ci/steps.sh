@@ -18,7 +18,7 @@ extended=(
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
 	company:60m half_failures:30m generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
-	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:90m release_artifacts:45m'
+	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
 )
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
@@ -59,6 +59,7 @@ step_lint_scripts() {
 	with_tool actionlint 1.7.12 actionlint
 	with_tool just 1.48.1 just --summary
 	with_tool kubernetes-helm 4.2 deploy/kubernetes/generate --check
+	with_tool kubernetes-helm 4.2 deploy/checks/run chart
 	clients/check tools
 }
 

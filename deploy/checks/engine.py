@@ -66,7 +66,7 @@ class Engine:
         # Without its own MAC address, a bridge changes it as ports come and go.
         run("ip", "link", "add", "switch", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         run("ip", "address", "add", f"{GATEWAY}/24", "dev", "switch")
-        self.addresses, self.numbers = itertools.count(2), itertools.count()
+        self.addresses, self.numbers = itertools.count(), itertools.count()
         self.names: dict[str, str] = {}
         self.containers: list[Container] = []
 
@@ -80,11 +80,11 @@ class Engine:
 
 
 class Network:
-    """A network namespace, at an address that no other has used."""
+    """A network namespace, at an address that is used again only by the 250th after it."""
 
     def __init__(self, engine: Engine) -> None:
         number = next(engine.addresses)
-        self.name, self.address = f"net{number}", f"192.0.2.{number}"
+        self.name, self.address = f"net{number}", f"192.0.2.{2 + number % 250}"
         self.enter = ["/usr/bin/nsenter", f"--net=/run/netns/{self.name}"]
         outside = f"""netns add {self.name}
             link add name {self.name} type veth peer name eth0 netns {self.name}

@@ -1,4 +1,7 @@
-"""Runs scenarios: PROGRAM RELEASED-PROGRAM EMPTY-FOLDER [SCENARIO...]. Use deploy/checks/run."""
+"""Runs scenarios: PROGRAM RELEASED-PROGRAM HELM-3 EMPTY-FOLDER [SCENARIO...].
+
+Use deploy/checks/run.
+"""
 
 import os
 import re
@@ -21,7 +24,11 @@ def abort(failure: threading.ExceptHookArgs) -> None:
     os._exit(1)
 
 
-def passes(kubelet: Kubelet, name: str) -> bool:
+def passes(kubelet: Kubelet, name: str, helm3: Path) -> bool:
+    helm = kubelet.engine.folder / "bin/helm"
+    helm.unlink(missing_ok=True)
+    if name.endswith("-helm3"):
+        helm.symlink_to(helm3)
     site = Installation(kubelet, name)
     try:
         SCENARIOS[name](site)
@@ -37,12 +44,13 @@ def passes(kubelet: Kubelet, name: str) -> bool:
         return False
     finally:
         site.shell("kubectl delete statefulsets,cronjobs,jobs,pods --all --timeout 4m")
+        site.shell("kubectl uncordon --selector kubernetes.io/hostname!=clients")
 
 
 def main() -> None:
     assert os.getpid() == 1, __doc__
-    program, released, folder = (Path(it).resolve() for it in sys.argv[1:4])
-    names = sys.argv[4:] or list(SCENARIOS)
+    program, released, helm3, folder = (Path(it).resolve() for it in sys.argv[1:5])
+    names = sys.argv[5:] or list(SCENARIOS)
     if not set(names) <= set(SCENARIOS):
         sys.exit(f"error: the scenarios are: {' '.join(SCENARIOS)}")
     threading.excepthook = abort
@@ -59,7 +67,7 @@ def main() -> None:
     images["coracle:released"] = ("coracle", released)
     images[rclone] = ("rclone", Path(shutil.which("rclone") or "rclone"))
     kubelet = Kubelet(engine, images)
-    if failed := [name for name in names if not passes(kubelet, name)]:
+    if failed := [name for name in names if not passes(kubelet, name, helm3)]:
         sys.exit(f"error: failed scenarios: {' '.join(failed)}")
 
 

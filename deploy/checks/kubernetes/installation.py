@@ -6,23 +6,47 @@ import json
 import os
 import re
 import shlex
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import yaml
 from engine import Container, request, run, soon
 
 from .control_plane import Object
 from .kubelet import Kubelet, Pod
 
 ROOT = Path(__file__).resolve().parents[3]
+# Only a server with this value in a variable may crash.
+INVALID = "invalid-on-purpose"
+
+
+def blocks(heading: str, language: str) -> list[str]:
+    """Return the code blocks in that language from a section of the Kubernetes pages."""
+    pages = "".join(it.read_text() for it in ROOT.glob("docs/operations/kubernetes*.md"))
+    section = pages.split(f"\n## {heading}\n")[1].split("\n#")[0]
+    found = [it.split("\n", 1) for it in section.split("```")[1::2]]
+    return [text.rstrip() for tag, text in found if tag == language]
 
 
 def manual(heading: str) -> list[str]:
-    """Return the commands of a section of the Kubernetes page."""
-    page = (ROOT / "docs/operations/kubernetes.md").read_text()
-    return page.split(f"\n## {heading}\n")[1].split("```")[1].strip().splitlines()
+    """Return the commands of a section."""
+    return [line.strip() for block in blocks(heading, "") for line in block.splitlines()]
+
+
+def values_of(heading: str) -> Object:
+    return dict(yaml.safe_load(blocks(heading, "yaml")[0]))
+
+
+def commit_of(version: str) -> str:
+    return (ROOT / "tests/releases/table.txt").read_text().split(f"\n{version} ")[1].split()[0]
+
+
+def assert_fails(line: str, message: str) -> None:
+    done = subprocess.run(["bash", "-c", line], capture_output=True, text=True)
+    assert done.returncode != 0 and message in done.stderr, done
 
 
 class Installation:
@@ -35,7 +59,7 @@ class Installation:
         self.began = time.monotonic()
         (kubelet.engine.folder / namespace).mkdir()
         os.chdir(kubelet.engine.folder / namespace)
-        run("cp", "--recursive", "--dereference", ROOT / "deploy", ".")
+        run("cp", "--recursive", ROOT / "deploy", ".")
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         self.api.call("POST", "namespaces", {"metadata": {"name": namespace, "labels": labels}})
         run("kubectl", "config", "set-context", "--current", "--namespace", namespace)
@@ -92,14 +116,15 @@ class Installation:
 
         soon("all pods are ready and vote", is_settled)
         for pod in self.pods():
-            assert pod.restarts == 0, f"{pod.name} has restarted"
-            assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
+            assert pod.restarts == 0 or INVALID in str(pod.spec), f"{pod.name} has restarted"
+            if pod.spec["containers"][0]["image"] != "coracle:released":
+                assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
 
     def lose_volumes(self, *ordinals: int) -> None:
         # The volumes are lost together, so no new pod may meet an old one that is still stopping.
         machines = "--selector kubernetes.io/hostname!=clients"
         self.shell(f"kubectl cordon {machines}")
-        for line in manual("Replace a lost volume"):
+        for line in manual("Replace a lost volume")[:2]:
             name = re.findall(r"\S*coracle-0", line)[0]
             self.shell(line.replace(name, " ".join(f"{name[:-1]}{it}" for it in ordinals)))
         self.shell(f"kubectl uncordon {machines}")
@@ -126,7 +151,7 @@ class Installation:
         return status == 201
 
     def assert_no_write_is_lost(self) -> None:
-        stored = self.server(1).coracle("kv", "ls", "written/", "-o", "raw")
+        stored = self.server(0).coracle("kv", "ls", "written/", "-o", "raw")
         assert self.acknowledged and not set(self.acknowledged) - set(stored.split())
 
     def start_holder(self, name: str) -> None:

@@ -19,6 +19,15 @@ from .services import Services, start_sidecar
 ASSIGNED_ID = 1_000_620_000
 
 
+def expand(text: str, variables: dict[str, str]) -> str:
+    return re.sub(r"\$\((\w+)\)", lambda name: variables.get(name[1], name[0]), text)
+
+
+def claims(spec: Object) -> set[str]:
+    sources = [it.get("persistentVolumeClaim") for it in spec.get("volumes", [])]
+    return {it["claimName"] for it in sources if it}
+
+
 class Kubelet:
     """Runs the pods of all machines. `images` has the command name and binary of each image."""
 
@@ -28,9 +37,13 @@ class Kubelet:
         self.pods: dict[str, Pod] = {}
         self.volumes = engine.folder / "volumes"
         self.volumes.mkdir()
-        for name in [f"machine-{number}" for number in range(6)] + ["clients"]:
+        for number, name in enumerate([f"machine-{it}" for it in range(6)] + ["clients"]):
+            labels = {
+                "kubernetes.io/hostname": name,
+                "topology.kubernetes.io/zone": str(number % 3),
+            }
             node = {
-                "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
+                "metadata": {"name": name, "labels": labels},
                 "spec": {"unschedulable": name == "clients"},
                 "status": {
                     "capacity": {"cpu": "8", "memory": "32Gi", "pods": "50"},
@@ -46,12 +59,23 @@ class Kubelet:
             self.provision()
             listed = {it["metadata"]["uid"]: it for it in self.api.items("pods")}
             for uid, it in listed.items():
-                if uid not in self.pods and "nodeName" in it["spec"]:
+                if (
+                    uid not in self.pods
+                    and "nodeName" in it["spec"]
+                    and self.can_attach(it["spec"])
+                ):
                     self.pods = self.pods | {uid: Pod(self, it)}
             for uid, pod in self.pods.items():
                 if uid not in listed or "deletionTimestamp" in listed[uid]["metadata"]:
                     pod.deleted.set()
             time.sleep(1)
+
+    def can_attach(self, spec: Object) -> bool:
+        """A volume is attached to one machine at a time."""
+        others = [it.spec for it in self.pods.values() if not it.has_ended]
+        return not any(
+            claims(it) & claims(spec) for it in others if it["nodeName"] != spec["nodeName"]
+        )
 
     def provision(self) -> None:
         for claim in self.api.items("persistentvolumeclaims"):
@@ -82,13 +106,15 @@ class Pod:
         self.network, self.deleted = Network(kubelet.engine), threading.Event()
         self.containers: list[Container] = []
         self.restarts = 0
+        self.has_ended = False
         threading.Thread(target=self.live, daemon=True).start()
 
     def live(self) -> None:
         self.folder.mkdir()
         domain = f"{self.namespace}.svc.cluster.local"
-        own = f"{self.network.address} {self.name}.{self.spec.get('subdomain')}.{domain}"
-        (self.folder / "hosts").write_text(f"127.0.0.1 localhost\n{own} {self.name}\n")
+        host = self.spec.get("hostname", self.name)
+        own = f"{self.network.address} {host}.{self.spec.get('subdomain')}.{domain}"
+        (self.folder / "hosts").write_text(f"127.0.0.1 localhost\n{own} {host}\n")
         search = f"search {domain} svc.cluster.local cluster.local\noptions ndots:5"
         (self.folder / "resolv.conf").write_text(f"nameserver {GATEWAY}\n{search}\n")
         self.volumes = {it["name"]: self.volume(it) for it in self.spec.get("volumes", [])}
@@ -105,6 +131,7 @@ class Pod:
         if sidecar:
             sidecar.kill()
         self.network.disconnect()
+        self.has_ended = True
         self.report("Succeeded" if succeeded else "Failed")
         self.deleted.wait()
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}}
@@ -158,14 +185,18 @@ class Pod:
         # Kubernetes sets such variables for each Service.
         found = {"CORACLE_PORT": "tcp://198.51.100.7:7070", "CORACLE_SERVICE_PORT_CLIENT": "7070"}
         for source in spec.get("envFrom", []):
-            found |= self.secret(source["secretRef"]["name"])
+            if it := source.get("configMapRef"):
+                found |= self.get("configmaps", it["name"]).get("data", {})
+            else:
+                found |= self.secret(source["secretRef"]["name"])
         for entry in spec.get("env", []):
             if it := entry.get("valueFrom", {}).get("fieldRef"):
-                value = self.metadata[it["fieldPath"].removeprefix("metadata.")]
+                field, _, key = it["fieldPath"].removeprefix("metadata.").partition("['")
+                value = self.metadata[field][key[:-2]] if key else self.metadata[field]
             elif it := entry.get("valueFrom", {}).get("secretKeyRef"):
                 value = self.secret(it["name"]).get(it["key"], "")
             else:
-                value = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], entry.get("value", ""))
+                value = expand(entry.get("value", ""), found)
             found[entry["name"]] = value
         return found
 
@@ -173,11 +204,12 @@ class Pod:
         name, binary = self.kubelet.images[spec["image"]]
         volumes = {it["mountPath"]: self.volumes[it["name"]] for it in spec.get("volumeMounts", [])}
         volumes |= {f"/etc/{file}": self.folder / file for file in ("hosts", "resolv.conf")}
+        variables = self.variables(spec)
         container = Container(
             self.kubelet.engine,
             self.network,
-            variables=self.variables(spec),
-            command=[name, *spec["args"]],
+            variables=variables,
+            command=[name, *(expand(it, variables) for it in spec["args"])],
             volumes=volumes | {f"/usr/bin/{name}": binary},
             user=(self.user, self.group),
         )

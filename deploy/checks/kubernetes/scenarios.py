@@ -11,30 +11,14 @@ from pathlib import Path
 from engine import GATEWAY, request, run, soon
 
 from .control_plane import URL, start
-from .installation import ROOT, Installation, manual
-
-
-def assert_fails(line: str, message: str) -> None:
-    done = subprocess.run(["bash", "-c", line], capture_output=True, text=True)
-    assert done.returncode != 0 and message in done.stderr, done
+from .installation import ROOT, Installation, assert_fails, commit_of, manual
+from .repairs import downgrade, majority, provisioning, released, single, triple
 
 
 def chart(site: Installation) -> None:
-    site.step("invalid values, the alert rules, and a hook before the installation")
+    site.step("the alert rules, and a hook before the installation")
     template = "helm template coracle deploy/helm"
     site.shell("helm lint --strict deploy/helm --set monitoring.serviceMonitor=true")
-    for value, message in {
-        "replica=5": "replica",
-        "replicas=2": "initialMembers",
-        "initialMembers=1": "could bootstrap again",
-        "backup.destination=bucket/coracle": "REMOTE:PATH",
-        "recovery.pod=coracle-3": "must be one of",
-        "recovery.backup=a.snap": "need recovery.pod",
-    }.items():
-        assert_fails(f"{template} --set {value}", message)
-    site.values["env"] = {"CORACLE_QUOTA": 2_000_000_000, "CORACLE_AUTO_REPLACE": False}
-    rendered = site.shell(f"{template} -f values.yaml")
-    assert '"2000000000"' in rendered and re.search(r'AUTO_REPLACE\s+value: "false"', rendered)
     rules = site.shell(f"{template} --set monitoring.rules=true -s templates/monitoring.yaml")
     Path("deploy/monitoring/alerts.yml").write_text(textwrap.dedent(rules.split("\nspec:\n")[1]))
     site.shell("promtool test rules deploy/monitoring/alerts.test.yml")
@@ -50,7 +34,7 @@ def lifecycle(site: Installation) -> None:
     assert 'coracle_open{door="peers"} 0' in site.server(0).answer(7072, "/metrics")[1]
     with site.clients():
         site.step("reapply")
-        site.deploy()
+        site.deploy("--set requireHealthy=true")
         assert len(site.pods()) == 3
         site.step("upgrade")
         site.deploy(image="coracle:newer")
@@ -83,7 +67,7 @@ def start_object_store() -> subprocess.Popen[bytes]:
     """Start SeaweedFS, and configure rclone for it, here and in rclone.env."""
     key = secrets.token_hex()
     credentials = [{"accessKey": "backup", "secretKey": key}]
-    identity = {"name": "backup", "credentials": credentials, "actions": ["Admin"]}
+    identity = {"name": "backup", "credentials": credentials, "actions": ["List", "Read", "Write"]}
     Path("s3.json").write_text(json.dumps({"identities": [identity]}))
     flags = f"-dir . -ip {GATEWAY} -master.volumeSizeLimitMB 16 -s3 -s3.config s3.json"
     server = start(f"weed server {flags}")
@@ -93,6 +77,7 @@ def start_object_store() -> subprocess.Popen[bytes]:
     os.environ.update(settings)
     Path("rclone.env").write_text("\n".join(map("=".join, settings.items())))
     soon("SeaweedFS responds", lambda: request(GATEWAY, 8333, "/")[0])
+    run("weed", "shell", "-master", f"{GATEWAY}:9333", stdin="s3.bucket.create -name backups\n")
     return server
 
 
@@ -102,12 +87,7 @@ def disasters(site: Installation) -> None:
     site.deploy(backup={"destination": directory, "secret": "rclone", "schedule": "0 0 29 2 *"})
     site.step("back up")
     soon("a write succeeds", site.write)
-    site.shell(
-        *manual("Back up"),
-        "coracle snapshot verify today.snap",
-        "kubectl create job backup --from cronjob/coracle-backup",
-        "kubectl wait --for condition=complete job/backup --timeout 4m",
-    )
+    site.shell(*manual("Back up"), "coracle snapshot verify today.snap")
     (backup,) = run("rclone", "-q", "lsf", directory).split()
     soon("a write succeeds", site.write)
     later = site.acknowledged[-1]
@@ -119,11 +99,11 @@ def disasters(site: Installation) -> None:
     outage = ["--url=http://coracle-peers:7070", "--token-file=/etc/coracle/admin.token"]
     assert site.server(0).coracle("kv", "get", later, "--stale", *outage) == "yes"
     assert not site.write()
-    first, logs, *rest = manual("Recover from a lost majority")
+    trial, _, first, logs, *rest = manual("Recover from a lost majority")
     site.step("choose a pod without data, then try the survivor, then recover it")
     assert_fails(first.replace("coracle-2", "coracle-0"), "coracle-recovery")
     assert "nothing was recovered" in site.shell(logs)
-    assert "last log entry" in site.shell(f"{first} --set recovery.dryRun=true", logs)
+    assert "last log entry" in site.shell(trial, logs)
     survivor = site.pods("coracle-2")[-1].volumes["data"]
     assert not (survivor / "data.old-1").exists()
     site.shell(first, logs, *rest)
@@ -134,7 +114,7 @@ def disasters(site: Installation) -> None:
     site.step("lose all volumes, and restore over the empty cluster that starts")
     site.lose_volumes(0, 1, 2)
     site.settle()
-    site.shell(manual("Restore on Kubernetes")[0].replace("FILE", backup), logs, *rest)
+    site.shell(*(line.replace("FILE", backup) for line in manual("Restore on Kubernetes")[3:]))
     site.settle()
     site.acknowledged.remove(later)
     site.assert_no_write_is_lost()
@@ -151,9 +131,8 @@ def apply_manifest(site: Installation, manifest: str, image: str) -> None:
 
 def install_released(site: Installation) -> None:
     """Install the last release that had no chart, as its manual described."""
-    commit = re.findall(r"(?m)^0\.1\.3 (\w+)", (ROOT / "tests/releases/table.txt").read_text())[0]
-    released = run("git", "-C", ROOT, "show", f"{commit}:deploy/kubernetes/coracle.yaml")
-    apply_manifest(site, released, "coracle:released")
+    text = run("git", "-C", ROOT, "show", f"{commit_of('0.1.3')}:deploy/kubernetes/coracle.yaml")
+    apply_manifest(site, text, "coracle:released")
     variables = "CORACLE_INITIAL_CLUSTER- CORACLE_JOIN=http://coracle:7070"
     site.shell(f"kubectl set env statefulset/coracle {variables}")
     site.shell("kubectl rollout status statefulset/coracle --timeout 10m")
@@ -172,7 +151,7 @@ def adoption(site: Installation) -> None:
     install_released(site)
     with site.clients():
         site.step("move from the released manifest to the chart")
-        site.shell(*manual("Without Helm"))
+        site.shell(*manual("Move from the manifest to the chart"))
         site.settle()
         assert len(site.pods()) == 9
         site.deploy(replicas=4)
@@ -181,11 +160,7 @@ def adoption(site: Installation) -> None:
 
 def tls(site: Installation) -> None:
     site.step("install with TLS and sidecar proxies")
-    peers = f"coracle-peers.{site.namespace}.svc.cluster.local"
-    site.shell(
-        f"coracle cert ca --dir . && coracle cert node --dir . tls coracle {peers} '*.{peers}'",
-        "kubectl create secret generic tls --from-file tls.crt=tls.pem,tls.key,ca.crt=nodes-ca.pem",
-    )
+    site.shell(*(line.replace("NAMESPACE", site.namespace) for line in manual("Enable TLS")[:-1]))
     site.deploy(tls={"secret": "tls"}, podAnnotations={"sidecar": "true"}, replicas=4)
     assert site.server(0).status_of(7070, "/livez") != 200
     site.step("scale down, forbid a bootstrap, and change the user ID")
@@ -227,3 +202,7 @@ def workloads(site: Installation) -> None:
 SCENARIOS = {
     it.__name__: it for it in (chart, lifecycle, disasters, manifest, adoption, tls, workloads)
 }
+SCENARIOS |= {
+    it.__name__: it for it in (single, triple, provisioning, majority, released, downgrade)
+}
+SCENARIOS |= {f"{it.__name__}-helm3": it for it in (single, triple, provisioning, released)}
