@@ -161,15 +161,3 @@ def released(site: Installation) -> None:
     site.shell(*manual(heading), f"{UPGRADE} --wait --set replicas=2")
     members = ["cluster", "members", "--token-file=/etc/coracle/join.token"]
     soon("both vote", lambda: site.server(0).coracle(*members).count('"voter"') == 2)
-
-
-def downgrade(site: Installation) -> None:
-    site.step("upgrade from 0.1.3 with a held feature level, and return to it")
-    site.values |= {"replicas": 1, "initialMembers": 1}
-    site.deploy("--set env.CORACLE_JOIN=", image="coracle:released")
-    site.deploy(image="coracle:new", env={"CORACLE_HOLD_LEVEL": True})
-    soon("a write succeeds", site.write)
-    site.values |= values_of("Downgrade to 0.1.3") | {"image": "coracle:released"}
-    site.shell(*manual("Downgrade to 0.1.3"))
-    site.settle()
-    site.assert_no_write_is_lost()

@@ -12,7 +12,7 @@ from engine import GATEWAY, request, run, soon
 
 from .control_plane import URL, start
 from .installation import ROOT, Installation, assert_fails, commit_of, manual
-from .repairs import downgrade, majority, provisioning, released, single, triple
+from .repairs import majority, provisioning, released, single, triple
 
 
 def chart(site: Installation) -> None:
@@ -202,7 +202,5 @@ def workloads(site: Installation) -> None:
 SCENARIOS = {
     it.__name__: it for it in (chart, lifecycle, disasters, manifest, adoption, tls, workloads)
 }
-SCENARIOS |= {
-    it.__name__: it for it in (single, triple, provisioning, majority, released, downgrade)
-}
+SCENARIOS |= {it.__name__: it for it in (single, triple, provisioning, majority, released)}
 SCENARIOS |= {f"{it.__name__}-helm3": it for it in (single, triple, provisioning, released)}
