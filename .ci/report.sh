@@ -21,18 +21,19 @@ excerpt() {
 	fi | awk 'NF && !seen[$0]++' | cut -c 1-300 | head -n "$3"
 }
 
-# report FOLDER PLANNED 'NAME RESULT SECONDS'...: PLANNED is the number of steps, including those that did not run.
+# report FOLDER PLANNED 'NAME RESULT SECONDS [COMMIT]'...: PLANNED is the number of steps, including those that did not run.
+# COMMIT marks the result of an earlier run.
 report() {
-	local folder=$1 planned=$2 row name result seconds files=(/dev/null) failed=() passed broken
+	local folder=$1 planned=$2 row name result seconds commit files=(/dev/null) failed=() passed broken
 	shift 2
 	for row; do files+=("$folder/${row%% *}.log"); done
 	echo
 	sed -n 's/^test \(.*\) \.\.\. .* <\([0-9.]*\)s>$/\2 \1/p' "${files[@]}" | sort -rn |
 		sed -n -e '1i === slowest tests, in seconds' -e 1,10p
-	echo "=== summary"
+	echo "=== summary of $(current_commit)"
 	for row; do
-		read -r name result seconds <<<"$row"
-		printf '%-18s %-11s %5d s\n' "$name" "$result" "$seconds"
+		read -r name result seconds commit <<<"$row"
+		printf '%-23s %-11s %5d s%s\n' "$name" "$result" "$seconds" "${commit:+  (same inputs as at $commit)}"
 		[ "$result" = ok ] || failed+=("$row")
 	done
 	grep -ah '^NOT CHECKED' "${files[@]}"
