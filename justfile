@@ -14,7 +14,7 @@ build *args:
 # Run a temporary cluster with simulated activity
 [group('Build')]
 demo *args:
-    cargo run --release -- dev --demo "$@"
+    cargo run -- dev --demo "$@"
 
 # Format the Rust code
 [group('Build')]

@@ -21,13 +21,29 @@ extended=(
 	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
 )
 
+# The paths that decide a step's result, besides .ci. The default is all files. An `external` step is never skipped.
+simulated='.cargo Cargo.toml Cargo.lock api core recipes server'
+# Without the manual and the console, which the program only embeds.
+program="$simulated clients/cli clients/rust"
+declare -A inputs=(
+	[advisories]=external
+	[simulation_build]="$simulated tests/sim"
+	[simulation]="$simulated tests/sim"
+	[injected_bugs]="$simulated tests/sim"
+	[debug_crashes]="$program tests"
+	[threaded_faults]="$program tests"
+	[half_failures]="$program tests/half_failures"
+	[instructions]="$program tests/bench"
+	[openapi_fuzzing]="$program tests/schemathesis"
+	[company]="$program clients tests/company"
+)
+
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 # Incremental compilation slows a first build. A working copy keeps it, or the steps would not share its build.
 [ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # Keep the current toolchain first, also after Debian's has been installed beside it.
 PATH=$(dirname "$(command -v cargo)"):$PATH
-installed=$PWD/target/installed
 
 # --- The gate
 
@@ -75,9 +91,9 @@ step_openapi_compatibility() { tests/api-compat/openapi; }
 
 step_clippy() {
 	cargo clippy --version || rustup component add clippy
-	cargo clippy --workspace --locked --keep-going --all-targets -- -D warnings
+	cargo clippy --workspace --all-features --locked --keep-going --all-targets -- -D warnings
 	# `--all-targets` leaves out the test programs of the slow tier.
-	cargo clippy --workspace --locked --keep-going --test '*' -- -D warnings
+	cargo clippy --workspace --all-features --locked --keep-going --test '*' -- -D warnings
 }
 
 step_build() { readme_command 'Run the tests' --no-run --locked; }
@@ -87,23 +103,23 @@ step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tes
 
 # --- The extended checks
 
-step_release() { CARGO_INSTALL_ROOT=$installed readme_command 'Install it'; }
+step_release() { CARGO_INSTALL_ROOT=$PWD/target/installed readme_command 'That build is unoptimized'; }
 step_old_binaries() { tests/old-binary/build; }
-step_simulation_build() { cargo build --profile sim -p coracle-sim --locked; }
+step_simulation_build() { cargo build --profile sim -p coracle-sim --features simulation --locked; }
 
-# Starts the README's server, then types the README's examples against it with the installed program.
+# Starts the README's server, then types the README's examples against it with the same build.
 step_readme() {
 	local command server code=0
 	install_packages curl
 	command=$(from_readme 'Run a durable server') || return
 	[ ! -e coracle-data ] || { echo "./coracle-data exists, and this step needs an empty server: move it away" && return 1; }
 	! curl --silent --output /dev/null localhost:7070 || { echo "error: port 7070 is in use: stop that server" && return 1; }
-	step_release && cargo test --workspace --locked --test pages --no-run || return
+	cargo build --locked && cargo test --workspace --locked --test pages --no-run || return
 	echo "$ $command"
 	$command >"target/ci/readme-server" 2>&1 &
 	server=$!
 	curl --silent --fail --retry 300 --retry-delay 1 --retry-all-errors localhost:7070/readyz &&
-		CORACLE_BIN=$installed/bin/coracle CORACLE_PAGES_PORT=7070 some_test_passes cargo test --workspace --test pages readme ||
+		CORACLE_BIN=$PWD/target/debug/coracle CORACLE_PAGES_PORT=7070 some_test_passes cargo test --workspace --test pages readme ||
 		code=1
 	kill $server && wait $server || code=1
 	[ $code -eq 0 ] || cat "target/ci/readme-server"
@@ -129,6 +145,12 @@ step_threaded_faults() {
 	CORACLE_THREADS=4 tests/slow faults:: network:: recipes:: claims::
 }
 
+step_half_failures() {
+	install_packages iproute2 nftables e2fsprogs
+	with_release tests/half_failures/run
+	with_release tests/half_failures/run --nodes 5
+}
+
 step_simulation() { cargo sim run --from 1 --runs 200 && cargo sim run --from 201 --runs 50 --twice; }
 step_etcd_go() { with_release tests/etcd/go/run; }
 step_etcd_programs() { with_release tests/etcd/programs/run; }
@@ -144,7 +166,6 @@ step_client_console() { install_packages chromium fonts-dejavu-core && with_rele
 step_client_applications() { need_python && need_maven && with_release clients/check applications; }
 step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
 step_company() { install_packages libfaketime && need_python && need_maven && with_release tests/company/run; }
-step_half_failures() { install_packages iproute2 nftables e2fsprogs && with_release tests/half_failures/run; }
 step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
 step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
 step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
@@ -168,7 +189,7 @@ step_advisories() {
 # A public item may link to a private one, because most crates are read only with their private items.
 step_doc_links() {
 	RUSTDOCFLAGS='-D warnings -A rustdoc::private_intra_doc_links' \
-		cargo doc --workspace --locked --keep-going --no-deps --document-private-items
+		cargo doc --workspace --all-features --locked --keep-going --no-deps --document-private-items
 }
 
 step_server_packages() { install_packages binutils && with_release clients/check server-packages; }

@@ -6,6 +6,7 @@
 mod api {
     mod idempotency;
 }
+mod build;
 mod cluster {
     mod join;
 }

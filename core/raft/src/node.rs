@@ -33,6 +33,7 @@ pub use crate::status::{HistoryStatus, MemberStatus, NodeStatus, Outage, Pending
 pub use crate::storage::archive::{ChangeRun, KeyCount, KeySpan, PriorRecords, ReadBudget};
 pub use crate::storage::rejection::RejectionKind;
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
+#[cfg(debug_assertions)]
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};
 use crate::timing::Timing;
@@ -84,11 +85,13 @@ impl Node {
     /// Reads this node's local state. The closure blocks the applying of entries, so it must be short.
     pub fn read<T>(&self, read_fn: impl FnOnce(&Store) -> T) -> T {
         let applied = self.0.shared.read();
+        #[cfg(debug_assertions)]
         let _counted = self.0.shared.read_costs.begin();
         read_fn(&applied.store)
     }
 
-    /// Returns the cost of the longest read since the last call. Measured only with the feature `steps`.
+    /// Returns the cost of the longest read since the last call.
+    #[cfg(debug_assertions)]
     #[must_use]
     pub fn longest_read(&self) -> LongestRead {
         self.0.shared.read_costs.take()

@@ -2,5 +2,6 @@
 
 pub(crate) mod entry_timing;
 pub(crate) mod metrics;
+#[cfg(debug_assertions)]
 pub(crate) mod read_cost;
 pub mod request_trace;

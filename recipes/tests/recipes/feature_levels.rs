@@ -1,8 +1,7 @@
 //! Replays recorded log entries at each released feature level, and checks that they still produce the same state.
 //!
-//! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released,
-//! `LEVEL_ENDS=1` writes its file: the entries of level 5 and newly generated ones, hashed under the current rules. It
-//! also writes the [`digests`].
+//! When a level is released, `REWRITE=1` writes its [`recording`] and its [`digests`], with newly generated entries. It
+//! never replaces a recording.
 //!
 //! The fast tier replays the first and the last released level, which have the old and the new side of every rule. The
 //! levels between them are in the slow tier, so that a release does not make the fast tier slower.
@@ -12,8 +11,7 @@
 mod coverage;
 mod digests;
 mod generator;
-
-use std::path::PathBuf;
+mod recording;
 
 use coracle_recipes::{Condition, Operation as RecipeOperation, Recipes, queue};
 use coracle_store::auth::{
@@ -25,69 +23,37 @@ use coracle_store::{
 };
 
 use crate::feature_levels::generator::Generator;
+use crate::feature_levels::recording::{Entry, added_entries, entries, file, runs};
 
 /// The highest level of a release. Its rules must not change, even while it is still the newest level.
 const RELEASED: FeatureLevel = FeatureLevel(9);
 
-fn file(level: FeatureLevel) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
-}
-
-/// One recorded entry, and the location of the hash that follows it.
-struct Entry {
-    run: u64,
-    time: Timestamp,
-    command: std::ops::Range<usize>,
-}
-
-/// Parses a recording. Each entry has its run, time and length (little endian), the command, and the last two bytes of
-/// the state hash.
-fn entries(tape: &[u8]) -> Vec<Entry> {
-    let (mut found, mut at) = (Vec::new(), 0);
-    while at < tape.len() {
-        let number = |at: usize| u64::from_le_bytes(tape[at..at + 8].try_into().unwrap());
-        let length = u32::from_le_bytes(tape[at + 16..at + 20].try_into().unwrap()) as usize;
-        let command = at + 20..at + 20 + length;
-        at = command.end + 2;
-        found.push(Entry {
-            run: number(command.start - 20),
-            time: Timestamp(number(command.start - 12)),
-            command,
-        });
-    }
-    found
-}
-
-/// Returns the entries that were generated for a level. They follow those of an earlier recording.
-fn added_entries(tape: &[u8], level: FeatureLevel) -> Vec<Entry> {
-    let earlier = match level {
-        FeatureLevel::WAITER_EVICTION => FeatureLevel::ACCESS_CONTROL,
-        _ => FeatureLevel::ETCD_API,
-    };
-    entries(tape).split_off(entries(&read(earlier)).len())
-}
-
-fn read(level: FeatureLevel) -> Vec<u8> {
-    let packed = std::fs::read(file(level)).expect("a file for each level that has ended");
-    lz4_flex::decompress_size_prepended(&packed).expect("a whole file")
-}
-
-/// Applies a whole recording, and passes the state hash after each entry to `check`.
-fn replay(tape: &[u8], level: FeatureLevel, mut check: impl FnMut(usize, &Store, &Entry, [u8; 2])) {
-    let mut current: Option<(u64, Store)> = None;
-    for (number, entry) in entries(tape).iter().enumerate() {
-        if current.as_ref().is_none_or(|(run, _)| *run != entry.run) {
-            current = Some((entry.run, Store::new(Box::new(Recipes), level)));
+/// Applies a whole recording, and returns two bytes of the state hash after each entry.
+fn replay(entries: &[Entry], level: FeatureLevel) -> Vec<[u8; 2]> {
+    let mut hashes = Vec::new();
+    for run in runs(entries) {
+        let mut store = Store::new(Box::new(Recipes), level);
+        for entry in run {
+            store.apply(entry.time, &entry.command);
+            let hash = store.hash().to_le_bytes();
+            hashes.push([hash[0], hash[1]]);
         }
-        let (_, store) = current.as_mut().unwrap();
-        store.apply(entry.time, &tape[entry.command.clone()]);
-        let hash = store.hash().to_le_bytes();
-        check(number, store, entry, [hash[0], hash[1]]);
     }
+    hashes
+}
+
+fn record(level: FeatureLevel) {
+    assert_eq!(level, FeatureLevel::NEWEST, "only the release itself can record its level");
+    std::fs::write(file(level, "runs.lzma"), recording::encode(&generate())).unwrap();
+    std::fs::write(file(level, "digests"), digests::lines(level).join("\n") + "\n").unwrap();
+    std::fs::write(file(level, "hashes"), replay(&entries(level), level).as_flattened()).unwrap();
 }
 
 #[test]
 fn recorded_entries_of_released_levels_produce_the_same_state() {
+    if std::env::var_os("REWRITE").is_some() && !file(RELEASED, "hashes").exists() {
+        record(RELEASED);
+    }
     check_recordings([1, RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)]);
 }
 
@@ -99,15 +65,18 @@ fn recorded_entries_of_the_levels_in_between_produce_the_same_state() {
 
 fn check_recordings(levels: impl IntoIterator<Item = u8>) {
     for level in levels.into_iter().map(FeatureLevel) {
-        let tape = read(level);
-        let mut count = 0;
-        replay(&tape, level, |number, _, entry, hash| {
-            let command = Command::decode(&tape[entry.command.clone()]);
-            let expected = &tape[entry.command.end..entry.command.end + 2];
-            assert_eq!(hash, expected, "level {} run {} entry {number}: {command:?}", level.0, entry.run);
-            count += 1;
-        });
-        assert!(count > 10_000, "{count} entries of level {}", level.0);
+        let entries = entries(level);
+        let recorded = std::fs::read(file(level, "hashes")).unwrap();
+        assert!(entries.len() > 10_000 && recorded.len() == 2 * entries.len(), "level {}", level.0);
+        let hashes = replay(&entries, level);
+        if let Some(number) = hashes.iter().zip(recorded.chunks(2)).position(|(own, theirs)| own != theirs) {
+            let Entry { run, command, .. } = &entries[number];
+            panic!(
+                "the hash differs at level {} run {run} entry {number}: {:?}",
+                level.0,
+                Command::decode(command)
+            );
+        }
         digests::check(level);
     }
 }
@@ -157,11 +126,11 @@ fn every_recorded_operation_is_authorized() {
             .unwrap();
         store
     };
-    let (tape, mut denied) = (read(FeatureLevel::ETCD_API), 0);
-    for run in entries(&tape).chunk_by(|a, b| a.run == b.run) {
+    let mut denied = 0;
+    for run in runs(&entries(FeatureLevel::FIRST)) {
         let (mut open, mut closed) = (store(false), store(true));
         for entry in run {
-            let Ok(mut submitted) = Command::decode(&tape[entry.command.clone()]) else { continue };
+            let Ok(mut submitted) = Command::decode(&entry.command) else { continue };
             if matches!(submitted.action, Action::One(Operation::Program(_))) {
                 let of_bob = command(bob.clone(), submitted.action.clone()).encode();
                 let result = closed.apply(entry.time, &of_bob).result;
@@ -184,7 +153,7 @@ fn every_recorded_operation_is_authorized() {
             {
                 break;
             }
-            // What no recipe can read is refused by the judge, wherever it stands.
+            // What no recipe can read is rejected by the authorizer, in any branch of a transaction.
             if actual.result == Err(Rejection::Malformed) && open.revision() != closed.revision() {
                 break;
             }
@@ -218,16 +187,14 @@ fn raising_the_level_works_on_existing_state() {
         guards: Vec::new(),
         action: Action::RaiseLevel(FeatureLevel::NEWEST),
     };
-    let tape = read(FeatureLevel::FIRST);
-    let all = entries(&tape);
-    for run in all.chunk_by(|a, b| a.run == b.run) {
+    for run in runs(&entries(FeatureLevel::FIRST)) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::FIRST);
         for (number, entry) in run.iter().enumerate() {
             if number == run.len() / 2 {
                 store.apply(entry.time, &raise.encode());
                 assert_eq!(store.level(), FeatureLevel::NEWEST);
             }
-            store.apply(entry.time, &tape[entry.command.clone()]);
+            store.apply(entry.time, &entry.command);
         }
         let mut loader = coracle_store::Loader::new(Box::new(Recipes));
         for row in store.rows() {
@@ -237,39 +204,32 @@ fn raising_the_level_works_on_existing_state() {
     }
 }
 
-/// Appends runs from the [`Generator`], with room for their hashes.
-fn append_generated(tape: &mut Vec<u8>) {
+/// Returns the runs that the [`Generator`] adds to the first level's recording.
+fn generate() -> Vec<Entry> {
     /// Only every third recorded run is reissued, to keep the file small.
     const STRIDE: usize = 3;
-    let first_run = entries(tape).iter().map(|entry| entry.run).max().unwrap() + 1;
-    let recorded = read(FeatureLevel::ETCD_API);
-    let all = entries(&recorded);
-    let decode = |entry: &Entry| Some((entry.time, Command::decode(&recorded[entry.command.clone()]).ok()?));
+    let recorded = entries(FeatureLevel::FIRST);
+    let first_run = recorded.iter().map(|entry| entry.run).max().unwrap() + 1;
+    let decode = |entry: &Entry| Some((entry.time, Command::decode(&entry.command).ok()?));
     let reissued = (first_run..)
-        .zip(all.chunk_by(|a, b| a.run == b.run).step_by(STRIDE))
+        .zip(runs(&recorded).step_by(STRIDE))
         .map(|(seed, original)| Generator::run(seed, original.iter().filter_map(decode).collect()));
+    let mut added = Vec::new();
     for (run, generated) in (first_run..).zip(reissued.chain([Generator::exhaust_reserve()])) {
-        for (time, command) in generated {
-            tape.extend(run.to_le_bytes());
-            tape.extend(time.0.to_le_bytes());
-            tape.extend(u32::try_from(command.len()).unwrap().to_le_bytes());
-            tape.extend(command);
-            tape.extend([0; 2]);
-        }
+        added.extend(generated.into_iter().map(|(time, command)| Entry { run, time, command }));
     }
+    added
 }
 
 /// A recording pins only the rules that its entries reach.
 #[test]
 #[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
-    let tape = read(FeatureLevel::ACCESS_CONTROL);
     let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
-    let generated = added_entries(&tape, FeatureLevel::ACCESS_CONTROL);
-    for run in generated.chunk_by(|a, b| a.run == b.run) {
+    for run in runs(&added_entries(FeatureLevel::ACCESS_CONTROL)) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::ACCESS_CONTROL);
         for entry in run {
-            let bytes = &tape[entry.command.clone()];
+            let bytes = &entry.command;
             let kind = match Command::decode(bytes).map(|command| command.action) {
                 Ok(Action::Auth(_)) => "access",
                 Ok(Action::Claim(_)) => "claim",
@@ -310,12 +270,11 @@ fn kind_at_level_7(command: &Command) -> Option<&'static str> {
 #[test]
 #[ignore = "slow tier: checks the recording, which changes only with a release"]
 fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
-    let tape = read(FeatureLevel::WAITER_EVICTION);
     let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
-    for run in added_entries(&tape, FeatureLevel::WAITER_EVICTION).chunk_by(|a, b| a.run == b.run) {
+    for run in runs(&added_entries(FeatureLevel::WAITER_EVICTION)) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::WAITER_EVICTION);
         for entry in run {
-            let (bytes, before) = (&tape[entry.command.clone()], store.revision());
+            let (bytes, before) = (&entry.command, store.revision());
             let has_effect = store.apply(entry.time, bytes).result.is_ok() && store.revision() > before;
             if let Some(kind) = kind_at_level_7(&Command::decode(bytes).unwrap()) {
                 counts.entry(kind).or_default()[usize::from(has_effect)] += 1;
@@ -324,21 +283,4 @@ fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
     }
     println!("without and with effect: {counts:?}");
     assert!(counts.len() == 6 && counts.values().flatten().all(|count| *count >= 20), "{counts:?}");
-}
-
-#[test]
-fn newest_level_can_be_recorded() {
-    if std::env::var_os("LEVEL_ENDS").is_none() || file(FeatureLevel::NEWEST).exists() {
-        return;
-    }
-    let mut tape = read(FeatureLevel::ETCD_API);
-    append_generated(&mut tape);
-    let mut hashes = Vec::new();
-    replay(&tape, FeatureLevel::NEWEST, |_, _, entry, hash| hashes.push((entry.command.end, hash)));
-    for (at, hash) in hashes {
-        tape[at..at + 2].copy_from_slice(&hash);
-    }
-    std::fs::write(file(FeatureLevel::NEWEST), lz4_flex::compress_prepend_size(&tape)).unwrap();
-    let lines = digests::lines(FeatureLevel::NEWEST);
-    std::fs::write(digests::file(FeatureLevel::NEWEST), lines.join("\n") + "\n").unwrap();
 }

@@ -12,17 +12,14 @@
 //! Below these modules are `state`, which all requests share, `message` with the types of a connection's requests and
 //! responses, and `socket`, which detects dead clients. `metrics` renders `/metrics`.
 
-#[cfg_attr(
-    not(feature = "openapi"),
-    expect(dead_code, reason = "only the generator reads the documentation")
-)]
+#[cfg_attr(not(debug_assertions), expect(dead_code, reason = "only the generator reads the documentation"))]
 mod endpoint;
 mod handlers;
 mod listener;
 mod message;
 mod metrics;
 mod middleware;
-#[cfg(feature = "openapi")]
+#[cfg(debug_assertions)]
 mod openapi;
 mod request;
 mod response;
@@ -35,7 +32,7 @@ pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
 pub use message::Request;
 pub use message::delegate::{DelegatedRequest, ProtocolMatcher};
-#[cfg(feature = "openapi")]
+#[cfg(debug_assertions)]
 pub use openapi::{acquiring_paths, text as document};
 pub use request::json::JsonBody;
 pub use response::wire::cluster_id;

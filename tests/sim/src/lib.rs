@@ -4,6 +4,8 @@
 //! runs each `fault` and each `load` (workload) of the plan. Workloads check their clients' responses against the
 //! `ledger`.
 
+#![cfg(feature = "simulation")]
+
 mod client;
 mod cluster;
 mod drill;

@@ -19,6 +19,7 @@ use crate::storage::archive::Archive;
 use crate::storage::rejection::{DirectoryRejection, RejectionKind};
 use crate::storage::wal::Histogram;
 use crate::telemetry::metrics::MetricsBaseline;
+#[cfg(debug_assertions)]
 use crate::telemetry::read_cost::ReadCosts;
 use crate::types::{LogId, NodeId, StoredMembership};
 
@@ -55,6 +56,7 @@ pub struct NodeShared {
     applied: RwLock<AppliedState>,
     /// The history before the store's tail.
     pub archive: Archive,
+    #[cfg(debug_assertions)]
     pub read_costs: ReadCosts,
     pub baseline: MetricsBaseline,
     /// How long each batch of entries held the lock on the state.
@@ -107,6 +109,7 @@ impl NodeShared {
             calendar: watch::Sender::new(applied.store.view().calendar().clone()),
             applied: RwLock::new(applied),
             archive,
+            #[cfg(debug_assertions)]
             read_costs: ReadCosts::default(),
             baseline: MetricsBaseline::new(index),
             apply_micros: Arc::default(),
@@ -206,7 +209,7 @@ impl NodeShared {
         *terms = (Instant::now(), Some(PreviousTerm { term, began: terms.0 }));
     }
 
-    /// It is out of date after a snapshot, which also discards the store's countdown of sessions.
+    /// After a snapshot, it is out of date until the next term begins. So it is always correct on a leader.
     pub fn previous_term(&self) -> Option<PreviousTerm> {
         self.terms.lock().unwrap_or_else(PoisonError::into_inner).1
     }

@@ -1,8 +1,12 @@
 //! Measures the cost of reads of the state. No entry can be applied during a read, so long reads delay writes.
 //!
-//! Reads are measured only with the feature `steps`, for tests. Without it, these types are empty.
+//! Only debug builds measure reads, for the tests.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use coracle_store::testing::work_counter;
+use tokio::time::Instant;
 
 /// The highest cost of any single read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -13,60 +17,26 @@ pub struct LongestRead {
     pub took: Duration,
 }
 
-#[cfg(feature = "steps")]
-mod counted {
-    use std::sync::{Mutex, PoisonError};
+#[derive(Default)]
+pub struct ReadCosts(Mutex<LongestRead>);
 
-    use coracle_store::testing::work_counter;
-    use tokio::time::Instant;
+/// Measures one read until it is dropped.
+pub struct ReadCostGuard<'a>(&'a ReadCosts, u64, Instant);
 
-    use super::LongestRead;
-
-    #[derive(Default)]
-    pub struct ReadCosts(Mutex<LongestRead>);
-
-    /// Measures one read until it is dropped.
-    pub struct ReadCostGuard<'a>(&'a ReadCosts, u64, Instant);
-
-    impl ReadCosts {
-        pub fn begin(&self) -> ReadCostGuard<'_> {
-            ReadCostGuard(self, work_counter::taken().rows, Instant::now())
-        }
-
-        pub fn take(&self) -> LongestRead {
-            std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-        }
+impl ReadCosts {
+    pub fn begin(&self) -> ReadCostGuard<'_> {
+        ReadCostGuard(self, work_counter::taken().rows, Instant::now())
     }
 
-    impl Drop for ReadCostGuard<'_> {
-        fn drop(&mut self) {
-            let (rows, took) = (work_counter::taken().rows - self.1, self.2.elapsed());
-            let mut longest = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
-            *longest = LongestRead { rows: longest.rows.max(rows), took: longest.took.max(took) };
-        }
+    pub fn take(&self) -> LongestRead {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-#[cfg(not(feature = "steps"))]
-mod counted {
-    use super::LongestRead;
-
-    #[derive(Default)]
-    pub struct ReadCosts {}
-
-    pub struct ReadCostGuard;
-
-    impl ReadCosts {
-        #[allow(clippy::unused_self, reason = "as with the feature")]
-        pub fn begin(&self) -> ReadCostGuard {
-            ReadCostGuard
-        }
-
-        #[allow(clippy::unused_self, reason = "as with the feature")]
-        pub fn take(&self) -> LongestRead {
-            LongestRead::default()
-        }
+impl Drop for ReadCostGuard<'_> {
+    fn drop(&mut self) {
+        let (rows, took) = (work_counter::taken().rows - self.1, self.2.elapsed());
+        let mut longest = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *longest = LongestRead { rows: longest.rows.max(rows), took: longest.took.max(took) };
     }
 }
-
-pub(crate) use counted::ReadCosts;

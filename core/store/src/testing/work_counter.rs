@@ -1,9 +1,12 @@
 //! Counts the rows that each thread reads, writes or skips, so that tests can measure how an operation's cost grows.
 //!
-//! Counting needs the `steps` feature, which tests and examples enable. Without it the counter is compiled out.
+//! All builds count, because it takes only two additions per row.
+
+#![allow(clippy::disallowed_types, reason = "the counter never affects the state")]
+
+use std::cell::Cell;
 
 /// The work that the current thread has done so far.
-#[cfg(feature = "steps")]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Steps {
     /// The number of rows, watchers and index entries visited.
@@ -12,48 +15,26 @@ pub struct Steps {
     pub bytes: u64,
 }
 
-#[cfg(feature = "steps")]
-mod counter {
-    #![allow(clippy::disallowed_types, reason = "the counter never affects the state")]
-
-    use std::cell::Cell;
-
-    use super::Steps;
-
-    thread_local! {
-        static TAKEN: Cell<Steps> = const { Cell::new(Steps { rows: 0, bytes: 0 }) };
-    }
-
-    /// Returns the totals for the current thread.
-    #[must_use]
-    pub fn taken() -> Steps {
-        TAKEN.get()
-    }
-
-    pub(crate) fn step(bytes: usize) {
-        let Steps { rows, bytes: before } = TAKEN.get();
-        TAKEN.set(Steps { rows: rows + 1, bytes: before + bytes as u64 });
-    }
-
-    /// Runs `work` without counting its steps.
-    pub(crate) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
-        let before = TAKEN.get();
-        let result = work();
-        TAKEN.set(before);
-        result
-    }
+thread_local! {
+    static TAKEN: Cell<Steps> = const { Cell::new(Steps { rows: 0, bytes: 0 }) };
 }
 
-#[cfg(feature = "steps")]
-pub use counter::taken;
+/// Returns the totals for the current thread.
+#[must_use]
+pub fn taken() -> Steps {
+    TAKEN.get()
+}
 
-#[cfg(feature = "steps")]
-pub(crate) use counter::{step, uncounted};
+#[inline]
+pub(crate) fn step(bytes: usize) {
+    let Steps { rows, bytes: before } = TAKEN.get();
+    TAKEN.set(Steps { rows: rows + 1, bytes: before + bytes as u64 });
+}
 
-#[cfg(not(feature = "steps"))]
-pub(crate) fn step(_: usize) {}
-
-#[cfg(not(feature = "steps"))]
+/// Runs `work` without counting its steps.
 pub(crate) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
-    work()
+    let before = TAKEN.get();
+    let result = work();
+    TAKEN.set(before);
+    result
 }

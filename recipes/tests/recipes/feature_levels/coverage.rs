@@ -7,7 +7,8 @@ use coracle_recipes::{Operation as RecipeOperation, Recipes, queue, schedule};
 use coracle_store::{Action, Command, FeatureLevel, Operation, Rejection, Store};
 
 use super::generator::NAME;
-use super::{RELEASED, added_entries, append_generated, read};
+use super::recording::{Entry, added_entries, runs};
+use super::{RELEASED, generate};
 
 /// Parts of the debug output of the commands that must each change the state several times.
 const COMMANDS: [&str; 25] = [
@@ -41,20 +42,18 @@ const COMMANDS: [&str; 25] = [
 #[test]
 #[ignore = "slow tier: generates a whole recording"]
 fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
-    let mut generated = read(FeatureLevel::ETCD_API);
-    append_generated(&mut generated);
-    for (tape, level) in [(read(RELEASED), RELEASED), (generated, FeatureLevel::NEWEST)] {
-        check_level_8(&tape, level);
-        check_level_9(&tape, level);
+    for (entries, level) in [(added_entries(RELEASED), RELEASED), (generate(), FeatureLevel::NEWEST)] {
+        check_level_8(&entries, level);
+        check_level_9(&entries, level);
     }
 }
 
-fn check_level_8(tape: &[u8], level: FeatureLevel) {
+fn check_level_8(entries: &[Entry], level: FeatureLevel) {
     let (mut counts, mut throttled) = (BTreeMap::from(COMMANDS.map(|name| (name, 0))), 0);
-    for run in added_entries(tape, level).chunk_by(|a, b| a.run == b.run) {
+    for run in runs(entries) {
         let mut store = Store::new(Box::new(Recipes), level);
         for entry in run {
-            let (bytes, before) = (&tape[entry.command.clone()], (store.hash(), store.settings().clone()));
+            let (bytes, before) = (&entry.command, (store.hash(), store.settings().clone()));
             if let Err(rejection) = store.apply(entry.time, bytes).result {
                 throttled += u32::from(format!("{rejection:?}").contains("WriteRateExceeded"));
                 continue;
@@ -70,12 +69,12 @@ fn check_level_8(tape: &[u8], level: FeatureLevel) {
     assert!(throttled >= 5 && counts.values().all(|count| *count >= 5));
 }
 
-fn check_level_9(tape: &[u8], level: FeatureLevel) {
+fn check_level_9(entries: &[Entry], level: FeatureLevel) {
     let mut counts = BTreeMap::<_, u32>::new();
-    for run in added_entries(tape, level).chunk_by(|a, b| a.run == b.run) {
+    for run in runs(entries) {
         let (mut store, mut replies) = (Store::new(Box::new(Recipes), level), BTreeMap::new());
         for entry in run {
-            let bytes = &tape[entry.command.clone()];
+            let bytes = &entry.command;
             let Command { principal, idempotency, action, .. } = Command::decode(bytes).unwrap();
             let (text, live, runs) = (describe(action), store.live_bytes(), runs_of(&store));
             let (revision, readable) = (store.revision(), store.compact_revision());

@@ -2,16 +2,10 @@
 //!
 //! From level 7, `level-N.digests` has a line for each run that the level added to the recording.
 
-use std::path::PathBuf;
-
 use coracle_recipes::Recipes;
 use coracle_store::{FeatureLevel, Store};
 
-use super::{added_entries, read};
-
-pub fn file(level: FeatureLevel) -> PathBuf {
-    super::file(level).with_extension("digests")
-}
+use super::recording::{added_entries, file, runs};
 
 /// One step of FNV-1a for each byte.
 fn digest(start: u64, bytes: &[u8]) -> u64 {
@@ -20,11 +14,11 @@ fn digest(start: u64, bytes: &[u8]) -> u64 {
 
 /// Returns the lines of a level's file, according to this build.
 pub fn lines(level: FeatureLevel) -> Vec<String> {
-    let (tape, mut lines) = (read(level), Vec::new());
-    for run in added_entries(&tape, level).chunk_by(|a, b| a.run == b.run) {
+    let mut lines = Vec::new();
+    for run in runs(&added_entries(level)) {
         let mut store = Store::new(Box::new(Recipes), level);
         let replies = run.iter().fold(1, |sum, entry| {
-            digest(sum, &minicbor::to_vec(store.apply(entry.time, &tape[entry.command.clone()])).unwrap())
+            digest(sum, &minicbor::to_vec(store.apply(entry.time, &entry.command)).unwrap())
         });
         let rows =
             store.rows().into_iter().fold(1, |sum, row| digest(digest(sum, &row.key), &row.value.unwrap()));
@@ -36,7 +30,7 @@ pub fn lines(level: FeatureLevel) -> Vec<String> {
 /// Asserts that the replies and rows are those of the release, if the level has digests.
 pub fn check(level: FeatureLevel) {
     if level.0 >= FeatureLevel::WAITER_EVICTION.0 {
-        let (actual, recorded) = (lines(level), std::fs::read_to_string(file(level)).unwrap());
+        let (actual, recorded) = (lines(level), std::fs::read_to_string(file(level, "digests")).unwrap());
         assert_eq!(actual.len(), recorded.lines().count());
         for (actual, recorded) in actual.iter().zip(recorded.lines()) {
             assert_eq!(actual, recorded, "level {}", level.0);

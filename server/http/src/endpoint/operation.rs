@@ -12,10 +12,10 @@ use crate::response::reply::Reply;
 /// Returns the schema of one type from a generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// Only the generator of the OpenAPI document needs these schemas, so other builds do not compile them.
+/// Only the generator of the OpenAPI document needs these schemas, so release builds do not compile them.
 pub const fn schema_of<T: JsonSchema>() -> SchemaOf {
     const {
-        if cfg!(feature = "openapi") {
+        if cfg!(debug_assertions) {
             SchemaGenerator::subschema_for::<T>
         } else {
             SchemaGenerator::subschema_for::<()>

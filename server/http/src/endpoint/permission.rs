@@ -28,7 +28,7 @@ pub enum Permission {
     Admin,
 }
 
-#[cfg(feature = "openapi")]
+#[cfg(debug_assertions)]
 impl Permission {
     /// Describes the permission for the `x-right` field of the OpenAPI document.
     pub fn text(self, recipe: &str) -> String {
