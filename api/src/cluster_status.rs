@@ -61,6 +61,10 @@ shared_fields! {
         #[added]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub history: Option<HistoryStatus>,
+        /// True if the responding node is an unoptimized build, which is several times slower. Otherwise absent.
+        #[added]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub unoptimized: Option<bool>,
     }
 }
 
@@ -87,6 +91,7 @@ impl ClusterInfo {
             state_hash: None,
             settings: None,
             history: None,
+            unoptimized: None,
         }
     }
 }

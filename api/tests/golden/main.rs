@@ -434,7 +434,7 @@ fn cluster_and_limits() {
     golden::<SettingsChange>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);
     golden::<SettingsUpdate>(r#"{"history_count":9007199254740991,"history_memory_bytes":0}"#);
     golden::<ClusterInfo>(
-        r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":7,"version":"0.1.2","settings":{"quota_bytes":2147483648,"history_age":"24h","history_count":9007199254740991,"history_bytes":2147483648,"history_memory_bytes":4194304},"history":{"changes":800,"bytes":9000,"memory_bytes":1000,"disk_bytes":7000,"missing_changes":42}}"#,
+        r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":7,"version":"0.1.2","settings":{"quota_bytes":2147483648,"history_age":"24h","history_count":9007199254740991,"history_bytes":2147483648,"history_memory_bytes":4194304},"history":{"changes":800,"bytes":9000,"memory_bytes":1000,"disk_bytes":7000,"missing_changes":42},"unoptimized":true}"#,
     );
     rejected::<SettingsChange>(r#"{"quota":1}"#, "unknown field `quota`");
     golden::<Member>(

@@ -658,6 +658,8 @@ type Cluster struct {
 	StateHash string `json:"state_hash,omitzero"`
 	// The retained history, which starts after compact_revision, as stored on the responding node.
 	History *HistoryStatus `json:"history,omitzero"`
+	// True if the responding node is an unoptimized build, which is several times slower. Otherwise absent.
+	Unoptimized bool `json:"unoptimized,omitzero"`
 }
 
 // ClusterSettings: Settings that apply to the whole cluster.

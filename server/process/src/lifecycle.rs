@@ -75,6 +75,9 @@ pub(crate) async fn run_with(
         never = systemd.starting() => match never {},
         server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
     };
+    if cfg!(debug_assertions) {
+        tracing::warn!("this build is unoptimized; for production and benchmarks, build with `--release`");
+    }
     coracle_app::calendar::follow(&server.node);
     started(&server);
     let node = server.node.clone();

@@ -18,7 +18,14 @@ async fn bench_runs_every_workload_and_cleans_up() {
         command.output().expect("the program starts")
     });
     let output = bench.await.expect("it ends");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{messages}");
+    for node in &cluster.nodes {
+        let warnings = usize::from(node.status().await.unwrap()["unoptimized"] == true);
+        assert_eq!(node.log_since_start().matches("this build is unoptimized").count(), warnings);
+        assert_eq!(messages.matches(&format!("the node {} is an unoptimized", node.name)).count(), warnings);
+        assert_eq!(messages.matches("this program is an unoptimized").count(), warnings);
+    }
     let figures: Vec<Value> = serde_json::from_slice(&output.stdout).expect("figures");
     let work: Vec<&str> = figures.iter().filter_map(|figures| figures["work"].as_str()).collect();
     assert_eq!(work, ["put", "get", "lock", "queue"]);

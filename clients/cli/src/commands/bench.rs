@@ -86,6 +86,21 @@ fn parse_value_size(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "must be at most 1MiB".to_owned())
 }
 
+/// Checks this program, and the node of each of these clients if it may read that node's status.
+async fn warn_of_unoptimized_builds(callers: &[BenchClient]) {
+    const ADVICE: &str = "is an unoptimized build, so the results are too low; build it with `--release`";
+    if cfg!(debug_assertions) {
+        report!("coracle: warning: this program {ADVICE}");
+    }
+    for caller in callers {
+        if let Ok(node) = caller.client.cluster().info().await
+            && node.unoptimized == Some(true)
+        {
+            report!("coracle: warning: the node {} {ADVICE}", node.name);
+        }
+    }
+}
+
 pub async fn run(connection: &Connection, bench: BenchArgs) -> Result<(), Failure> {
     let run = format!("bench-{}-{}", std::process::id(), nanos());
     if connection.curl {
@@ -111,6 +126,7 @@ pub async fn run(connection: &Connection, bench: BenchArgs) -> Result<(), Failur
         let value = vec![b'.'; bench.value_size as usize];
         callers.push(BenchClient { client, session, run: run.clone(), number, value });
     }
+    warn_of_unoptimized_builds(&callers[..urls.len().min(callers.len())]).await;
     let mut measured = Vec::new();
     let work = if bench.work.is_empty() { ALL_WORKLOADS.to_vec() } else { bench.work };
     let outcome = measure(&mut callers, &work, bench.time.into(), &mut measured).await;

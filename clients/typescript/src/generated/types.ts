@@ -407,6 +407,8 @@ export interface Cluster {
   state_hash?: string;
   /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
   history?: HistoryStatus;
+  /** True if the responding node is an unoptimized build, which is several times slower. Otherwise absent. */
+  unoptimized?: boolean;
 }
 
 /** Settings that apply to the whole cluster. */

@@ -61,6 +61,7 @@ async fn show(_: Query<Freshness>, call: Call) -> ApiResult<api::ClusterInfo> {
     body.newest_level = Some(FeatureLevel::NEWEST.0.into());
     body.hold_level = Some(call.state.config.hold_level);
     env!("CARGO_PKG_VERSION").clone_into(&mut body.version);
+    body.unoptimized = cfg!(debug_assertions).then_some(true);
     body.state_hash = Some(format!("{:032x}", status.hash));
     body.history = Some(app::history(&call.state));
     body.settings = Some(settings(&status.settings, level));

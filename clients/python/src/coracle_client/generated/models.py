@@ -217,6 +217,7 @@ class Cluster(Model):
     settings: ClusterSettings | None
     state_hash: str | None
     history: HistoryStatus | None
+    unoptimized: bool | None
 
 
 class ClusterSettings(Model):

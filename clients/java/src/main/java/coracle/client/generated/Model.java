@@ -588,6 +588,7 @@ public final class Model {
                     in.optional("settings", Fields.struct(ClusterSettings::fromJson)),
                     in.optional("state_hash", Fields.STRING));
             HISTORY.set(decoded, in.optional("history", Fields.struct(HistoryStatus::fromJson)));
+            UNOPTIMIZED.set(decoded, in.flag("unoptimized"));
             return decoded;
         }
 
@@ -600,13 +601,22 @@ public final class Model {
          */
         public @Nullable HistoryStatus history() { return HISTORY.get(this); }
 
+        private static final AddedField<Boolean> UNOPTIMIZED = new AddedField<>(false);
+
+        /**
+         * True if the responding node is an unoptimized build, which is several times slower. Otherwise absent.
+         * It is not a component of this record.
+         */
+        public boolean unoptimized() { return UNOPTIMIZED.get(this); }
+
         @Override public Map<String, Object> toJson() {
             return Trees.object("applied_index", appliedIndex(), "cluster_id", clusterId(),
                     "committed_index", committedIndex(), "compact_revision", compactRevision(), "epoch", epoch(),
                     "feature_level", featureLevel(), "member_id", memberId(), "name", name(),
                     "revision", revision(), "role", role(), "term", term(), "version", version(),
                     "hold_level", holdLevel(), "leader", leader(), "newest_level", newestLevel(),
-                    "settings", settings(), "state_hash", stateHash(), "history", history());
+                    "settings", settings(), "state_hash", stateHash(), "history", history(),
+                    "unoptimized", unoptimized());
         }
 
         @Override public String toString() {
@@ -616,7 +626,7 @@ public final class Model {
                     "name=" + name(), "revision=" + revision(), "role=" + role(), "term=" + term(),
                     "version=" + version(), "holdLevel=" + holdLevel(), "leader=" + leader(),
                     "newestLevel=" + newestLevel(), "settings=" + settings(), "stateHash=" + stateHash(),
-                    "history=" + history()) + "]";
+                    "history=" + history(), "unoptimized=" + unoptimized()) + "]";
         }
     }
 
