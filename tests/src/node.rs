@@ -322,6 +322,16 @@ impl Node {
         Ok(reply.json())
     }
 
+    /// Returns an integer metric. `name` includes its labels, but not the prefix `coracle_`.
+    ///
+    /// # Panics
+    /// If the node does not report it.
+    pub async fn metric(&self, name: &str) -> u64 {
+        let metrics = self.http.get("/metrics").expect(200).await.text();
+        let prefix = format!("coracle_{name} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect(name)
+    }
+
     /// Returns the node's revision and its state hash at that revision.
     ///
     /// # Errors

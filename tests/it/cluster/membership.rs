@@ -10,8 +10,17 @@ use coracle_tests::node::Node;
 use coracle_tests::wait;
 use serde_json::Value;
 
-/// Retains so little log that a new member needs a snapshot.
-const LITTLE_LOG: [&str; 4] = ["--keep-log-entries", "200", "--segment-bytes", "1MiB"];
+/// Retains so little log that a new member needs a snapshot. Only a checkpoint purges the log.
+const LITTLE_LOG: [&str; 3] =
+    ["--keep-log-entries=200", "--segment-bytes=1MiB", "--checkpoint-interval=200ms"];
+
+/// Waits until `node` has purged its log beyond this index.
+async fn wait_for_purge(node: &Node, load: &Workload, index: u64) {
+    while node.metric("raft_purged_index").await <= index {
+        assert!(load.written() < 50_000, "{} does not purge its log", node.name);
+        load.wait_for_writes(50).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
@@ -20,8 +29,9 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
         cluster.clients(),
         WorkloadConfig { lockers: 2, clients: 4, ..WorkloadConfig::default() },
     );
-    load.wait_for_writes(700).await;
-    // The earliest writes are older than the retained log, so the new member gets them only from the snapshot.
+    for node in &cluster.nodes {
+        wait_for_purge(node, &load, 0).await;
+    }
     let leader = cluster.leader().await;
     let url = cluster.nodes[leader].url();
     let mut new =
@@ -32,8 +42,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
     let member = member(&http, "n4").await;
     assert_eq!(member["role"], "learner", "{member}");
     promote(&http, &member).await;
-    let metrics = cluster.nodes[3].http().get("/metrics").expect(200).await.text();
-    println!("{}", metrics.lines().filter(|line| line.contains("snapshot")).collect::<Vec<_>>().join("\n"));
+    assert!(cluster.nodes[3].metric("snapshots_installed_total").await > 0);
 
     // One initial member dies permanently and is removed.
     let follower = cluster.follower().await;
@@ -82,12 +91,18 @@ async fn a_follower_that_was_away_for_long_catches_up_by_snapshot() {
     let mut https = cluster.clients();
     https.remove(follower);
     let load = Workload::start(https, WorkloadConfig { lockers: 2, clients: 4, ..WorkloadConfig::default() });
-    load.wait_for_writes(700).await;
+    // Everything that the follower has precedes these writes.
+    load.wait_for_writes(50).await;
+    for other in [1, 2].map(|offset| &cluster.nodes[(follower + offset) % 3]) {
+        let applied = other.http().get("/v1/cluster").expect(200).await.number("applied_index");
+        wait_for_purge(other, &load, applied).await;
+    }
     cluster.nodes[follower].restart().await;
     load.wait_for_writes(100).await;
     let history = load.stop().await;
     let log = cluster.agreed_event_log().await;
     check::assert_valid(&history, &log);
+    assert!(cluster.nodes[follower].metric("snapshots_installed_total").await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,13 +37,6 @@ async fn history(node: &Node, field: &str) -> u64 {
     node.status().await.unwrap()["history"][field].as_u64().expect(field)
 }
 
-async fn metric(node: &Node, name: &str) -> u64 {
-    let metrics = node.http().get("/metrics").expect(200).await.text();
-    let sample =
-        |line: &str| line.strip_prefix("coracle_")?.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-    metrics.lines().find_map(sample).expect(name)
-}
-
 async fn wait_for_backfill(node: &Node) {
     wait::until(&format!("{} has fetched the history", node.name), TIMEOUT, || async {
         ensure!(node.log_since_start().contains("no history is missing on this node"), "not logged yet");
@@ -76,8 +69,7 @@ async fn join(cluster: &Cluster) -> Node {
     let first = &cluster.nodes[0];
     wait::until("a new member would need a snapshot", TIMEOUT, || async {
         first.http().put("/v1/kv/other", "x").send().await?;
-        let metrics = first.http().get("/metrics").send().await?.text();
-        ensure!(!metrics.contains("coracle_raft_purged_index 0\n"), "the log is complete");
+        ensure!(first.metric("raft_purged_index").await > 0, "the log is complete");
         Ok(())
     })
     .await;
@@ -129,7 +121,7 @@ async fn a_new_member_serves_without_the_history_until_it_is_given_up() {
     assert_eq!(new.http().get("/v1/kv/k").expect(200).await.text(), "4");
     let reply = new.http().get(&old).expect_error(503, "not_ready").await;
     assert_eq!(reply.string("reason"), "history_unavailable");
-    assert!(metric(&new, "history_missing_changes").await >= 5);
+    assert!(new.metric("history_missing_changes").await >= 5);
     let later = write_versions(new.http(), 3).await;
     wait::until("the lost history is compacted", 3 * TIMEOUT, || async {
         ensure!(history(&new, "missing_changes").await == 0, "changes are missing");
@@ -168,7 +160,7 @@ async fn a_damaged_block_is_fetched_again() {
     }
     wait_for_backfill(node).await;
     has_versions(node, &revisions).await;
-    assert!(metric(node, "history_damaged_blocks_total").await > 0);
+    assert!(node.metric("history_damaged_blocks_total").await > 0);
 }
 
 /// The writes are larger in total than the history in memory, so they must not displace other changes.
@@ -179,9 +171,9 @@ async fn large_writes_leave_the_history_of_other_keys() {
     let revisions = write_versions(node.http(), 2).await;
     write_large(node.http(), 90, 900_000).await;
     has_versions(node, &revisions).await;
-    assert_eq!(metric(node, "history_changes").await, 92);
-    assert!(metric(node, "history_bytes").await > 80_000_000);
-    assert!(metric(node, "history_memory_bytes").await <= 4 << 20);
+    assert_eq!(node.metric("history_changes").await, 92);
+    assert!(node.metric("history_bytes").await > 80_000_000);
+    assert!(node.metric("history_memory_bytes").await <= 4 << 20);
     let settings = &node.status().await.unwrap()["settings"];
     assert_eq!(
         (settings["history_age"].as_str(), settings["history_bytes"].as_u64()),

@@ -85,6 +85,10 @@ impl Scene {
     /// Returns a statistic of the queue `q`, or 0 if the queue does not exist.
     pub async fn queue(&self, member: &str) -> u64 {
         let reply = self.cluster.nodes[0].http().get("/v1/queues/q").send().await.expect("an answer");
+        if reply.status == 404 {
+            return 0;
+        }
+        assert_eq!(reply.status, 200, "{reply:?}");
         reply.json().get(member).and_then(Value::as_u64).unwrap_or(0)
     }
 
