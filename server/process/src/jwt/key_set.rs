@@ -153,3 +153,6 @@ impl signature::Verifier<Vec<u8>> for RingVerifier {
         .map_err(|_| signature::Error::new())
     }
 }
+
+#[cfg(test)]
+mod tests;
