@@ -3,7 +3,8 @@
 //! A release may have the same feature level as this build, or a lower one. Tests that depend on which it is ask
 //! [`has_newer_level`], so they need no change when a new level begins.
 
-/// Defines a test for each release, such as `$test::v0_1_0`, which calls `$test` with the release and its binary.
+/// Defines a test for the oldest release and each of the last two, such as `$test::v0_1_0`, which calls `$test` with the
+/// release and its binary. `storage::formats` opens the data of all releases.
 macro_rules! for_each_release {
     ($test:ident) => {
         mod $test {
