@@ -52,7 +52,7 @@ pub struct State {
     pub(crate) etcd_compact_revision: Revision,
     pub(crate) keys: KeyMap,
     pub(crate) sessions: SessionIndex,
-    /// See [`Store::remaining_ttl_after`]. Not persisted.
+    /// See [`Store::remaining_ttl_after`].
     pub(crate) countdown: CountdownList,
     pub(crate) policy: Policy,
     pub(crate) waiters: WaiterIndex,

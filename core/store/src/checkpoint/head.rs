@@ -11,6 +11,7 @@ use crate::mvcc::hash;
 use crate::quota::ReserveUse;
 use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
+use crate::session::countdown::Countdown;
 use crate::store::State;
 
 /// The contents of the head row, after a first byte with the feature level. A version that does not support that level
@@ -67,6 +68,8 @@ pub(crate) struct HeadRow {
     pub reserve_used: Option<ReserveUse>,
     #[n(19)]
     pub calendar: Option<Calendar>,
+    #[n(20)]
+    pub countdown: Option<Countdown>,
 }
 
 impl HeadRow {
@@ -98,6 +101,7 @@ impl State {
             compacted_by_client: self.compacted_by_client,
             reserve_used: Some(self.reserve_used).filter(|used| *used != ReserveUse::default()),
             calendar: Some(self.calendar.clone()).filter(Calendar::is_corrected),
+            countdown: self.countdown.to_saved(),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

@@ -167,6 +167,7 @@ impl Loader {
             write_rates: WriteRates::load(head.write_debts),
             ..State::default()
         };
+        state.countdown.apply(head.countdown.unwrap_or_default());
         state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
         let expected = u128::from_be_bytes(*head.hash);
         let actual = state.hash();

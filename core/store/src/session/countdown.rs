@@ -4,15 +4,19 @@
 //! a dead holder would never expire. So a leader can list the sessions that it has inherited, and then log how long it
 //! has accepted renewals. It acknowledges no renewal of a listed session before it has logged that renewal.
 //!
-//! The list is not part of the rows or the hash. A node that lacks it grants the full TTL, which is always safe.
+//! The list is not part of the hash, and a checkpoint has only the sessions that run out first. A node that lacks a
+//! session's countdown grants the full TTL, which is always safe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
 use crate::ids::{Millis, SessionId, Timestamp};
 use crate::session::Session;
 use crate::store::Store;
+
+/// The most sessions whose countdown a checkpoint keeps. They are encoded while the state is locked.
+const MAX_SAVED_SESSIONS: usize = 4096;
 
 /// An update of the list. Its times count only while the leader of `term` accepts renewals.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -52,23 +56,38 @@ pub(crate) struct CountdownList {
     term: u64,
     elapsed: Millis,
     sessions: BTreeMap<SessionId, ListedSession>,
+    by_end: BTreeSet<(Millis, SessionId)>,
 }
 
 impl CountdownList {
     pub fn apply(&mut self, update: Countdown) {
         if update.term != self.term {
-            self.sessions.clear();
+            *self = Self::default();
         }
         self.term = update.term;
         self.elapsed = update.elapsed;
-        self.sessions.extend(update.listed.into_iter().map(|session| (session.id, session)));
+        for session in update.listed {
+            self.remove(session.id);
+            self.by_end.insert((session.ends, session.id));
+            self.sessions.insert(session.id, session);
+        }
         for id in update.renewed {
             self.remove(id);
         }
     }
 
     pub fn remove(&mut self, id: SessionId) {
-        self.sessions.remove(&id);
+        if let Some(session) = self.sessions.remove(&id) {
+            self.by_end.remove(&(session.ends, id));
+        }
+    }
+
+    /// Returns the update that rebuilds this list from a checkpoint, unless the list is empty.
+    pub fn to_saved(&self) -> Option<Countdown> {
+        let first = self.by_end.iter().take(MAX_SAVED_SESSIONS);
+        let listed = first.map(|(_, id)| self.sessions[id]).collect();
+        let saved = Countdown { term: self.term, elapsed: self.elapsed, listed, renewed: Vec::new() };
+        (!saved.listed.is_empty()).then_some(saved)
     }
 }
 

@@ -3,8 +3,8 @@
 use coracle_store::command::{OpenSession, UpdateSession};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Command, Countdown, FeatureLevel, ListedSession, Millis, Operation, Principal, Rejection, Reply,
-    SessionId, Store, Timestamp,
+    Action, Command, Countdown, FeatureLevel, ListedSession, Loader, Millis, Operation, Principal, Rejection,
+    Reply, SessionId, Store, Timestamp,
 };
 
 const ID: SessionId = SessionId(1);
@@ -76,4 +76,27 @@ fn a_countdown_is_malformed_below_its_level() {
     let (mut store, list) = store_with_session(FeatureLevel::STRICT_COMPACTION);
     assert_eq!(apply(&mut store, list).result, Err(Rejection::Malformed));
     assert_eq!(remaining(&store, 2), None);
+}
+
+#[test]
+fn a_checkpoint_keeps_the_countdowns_that_end_first() {
+    for (others_end, expected) in [(9001, Some(5000)), (8999, None)] {
+        let (mut store, list) = store_with_session(FeatureLevel::NEWEST);
+        apply(&mut store, list);
+        let other = |id| ListedSession {
+            id: SessionId(id),
+            opened: Timestamp(0),
+            generation: 0,
+            ends: Millis(others_end),
+        };
+        let listed = (2..).take(4096).map(other).collect();
+        let update = Countdown { term: 2, elapsed: Millis(4000), listed, renewed: Vec::new() };
+        apply(&mut store, Action::CountDown(update)).result.unwrap();
+
+        let mut loader = Loader::new(Box::new(NoProgram));
+        for row in store.rows() {
+            loader.row(row.table, &row.key, &row.value.unwrap()).unwrap();
+        }
+        assert_eq!(remaining(&loader.finish().unwrap(), 2), expected);
+    }
 }
