@@ -234,6 +234,12 @@ impl App {
         self.node.outage().is_none()
     }
 
+    /// Whether this node is behind other members. Progress frames would then make a stream look healthy.
+    #[must_use]
+    pub fn is_lagging(&self) -> bool {
+        self.node.is_lagging()
+    }
+
     /// Whether this node cannot serve because it has no working leader. Its state may then be the best that there is.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {

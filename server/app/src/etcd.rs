@@ -32,6 +32,9 @@ pub const VERSION: &str = "3.7.0";
 /// The maximum number of etcd watches on one node, across all streams.
 const MAX_WATCHES: usize = 1_000_000;
 
+/// etcd's clients reopen a rejected watch almost without a pause, also while no node can serve.
+const WATCH_REJECTION_DELAY: Duration = Duration::from_millis(250);
+
 /// etcd ends streams that require a leader 3 to 5 seconds after it has lost contact with one.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 
@@ -122,6 +125,15 @@ pub fn has_lost_leader(app: &App) -> bool {
 #[must_use]
 pub fn ends_wait(app: &App, why: EvictionReason) -> bool {
     why != EvictionReason::CutOff || !app.is_cut_off() || has_had_leader(app)
+}
+
+/// Rejects a new watch or wait that an outage would end anyway.
+pub(crate) async fn check_can_wait(app: &App) -> Result<(), ApiError> {
+    if app.can_serve() || !ends_wait(app, EvictionReason::CutOff) {
+        return Ok(());
+    }
+    Box::pin(tokio::time::sleep(WATCH_REJECTION_DELAY)).await;
+    Err(EvictionReason::CutOff.into())
 }
 
 fn has_had_leader(app: &App) -> bool {

@@ -68,6 +68,39 @@ async fn disconnected_waiter_leaves_the_queue_and_redirected_waiter_keeps_its_po
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_outage_ends_watches_and_waits_and_a_waiter_keeps_its_position() {
+    let cluster = Cluster::start(2).await;
+    let http = cluster.nodes[0].http();
+    for id in 1..=2 {
+        v3(http, "lease/grant", json!({"ID": id, "TTL": 600})).await;
+    }
+    lock(http, 1).await.unwrap();
+    let waiter = lock(http, 2);
+    has_keys(http, "l/", "l0", 2).await;
+    let waiters_key = async || v3(http, "kv/range", json!({"key": b64("l/2")})).await["kvs"].clone();
+    let before = waiters_key().await;
+    let create = json!({"create_request": {"key": b64("x")}});
+    let mut v3_watch = watch(http, std::slice::from_ref(&create)).await;
+    let mut v2_watch = http.watch("/v2/keys/x?wait=true").await;
+
+    cluster.nodes[1].pause();
+    assert_eq!(waiter.await.unwrap()["code"], 14);
+    assert_eq!(v3_watch.next().await.unwrap()["error"]["code"], 14);
+    assert_eq!(v2_watch.next().await, None);
+    http.get("/v2/keys/x?wait=true").expect(500).await;
+    let rejected = http.post("/v3/watch", create.to_string()).send().await.unwrap().text();
+    assert!(rejected.contains("\"code\":14") && !rejected.contains("created"), "{rejected}");
+
+    cluster.nodes[1].resume();
+    has_keys(http, "l/", "l0", 2).await;
+    // Longer than the interval at which the node would retry a withdrawal.
+    tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+    assert_eq!(waiters_key().await, before);
+    // The waiter does not retry.
+    has_keys(http, "l/", "l0", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stalled_node_does_not_release_the_lock_of_a_retried_request() {
     let mut cluster = Cluster::start(3).await;
     let (leader, stalled) = (cluster.leader().await, cluster.follower().await);

@@ -12,11 +12,12 @@ const PLACES: usize = 8;
 const REFUSED: usize = 200;
 const PATIENCE: Duration = Duration::from_mins(4);
 
-/// A stalled log uses up all admission slots. Then only requests that free resources are admitted, and none of the
-/// admitted requests is lost.
+/// A stalled log uses up all admission slots. Then only requests that free resources are admitted.
 #[tokio::test(flavor = "multi_thread")]
 async fn excess_requests_are_rejected_while_the_log_is_stalled() {
-    let mut cluster = Cluster::start_with(3, &["--max-requests", "8", "--request-timeout", "3m"]).await;
+    // The election timeout also sets how soon the leader finds that it is cut off, which ends all requests.
+    let flags = ["--max-requests=8", "--request-timeout=3m", "--election-timeout=3s"];
+    let mut cluster = Cluster::start_with(3, &flags).await;
     let leader = cluster.leader().await;
     let http = cluster.nodes[leader].http().clone();
     let session = http.post("/v1/sessions?ttl=10m", "").expect(201).await.string("id");
@@ -45,7 +46,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
         .timeout(PATIENCE)
         .expect_error(503, "no_leader")
         .await;
-    in_flight(&http, PLACES + 1).await;
+    in_flight(&http, 0).await;
     http.get("/livez").expect(200).await;
     let grown = cluster.nodes[leader].resident_bytes().saturating_sub(before);
     assert!(grown < 64 << 20, "memory grew by {grown} bytes for {REFUSED} rejected requests");
@@ -55,8 +56,8 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     }
     for put in puts {
         let reply = put.await.expect("no panic");
-        // If the others have elected another leader, the outcome may be unknown.
-        assert!(reply.status == 201 || reply.status >= 500, "{reply:?}");
+        // The outage has ended the request with an unknown outcome.
+        assert!(reply.status >= 500 && reply.string("effect") == "unknown", "{reply:?}");
     }
     let reply = release.await.expect("no panic");
     assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");

@@ -11,14 +11,10 @@ use coracle_store::{
 };
 
 use crate::error::claim::claim_ended;
-use crate::request::undo::{Undo, UndoGuard};
+use crate::request::undo::{RETRY_GRACE, Undo, UndoGuard};
 use crate::stream::hold::session_end_reason;
 use crate::wait::renewals::SESSION_EXPIRED;
 use crate::{ApiError, App, AppReply, Caller};
-
-/// How long a claim is kept after its connection breaks, if the client sent an idempotency key or a claim name and is
-/// therefore expected to retry.
-const RETRY_GRACE: Duration = Duration::from_secs(2);
 
 /// The resources of a claim, each with the operation that releases it.
 pub type ClaimedResources = Vec<(ClaimedResource, recipes::Operation)>;

@@ -23,7 +23,7 @@ use coracle_store::{
 
 use super::watch::{EtcdWatchUpdate, WatchSet, WatcherOptions};
 use super::{kv, lease, prepare_read, propose};
-use crate::request::undo::{Undo, UndoGuard};
+use crate::request::undo::{RETRY_GRACE, Undo, UndoGuard};
 use crate::wait::wakeup::WakeReason;
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -85,7 +85,7 @@ pub struct EtcdGrant {
 /// gets `value` if one is given.
 ///
 /// A client that stops waiting leaves the queue. A client that is sent away by a node that shuts down stays in it,
-/// because it retries on another node.
+/// because it retries on another node. After an outage, it has [`RETRY_GRACE`] to retry.
 ///
 /// # Errors
 /// The lease has ended, the key was deleted during the wait (`claim_ended`), or the node is shutting down.
@@ -139,6 +139,8 @@ pub async fn wait(
     .await;
     if came.is_ok() || app.is_draining() {
         undo_guard.disarm();
+    } else if !app.can_serve() {
+        drop(undo_guard.with_grace(RETRY_GRACE));
     }
     Ok(EtcdGrant {
         granted_at: came.map_err(ApiError::with_unknown_effect)?,

@@ -44,6 +44,7 @@ pub async fn revoke(app: &App, caller: Caller, id: SessionId) -> Result<Revision
 /// # Errors
 /// The leader cannot be reached in time.
 pub async fn renew(app: &App, caller: &Caller, id: SessionId) -> Result<Option<Duration>, ApiError> {
+    super::await_first_leader(app).await?;
     ensure_ready(app, caller).await?;
     let mut backoff = Backoff::UNTIL_DEADLINE;
     loop {

@@ -155,13 +155,14 @@ impl WatchSet {
     /// Adds a watch. Returns this node's revision.
     ///
     /// # Errors
-    /// The node has too many watches, or has not applied a revision that it already returned.
+    /// The node cannot serve, has too many watches, or has not applied a revision that it already returned.
     pub async fn add(
         &mut self,
         caller: &Caller,
         id: i64,
         request: WatcherOptions,
     ) -> Result<Revision, ApiError> {
+        super::check_can_wait(&self.app).await?;
         prepare_read(&self.app, caller, &request.selection, true).await?;
         let waker = Waker::from(Arc::new(WatchWaker(self.woken.clone(), id)));
         let (watcher, revision) = Watcher::new(&self.app, request, waker)?;
@@ -196,7 +197,7 @@ impl WatchSet {
                 return Err(EvictionReason::Draining.into());
             }
             // A progress notification would make the stream look healthy.
-            let postpones_progress = self.app.node.is_lagging();
+            let postpones_progress = self.app.is_lagging() || !self.app.can_serve();
             if self.round.is_none() {
                 self.due.extend(self.parked.drain(..));
                 let is_for_all =

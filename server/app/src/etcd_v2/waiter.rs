@@ -17,8 +17,8 @@ use futures::FutureExt;
 use tokio::time::Instant;
 
 use super::{V2RequestError, prepare_read};
-use crate::wait::wakeup::EvictionReason;
-use crate::{AdmissionSlot, ApiError, App, Caller};
+use crate::wait::wakeup::{EvictionReason, WakeReason};
+use crate::{AdmissionSlot, ApiError, App, Caller, etcd};
 
 /// The maximum number of store events scanned per acquisition of the state lock.
 const SCAN_LIMIT: usize = 2048;
@@ -36,7 +36,7 @@ pub struct V2WaitRequest {
     pub is_stream: bool,
 }
 
-/// A waiting v2 client. As in etcd, it keeps waiting while the node is cut off.
+/// A waiting v2 client.
 pub struct V2Waiter {
     app: App,
     /// The newest index when the wait started.
@@ -58,12 +58,13 @@ pub struct V2Waiter {
 /// Starts waiting.
 ///
 /// # Errors
-/// The event with that index is no longer kept, or this node is shutting down or has too many waiters or streams.
+/// The event with that index is no longer kept, or this node cannot serve, is shutting down or has too many waiters or streams.
 pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2Waiter, V2RequestError> {
     let V2WaitRequest { path, recursive, from, is_stream } = wait;
     if app.is_draining() {
         return Err(ApiError::from(EvictionReason::Draining).into());
     }
+    etcd::check_can_wait(app).await?;
     let slot = if is_stream { app.admit_stream() } else { app.admit_waiter() }?;
     prepare_read(app, caller, false).await?;
     let mut interest = V2WatchFilter { path, recursive, from: from.unwrap_or_default() };
@@ -117,8 +118,8 @@ async fn revision_before(app: &App, from: u64) -> Option<Revision> {
 }
 
 impl V2Waiter {
-    /// Returns the next event. `None` means that the node is shutting down or the next event is no longer kept. A new
-    /// request gets an error that says which.
+    /// Returns the next event. `None` means that the node cannot serve or is shutting down, or that the next event
+    /// is no longer kept. A new request gets an error that says which.
     pub async fn next(&mut self) -> Option<Event> {
         let app = self.app.clone();
         loop {
@@ -130,10 +131,11 @@ impl V2Waiter {
             if self.is_behind {
                 tokio::task::yield_now().await;
             } else {
-                let first = tokio::select! {
-                    biased;
-                    () = app.drained() => return None,
-                    first = poll_fn(|context| self.poll_first(context)) => first,
+                let changed = poll_fn(|context| self.poll_first(context));
+                let first = match app.wait_for_wakeup(changed, None).await {
+                    WakeReason::Changed(first) => first,
+                    WakeReason::Evicted(why) if etcd::ends_wait(&app, why) => return None,
+                    WakeReason::Evicted(_) | WakeReason::Timeout => continue,
                 };
                 if self.replaced.changed().now_or_never().is_none() {
                     self.after = self.after.max(Revision(first.0 - 1));

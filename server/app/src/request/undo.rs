@@ -13,6 +13,9 @@ use crate::{App, Caller};
 
 /// How long a node that cannot reach a leader keeps retrying an undo.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a claim is kept for a client that is expected to retry.
+pub const RETRY_GRACE: Duration = Duration::from_secs(2);
 
 /// Proposes an undo when it is dropped, unless it was disarmed. Nothing may be awaited between disarming it and sending
 /// the response.
@@ -83,7 +86,7 @@ impl UndoGuard {
         Self { app: app.clone(), undo, grace: Duration::ZERO, disarmed: false, caller }
     }
 
-    /// Delays the undo by `grace`.
+    /// Delays the undo by `grace`, which begins once this node can serve.
     #[must_use]
     pub fn with_grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
@@ -146,6 +149,10 @@ impl Drop for UndoGuard {
 async fn run_undo(app: App, caller: Caller, undo: Undo, grace: Duration) {
     let begun = Instant::now();
     if !grace.is_zero() {
+        // During an outage, the client may have no node at which to retry.
+        while !app.can_serve() && !app.is_draining() && begun.elapsed() < RETRY_TIMEOUT {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
         tokio::time::sleep(grace).await;
     }
     // Each attempt of a request is abandoned separately, so the idempotency key only records that one was.
@@ -162,7 +169,7 @@ async fn run_undo(app: App, caller: Caller, undo: Undo, grace: Duration) {
                     "could not withdraw the claim of a disconnected client; it will end with its session"
                 );
             }
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }

@@ -157,7 +157,11 @@ impl ChangesStream {
                 let woken = self.app.wait_for_wakeup(std::future::pending::<()>(), Some(end)).await;
                 self.unless_evicted(woken, end).await?;
                 if end < self.paused_until {
-                    return Ok(ChangesFrame::Progress(self.after));
+                    if !self.app.is_lagging() {
+                        return Ok(ChangesFrame::Progress(self.after));
+                    }
+                    heartbeat_due = Instant::now() + PROGRESS_RETRY;
+                    continue;
                 }
             }
             if self.is_caught_up {
@@ -178,7 +182,7 @@ impl ChangesStream {
             }
             if self.after > before {
                 self.paused_until = Instant::now() + self.request.interval.min(IDLE_PAUSE);
-                if Instant::now() >= heartbeat_due {
+                if Instant::now() >= heartbeat_due && !self.app.is_lagging() {
                     return Ok(ChangesFrame::Progress(self.after));
                 }
             }
@@ -188,7 +192,7 @@ impl ChangesStream {
                 continue;
             }
             match self.skip_unchanged().await {
-                Some(true) if !self.app.node.is_lagging() => return Ok(ChangesFrame::Progress(self.after)),
+                Some(true) if !self.app.is_lagging() => return Ok(ChangesFrame::Progress(self.after)),
                 Some(false) => {}
                 // On a node that lags, a progress frame would make the stream look healthy.
                 Some(true) | None => heartbeat_due = Instant::now() + PROGRESS_RETRY,

@@ -147,7 +147,7 @@ impl<S: WatchSource> WatchStream<S> {
         while self.stage != WatchStage::Ended {
             let read_up_to = match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
                 SourceStep::Frame(frame) => return Some(frame),
-                SourceStep::Scanned(revision) if Instant::now() >= quiet => {
+                SourceStep::Scanned(revision) if Instant::now() >= quiet && !self.app.is_lagging() => {
                     return Some(WatchFrame::Progress { revision, after: self.source.resume_position() });
                 }
                 SourceStep::More | SourceStep::Scanned(_) => {
@@ -171,7 +171,7 @@ impl<S: WatchSource> WatchStream<S> {
                 WakeReason::Evicted(EvictionReason::CutOff) if self.tolerates_partition => {}
                 WakeReason::Evicted(why) => return Some(self.bye(why)),
                 // A progress frame would make the stream look healthy.
-                WakeReason::Timeout if self.app.node.is_lagging() => quiet = Instant::now() + PROGRESS_RETRY,
+                WakeReason::Timeout if self.app.is_lagging() => quiet = Instant::now() + PROGRESS_RETRY,
                 WakeReason::Timeout => {
                     match Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await {
                         Ok((None, revision)) => {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -86,6 +87,12 @@ func TestWithoutALeader(t *testing.T) {
 	followers[1].Kill()
 
 	_, err = renewals.Recv()
+	// Coracle ends the stream earlier than etcd, with an error on which clients reconnect.
+	if strings.Contains(fmt.Sprint(err), "Unavailable desc = coracle: waiting for a leader") {
+		renewals, err = pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(strict)
+		must(t, err)
+		_, err = renewals.Recv()
+	}
 	equal(t, rpctypes.Error(err), rpctypes.ErrNoLeader)
 
 	ended := nodes.Next(t, "the end of the watch", needsOne)

@@ -167,7 +167,7 @@ impl WatchFeed {
             self.ended = matches!(frame, None | Some(WatchFrame::Lagged { .. } | WatchFrame::Bye { .. }));
             self.write(frame?);
             // A long run of changes may have no event for this client, which must not take the stream for dead.
-            if self.frames.is_empty() && Instant::now() >= self.heartbeat_due {
+            if self.frames.is_empty() && Instant::now() >= self.heartbeat_due && !self.state.is_lagging() {
                 self.mark("progress", self.progress.after);
             }
         }
