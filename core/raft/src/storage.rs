@@ -11,4 +11,4 @@ pub mod snapshot;
 pub(crate) mod state_storage;
 pub mod wal;
 
-pub use data_dir::{REJOIN, REMOVED, REPLACED, is_node_file, write_atomically};
+pub use data_dir::{REJECTED, REJOIN, REMOVED, REPLACED, is_node_file, write_atomically};
