@@ -52,6 +52,8 @@ def failures(case: str, result: Result) -> Iterator[str]:
         yield "a watch at the faulty node was blind"
     if result.elections and case.startswith("follower"):
         yield "a follower's fault caused an election"
+    if result.late_elections:
+        yield "elections continued"
     # A rule against new connections changes nothing yet, and a throttled node may keep up.
     if result.problem is None and not case.endswith(("new-connections", "throttled")):
         yield "the summary does not name the faulty node"

@@ -32,6 +32,8 @@ class Result:
     has_resumed: bool
     lost: int
     elections: int
+    # Those of the last quarter, by when the cluster should have settled.
+    late_elections: int
     # Whether a watch at the faulty node has neither ended nor seen the last quarter's writes.
     # Only for Coracle.
     is_watch_blind: bool = False
@@ -146,20 +148,23 @@ def measure(
             threads.submit(clients.write, others[0], "large", LARGE_VALUE, 2 * PAUSE_SECONDS)
             time.sleep(FAULT_SECONDS * 3 / 4)
             last_quarter = time.monotonic()
-            revision = int(status(others[-1])["header"]["revision"])
+            settled = status(others[-1])
+            revision = int(settled["header"]["revision"])
             time.sleep(FAULT_SECONDS / 4)
             ended = time.monotonic()
             clients.stop.set()
             successes = [
                 [began, *(at for at in writer.result() if began < at < ended)] for writer in writers
             ]
+            last_term = int(status(others[-1])["raftTerm"])
             result = Result(
                 write_gap=max(
                     b - a for times in successes for a, b in itertools.pairwise([*times, ended])
                 ),
                 has_resumed=all(times[-1] > last_quarter for times in successes),
                 lost=sum(not holder.result() for holder in holders),
-                elections=int(status(others[-1])["raftTerm"]) - term,
+                elections=last_term - term,
+                late_elections=last_term - int(settled["raftTerm"]),
                 is_watch_blind=watch is not None
                 and not watch.has_ended
                 and watch.revision < revision,

@@ -3,7 +3,7 @@
 //! A heartbeat shows only that small packets pass in one direction. So `monitor` probes with real reads, and collects a
 //! `sample` several times a second. From the samples, `verdict` decides about outages, `stalls` measures what holds up a
 //! leader, and `campaign` decides when to hold back an election. A stalled leader hands over in `resignation`, if a
-//! follower's `rehearsal` shows that this helps.
+//! follower's `rehearsal` shows that this helps. The followers then choose its successor in `takeover`.
 //!
 //! Everything here affects availability only. A wrong judgment costs at most an ordinary election or a rejected request.
 
@@ -16,6 +16,7 @@ mod rehearsal;
 mod resignation;
 mod sample;
 mod stalls;
+mod takeover;
 mod verdict;
 
 use std::sync::Arc;

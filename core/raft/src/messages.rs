@@ -18,7 +18,7 @@ use crate::errors::{MemberError, Unavailable};
 use crate::messages::gossip::Gossip;
 use crate::messages::health::HealthReport;
 use crate::messages::history::{ChangesPart, RetentionLimits, RetentionReport, RevisionRange};
-use crate::messages::progress::{ProgressReport, Rehearsal, RehearsalRequest};
+use crate::messages::progress::{ProgressReport, Rehearsal, RehearsalRequest, Resignation};
 use crate::options::{PartialSettings, SettingsChange};
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::types::{Member, NodeId};
@@ -108,6 +108,9 @@ pub enum PeerQuery {
     Progress(#[n(0)] ByteVec),
     #[n(21)]
     Rehearse(#[n(0)] RehearsalRequest),
+    /// The response is [`PeerResponse::LogEnd`].
+    #[n(22)]
+    Resigned(#[n(0)] Resignation),
 }
 
 /// The response to a [`PeerRequest`].
@@ -152,9 +155,9 @@ pub enum PeerResponse {
     /// Consecutive changes that end where the requested range does, encoded. `None` if the peer lacks the last one.
     #[n(16)]
     Changes(#[n(0)] Option<ChangesPart>),
-    /// If it does, the term and the index of the peer's last log entry.
+    /// The term and the index of the peer's last log entry, if it is ready to replace the leader.
     #[n(17)]
-    LeaderExited(#[n(0)] Option<(u64, u64)>),
+    LogEnd(#[n(0)] Option<(u64, u64)>),
     #[n(18)]
     Progress(#[n(0)] ProgressReport),
     /// `None` if the peer does not follow the leader that asked.

@@ -30,6 +30,8 @@ pub enum Drill {
     QuorumOutage {
         are_killed: bool,
     },
+    /// No follower can call the leader, and too few are left to replace it.
+    NoSuccessor,
     /// A majority is away again and again, and back for less than the TTL.
     FlappingQuorum,
     /// No leader stays for a whole TTL.
@@ -43,9 +45,10 @@ pub enum Drill {
 }
 
 impl Drill {
-    const OF_WHOLE_CLUSTER: [Self; 7] = [
+    const OF_WHOLE_CLUSTER: [Self; 8] = [
         Self::QuorumOutage { are_killed: true },
         Self::QuorumOutage { are_killed: false },
+        Self::NoSuccessor,
         Self::FlappingQuorum,
         Self::ChangingLeaders,
         Self::SlowDisks,
@@ -58,6 +61,16 @@ impl Drill {
             HalfFailure::all().into_iter().map(move |failure| Self::HalfFailure { hits_leader, failure })
         });
         of_one_node.chain(Self::OF_WHOLE_CLUSTER).collect()
+    }
+
+    /// Returns the drills whose description in a trace contains all of these comma-separated words.
+    pub fn matching(words: &str) -> Result<Box<[Self]>, String> {
+        let mut drills = Self::all();
+        drills.retain(|drill| words.split(',').all(|word| format!("{drill:?}").contains(word)));
+        if drills.is_empty() {
+            return Err(format!("no drill matches; the drills are: {:?}", Self::all()));
+        }
+        Ok(drills.into())
     }
 
     /// Favors the few drills that are not part of the matrix.
@@ -84,6 +97,7 @@ impl Drill {
                 half_failure::run(cluster, &roles, hits_leader, failure).await
             }
             Self::QuorumOutage { are_killed } => outages::quorum_outage(cluster, &roles, are_killed).await,
+            Self::NoSuccessor => outages::no_successor(cluster, &roles).await,
             Self::FlappingQuorum => outages::flapping_quorum(cluster).await,
             Self::ChangingLeaders => outages::changing_leaders(cluster).await,
             Self::SlowDisks => slowness::slow_disks(cluster, &roles).await,

@@ -28,6 +28,9 @@ pub struct PlanOverrides {
     /// Inject only these fault kinds. A cluster that starts on an older build is still upgraded
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(fault::ALL, name, |it| it.name.into()))]
     pub(crate) faults: Vec<&'static FaultKind>,
+    /// Run only a drill whose description contains all of these words, such as `true,LargePackets`
+    #[arg(long, value_parser = Drill::matching, conflicts_with_all = ["loads", "faults"])]
+    pub(crate) drills: Option<Box<[Drill]>>,
     /// Inject this bug
     #[arg(long, value_parser = |name: &str| named(InjectedBug::ALL, name, |it| format!("{it:?}")).copied())]
     pub bug: Option<InjectedBug>,
@@ -131,7 +134,7 @@ impl Plan {
         let mut faults: Vec<PlannedFault> = kinds.map(plan).collect();
         faults.sort_by_key(|fault| fault.at);
         let loads = some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads);
-        Self {
+        let plan = Self {
             seed,
             timing_seed: rng.any(),
             initial_members: rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
@@ -157,6 +160,24 @@ impl Plan {
                 .then(|| Fork { new_entries: rng.draw(1..=10), has_election: rng.chance(0.5) }),
             drill: rng.chance(0.5).then(|| Drill::pick(&rng)),
             bug: overrides.bug,
+        };
+        match &overrides.drills {
+            Some(drills) => plan.with_only(rng.pick(drills), rng.pick(&[3, 3, 4, 5, 5])),
+            None => plan,
+        }
+    }
+
+    /// Keeps the hardware and the settings, and replaces everything that happens with one drill.
+    pub(crate) fn with_only(self, drill: Drill, members: usize) -> Self {
+        Self {
+            initial_members: members,
+            may_join: false,
+            build: FeatureLevel::NEWEST,
+            loads: Vec::new(),
+            faults: Vec::new(),
+            fork: None,
+            drill: Some(drill),
+            ..self
         }
     }
 }

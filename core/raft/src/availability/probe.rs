@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::sample::has_missed_probe;
+use super::stalls::is_called_by_majority;
 use crate::messages::progress::ProgressReport;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::request::confirm_leader::is_quorum;
 use crate::state::inner::NodeInner;
 use crate::timing::millis;
 use crate::transport::{CallError, ConnectionClass};
@@ -31,21 +30,19 @@ impl NodeInner {
             return false;
         }
         self.availability.mark_fresh(began);
-        if self.is_called_by_majority() {
-            self.count_toward_ttls(began);
+        // Only time in which the cluster accepts renewals counts toward the TTLs of sessions.
+        if is_called_by_majority(&self.sample(Duration::ZERO, index))
+            && self.availability.outage().is_none()
+            && let Some(deadlines) = self.deadlines().as_mut()
+        {
+            deadlines.confirm(began);
         }
         true
     }
 
-    /// Whether this node leads, and renewals that arrive at a majority of the voters reach it.
-    fn is_called_by_majority(&self) -> bool {
-        if !self.is_leader() {
-            return false;
-        }
-        let mut reports = self.availability.reports(self.timing.read_round_timeout());
-        reports.retain(|_, report| report.is_none_or(|it| !has_missed_probe(self.timing, it.unconfirmed())));
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        is_quorum(membership.get_joint_config(), &reports.into_keys().chain([self.id]).collect())
+    /// Whether a majority has confirmed a leader for this node just now.
+    pub fn has_confirmed_leader(&self) -> bool {
+        self.leader().is_some() && !has_missed_probe(self.timing, self.availability.measured().unconfirmed)
     }
 
     /// Asks a member for its progress, on the connection that carries only small messages. Returns `Ok(None)` for a

@@ -28,8 +28,7 @@ pub fn bytes_to_beat(rate: u64) -> u32 {
 impl NodeInner {
     /// Returns `None` if this node does not follow the leader that asks.
     pub async fn rehearse(&self, request: RehearsalRequest) -> Option<Rehearsal> {
-        let vote =
-            self.wal.stamp().vote.filter(|vote| vote.committed && vote.leader_id.term == request.term)?;
+        let vote = self.vote_for_leader_of(request.term)?;
         let leader = *vote.leader_id.node_id();
         let bytes = request.bytes.min(bytes_to_beat(u64::MAX));
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
@@ -47,12 +46,16 @@ impl NodeInner {
                 && self.send_test_bytes(leader, bytes, deadline).await.is_ok()
         };
         let (reached, reaches_leader) = join(join_all(others.map(send)), to_leader).await;
-        let has_resigned = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY)).is_some();
         Some(Rehearsal {
             reached: reached.into_iter().flatten().chain([(self.id, self.progress_report())]).collect(),
             reaches_leader,
-            may_lead: !has_resigned && !self.is_full() && !self.host.is_shutting_down(),
+            may_lead: self.may_lead(),
         })
+    }
+
+    pub(super) fn may_lead(&self) -> bool {
+        let has_resigned = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY)).is_some();
+        !has_resigned && !self.is_full() && !self.host.is_shutting_down()
     }
 
     fn transfer_deadline(&self, peer: NodeId) -> Instant {

@@ -1,7 +1,7 @@
 //! One observation of this node and its peers, and the thresholds by which observations are read.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::messages::progress::ProgressReport;
@@ -15,6 +15,8 @@ pub const BUSY_BYTES_PER_SECOND: u64 = 128 << 10;
 /// A commit takes a few consecutive waits for disks and CPUs. So a delay of a member explains a wait that is this many times
 /// as long.
 pub const DELAYS_PER_COMMIT: u32 = 4;
+/// Longer lags are not told apart, which bounds the memory for measuring them.
+const MAX_LAG: Duration = Duration::from_mins(10);
 
 /// What this node knows at one moment.
 #[derive(Debug, Clone, Default)]
@@ -92,24 +94,28 @@ pub fn has_missed_probe(timing: Timing, unconfirmed: Duration) -> bool {
     unconfirmed > timing.read_round_timeout()
 }
 
-/// Measures how long a position takes to reach the value that another one had earlier.
+/// Measures by how much time one log position trails another.
 #[derive(Debug, Default)]
-pub struct Chase {
-    target: u64,
-    /// For how long the current target has been out of reach.
-    pub waited: Duration,
-    /// How long the previous target took, unless there was nothing left to chase.
-    pub previous: Duration,
+pub struct Lag {
+    clock: Duration,
+    /// The positions that have not been reached, and when each was first seen.
+    pending: VecDeque<(u64, Duration)>,
 }
 
-impl Chase {
-    pub fn observe(&mut self, reached: u64, newest: u64, step: Duration) {
-        if reached < self.target {
-            self.waited += step;
-        } else {
-            let previous = if reached < newest { self.waited } else { Duration::ZERO };
-            *self = Self { target: newest, waited: Duration::ZERO, previous };
+impl Lag {
+    /// Returns how long ago `newest` first exceeded the position that is `reached` now, up to about [`MAX_LAG`].
+    pub fn observe(&mut self, reached: u64, newest: u64, step: Duration) -> Duration {
+        self.clock += step;
+        match self.pending.back_mut() {
+            Some((last, seen)) if *seen == self.clock || *last >= newest => *last = newest.max(*last),
+            _ => self.pending.push_back((newest, self.clock)),
         }
+        while self.pending.front().is_some_and(|(first, _)| *first <= reached)
+            || self.pending.get(1).is_some_and(|(_, seen)| *seen + MAX_LAG < self.clock)
+        {
+            self.pending.pop_front();
+        }
+        self.pending.front().map_or(Duration::ZERO, |(_, seen)| self.clock.saturating_sub(*seen))
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coracle_store::InjectedBug;
 
-use super::sample::{BUSY_BYTES_PER_SECOND, Chase, DELAYS_PER_COMMIT, Sample, has_missed_probe};
+use super::sample::{BUSY_BYTES_PER_SECOND, DELAYS_PER_COMMIT, Lag, Sample, has_missed_probe};
 use crate::messages::progress::ProgressReport;
 use crate::status::Outage;
 
@@ -37,7 +37,9 @@ pub struct Verdict {
     suspicion: Option<(Outage, Duration)>,
     /// For how long they have failed for any reason.
     suspected_for: Duration,
-    lag: Chase,
+    lag: Lag,
+    /// For how long the lag has been below the limit for an outage.
+    kept_up_for: Duration,
     /// The applied index, and for how long this leader has had entries beyond it.
     standstill: (u64, Duration),
 }
@@ -46,11 +48,14 @@ impl Verdict {
     pub fn update(&mut self, sample: &Sample) {
         let lost_contact = self.lost_contact(sample);
         let cannot_commit = self.cannot_commit(sample).then_some(Outage::CannotCommit);
-        let behind = self.is_behind(sample).then_some(Outage::Behind);
+        // During an election, no node can catch up.
+        let step = if sample.leader.is_some() { sample.step } else { Duration::ZERO };
+        let lag = self.lag.observe(sample.applied, applied_by_others(sample), step);
+        let behind = self.is_behind(sample, lag).then_some(Outage::Behind);
         self.outage = lost_contact.or(cannot_commit).or(behind);
         self.is_lagging = match self.outage {
             Some(outage) => outage == Outage::Behind,
-            None => self.lag.waited > sample.timing.scale(NORMAL_LAG),
+            None => lag > sample.timing.scale(NORMAL_LAG),
         };
     }
 
@@ -94,22 +99,24 @@ impl Verdict {
         self.standstill.1 >= limit
     }
 
-    /// Compares with what others have applied, and not with what is committed, which under overload is ahead of all nodes.
-    fn is_behind(&mut self, sample: &Sample) -> bool {
-        let has_older_leader = sample.leader.is_some_and(|leader| sample.peers.get(&leader) == Some(&None));
-        let fallback = if has_older_leader { sample.read_index } else { 0 };
-        let newest = sample.reports().map(|report| report.applied).fold(fallback, u64::max);
-        self.lag.observe(sample.applied, newest, sample.step);
-        let limit = if self.outage == Some(Outage::Behind) {
-            NORMAL_LAG
-        } else if sample.own.intake >= BUSY_BYTES_PER_SECOND || sample.own.cpu_delay >= BUSY_DELAY {
-            BUSY_LAG
-        } else {
-            OWN_FAULT
-        };
-        self.lag.waited.max(self.lag.previous) >= sample.timing.scale(limit)
-            && !InjectedBug::StuckNodeServes.is_on()
+    /// A node that was behind serves again once it has caught up, or has kept up for a while.
+    fn is_behind(&mut self, sample: &Sample, lag: Duration) -> bool {
+        let scale = |time| sample.timing.scale(time);
+        let is_busy = sample.own.intake >= BUSY_BYTES_PER_SECOND || sample.own.cpu_delay >= BUSY_DELAY;
+        let exceeds_limit = lag >= scale(if is_busy { BUSY_LAG } else { OWN_FAULT });
+        self.kept_up_for = if exceeds_limit { Duration::ZERO } else { self.kept_up_for + sample.step };
+        let is_recovering = self.outage == Some(Outage::Behind)
+            && lag >= scale(NORMAL_LAG)
+            && self.kept_up_for < scale(BUSY_LAG);
+        (exceeds_limit || is_recovering) && !InjectedBug::StuckNodeServes.is_on()
     }
+}
+
+/// An older leader reports only what is committed. Under overload, that is ahead of what any node has applied.
+fn applied_by_others(sample: &Sample) -> u64 {
+    let has_older_leader = sample.leader.is_some_and(|leader| sample.peers.get(&leader) == Some(&None));
+    let fallback = if has_older_leader && sample.own.cpu_delay < BUSY_DELAY { sample.read_index } else { 0 };
+    sample.reports().map(|report| report.applied).fold(fallback, u64::max)
 }
 
 /// Returns `None` if probes succeed, or fail only because the cluster is slow.

@@ -1,6 +1,6 @@
 //! Logs the remaining TTLs of inherited sessions while leaders keep changing, so that a dead holder still expires.
 //!
-//! `coracle_store::Countdown` explains why that is safe. A single failover logs nothing.
+//! `coracle_store::Countdown` explains why that is safe. A single failover in a long-running cluster logs nothing.
 
 use std::time::Duration;
 

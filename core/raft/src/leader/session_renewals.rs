@@ -27,9 +27,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn run(node: Arc<NodeInner>) {
     let node = &node;
     let round = |batch: Vec<PendingRenewal>| async move {
-        let began = Instant::now();
         if InjectedBug::RenewalWithoutRound.is_on() || confirm(node).await {
-            node.count_toward_ttls(began);
             apply_renewals(node, batch);
         } else {
             for renewal in batch {

@@ -3,7 +3,7 @@
 //! Of those voters, the one with the longest log acts as if the leader had transferred leadership to it. The others then vote
 //! without waiting for the leader's lease. It is an ordinary Raft election, so wrong evidence cannot affect safety.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,16 +63,14 @@ impl NodeInner {
             let network = 2 * self.peers.round_trip(voter).unwrap_or_default();
             let deadline = Instant::now() + self.timing.with_round_trips(RESPONSE_TIMEOUT + network, 1);
             match self.call_peer(voter, &PeerRequest::Query(PeerQuery::LeaderExited(term)), deadline).await {
-                Ok(PeerResponse::LeaderExited(log_end)) => Some((voter, log_end?)),
+                Ok(PeerResponse::LogEnd(log_end)) => Some((voter, log_end?)),
                 _ => None,
             }
         };
         let others = membership.voter_ids().filter(|id| *id != self.id && id != vote.leader_id.node_id());
         let witnesses: BTreeMap<_, _> =
             join_all(others.map(ask)).await.into_iter().flatten().chain([(self.id, own)]).collect();
-        let is_certain = is_quorum(membership.get_joint_config(), &witnesses.keys().copied().collect())
-            || InjectedBug::OneWitnessElects.is_on();
-        if is_certain && witnesses.iter().all(|(id, log_end)| (*log_end, *id) <= (own, self.id)) {
+        if choose_candidate(membership.get_joint_config(), &witnesses) == Some(self.id) {
             tracing::info!(
                 leader = vote.leader_id.node_id(),
                 "the leader's process has exited; starting an election"
@@ -93,5 +91,28 @@ impl NodeInner {
         let (vote, last) = state.await.ok()?;
         let follows = vote.committed && vote.leader_id.term == term && *vote.leader_id.node_id() == leader;
         last.filter(|_| follows).map(|last| (last.leader_id.term, last.index))
+    }
+}
+
+/// Returns the witness with the longest log, if the witnesses are a quorum. Each has the term and index of its last entry.
+fn choose_candidate(voters: &[BTreeSet<NodeId>], witnesses: &BTreeMap<NodeId, (u64, u64)>) -> Option<NodeId> {
+    let is_certain =
+        is_quorum(voters, &witnesses.keys().copied().collect()) || InjectedBug::OneWitnessElects.is_on();
+    let (id, _) = witnesses.iter().max_by_key(|(id, log_end)| (**log_end, **id))?;
+    is_certain.then_some(*id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_log_campaigns_once_a_quorum_has_seen_the_exit() {
+        let three = [BTreeSet::from([1, 2, 3])];
+        let five = [BTreeSet::from([1, 2, 3, 4, 5])];
+        assert_eq!(choose_candidate(&three, &[(2, (1, 9))].into()), None);
+        assert_eq!(choose_candidate(&five, &[(2, (1, 9)), (3, (1, 9))].into()), None);
+        assert_eq!(choose_candidate(&three, &[(2, (1, 9)), (3, (1, 9))].into()), Some(3));
+        assert_eq!(choose_candidate(&three, &[(2, (2, 5)), (3, (1, 9))].into()), Some(2));
     }
 }

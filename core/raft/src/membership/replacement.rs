@@ -50,8 +50,12 @@ impl NodeInner {
         let ask = |it: Member| async move {
             inquiry::inquire(self.peers.keyring(), &it.name, &PeerAddress::new(&it.peer)).await
         };
-        let reports: Vec<_> = join_all(others.map(ask)).await.into_iter().flatten().collect();
         let is_outdated = self.shared.rejection() == Some(RejectionKind::Outdated);
+        if is_outdated {
+            // The others must have had time to notice if they are no majority without this node.
+            tokio::time::sleep(2 * self.timing.read_round_timeout()).await;
+        }
+        let reports: Vec<_> = join_all(others.map(ask)).await.into_iter().flatten().collect();
         if reports.iter().any(|it| Incarnation::conflict(own, it.incarnation)) {
             Err(BOOTSTRAPPED_AGAIN)
         } else if is_outdated && !reports.iter().any(|it| it.has_leader == Some(true)) {

@@ -78,3 +78,13 @@ pub struct Rehearsal {
     #[n(2)]
     pub may_lead: bool,
 }
+
+/// Tells a follower that its leader has resigned.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Resignation {
+    #[n(0)]
+    pub term: u64,
+    /// The followers that can take over, including the recipient. Empty if another follower passes the notice on.
+    #[n(1)]
+    pub successors: Vec<NodeId>,
+}

@@ -56,6 +56,9 @@ impl RaftService for RaftRpcHandler {
         let (raft, seen, log) = (self.raft.clone(), self.seen.clone(), self.log.clone());
         Box::pin(async move {
             seen.check_member(&request.vote)?;
+            if seen.has_resigned(request.vote) {
+                return Err(raft_unavailable("this leader has resigned"));
+            }
             let sent = request.entries.iter().map(|entry| entry.log_id);
             log.check_leader(&request.vote, sent.chain(request.prev_log_id).chain(request.leader_commit))?;
             let response = raft.append_entries(request).await.map_err(raft_unavailable)?.into();
@@ -140,7 +143,7 @@ impl PeerService for PeerHandler {
         let mut report = node.directory.clone();
         report.incarnation = self.raft.seen.incarnation(&node.shared.read().store);
         report.knows_of_data |= self.raft.seen.has_data();
-        report.has_leader = Some(node.leader().is_some());
+        report.has_leader = Some(node.has_confirmed_leader());
         Some(report)
     }
 
@@ -238,7 +241,7 @@ impl NodeInner {
             }
             PeerQuery::VotedTerm => return self.report_voted_term(),
             PeerQuery::LeaderExited(term) => {
-                return PeerResponse::LeaderExited(self.log_end_if_leader_exited(term).await);
+                return PeerResponse::LogEnd(self.log_end_if_leader_exited(term).await);
             }
             PeerQuery::LogTime if self.shared.clock.is_set() => {
                 return PeerResponse::WallClock(self.shared.clock.stamp());
@@ -254,6 +257,9 @@ impl NodeInner {
             }
             PeerQuery::Progress(_) => return PeerResponse::Progress(self.progress_report()),
             PeerQuery::Rehearse(request) => return PeerResponse::Rehearsal(self.rehearse(request).await),
+            PeerQuery::Resigned(resignation) => {
+                return PeerResponse::LogEnd(self.on_resignation(resignation).await);
+            }
             PeerQuery::Settings(None) => return PeerResponse::Settings(self.effective_flags()),
             _ => {}
         }
@@ -292,6 +298,7 @@ impl NodeInner {
             | PeerQuery::Health
             | PeerQuery::Progress(_)
             | PeerQuery::Rehearse(_)
+            | PeerQuery::Resigned(_)
             | PeerQuery::Retention(_)
             | PeerQuery::Changes(..)
             | PeerQuery::Settings(None)

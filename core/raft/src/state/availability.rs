@@ -66,6 +66,8 @@ pub struct Stalls {
     pub disk: Duration,
     /// It may be that only a minority has noticed this one so far.
     pub calls: Duration,
+    /// For how long its own probes have failed. Two failures in quick succession count as one.
+    pub probes: Duration,
     /// The bytes per second that the leader's links still carry.
     pub rate: u64,
 }

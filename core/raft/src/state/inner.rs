@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use crate::errors::Unavailable;
 use crate::options::PartialSettings;
@@ -137,15 +136,6 @@ impl NodeInner {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.shared.leader() == Some(self.id) && !self.peers.is_muted()
-    }
-
-    /// Records that this leader accepted renewals at this moment. Only such time counts toward the TTLs of sessions.
-    pub fn count_toward_ttls(&self, at: Instant) {
-        if self.availability.outage().is_none()
-            && let Some(deadlines) = self.deadlines().as_mut()
-        {
-            deadlines.confirm(at);
-        }
     }
 
     /// Returns whether the disk has no space for the log, the checkpoint or the history archive to grow.

@@ -54,6 +54,8 @@ pub struct PeerTracker {
     last_index_at_start: u64,
     /// When the leader was last heard, in milliseconds since `started`; 0 for never.
     heard: AtomicU64,
+    /// The vote of a leader that has resigned, and when this node learned of that.
+    resigned: Mutex<Option<(Vote, Instant)>>,
     /// A member of this cluster has been accepted as a peer, so this node is not the misconfigured one.
     has_met_member: AtomicBool,
     /// The node ID that a member of another cluster last expected at this address, and the IP that it dialed from.
@@ -92,6 +94,7 @@ impl PeerTracker {
             dirty: AtomicBool::new(false),
             started: Instant::now(),
             heard: AtomicU64::new(0),
+            resigned: Mutex::default(),
             has_met_member: AtomicBool::new(false),
             sought: Mutex::default(),
             verified: RwLock::default(),
@@ -103,6 +106,17 @@ impl PeerTracker {
     pub fn heard(&self) {
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.heard.store(now.max(1), Ordering::Release);
+    }
+
+    pub fn record_resignation(&self, leader: Vote) {
+        *self.resigned.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, Instant::now()));
+    }
+
+    /// Whether this leader has just resigned, and has no successor yet. If none is elected in time, it leads again.
+    pub fn has_resigned(&self, leader: Vote) -> bool {
+        let resigned = *self.resigned.lock().unwrap_or_else(PoisonError::into_inner);
+        resigned.is_some_and(|(vote, at)| vote == leader && at.elapsed() < self.timing.leader_silence())
+            && self.wal.stamp().vote == Some(leader)
     }
 
     /// Returns whether a leader has contacted this node recently.
@@ -369,8 +383,12 @@ impl LocalNode for PeerTracker {
             }
             RejectReason::ForeignCluster { .. } | RejectReason::Restored(_) => {
                 let at_home = self.has_data() || self.has_met_member.load(Ordering::Acquire);
-                if let Some(reason) = self.foreign_clusters.handle_rejection(by, reject, at_home) {
-                    self.shared.fail(&reason);
+                match self.foreign_clusters.handle_rejection(by, reject, at_home) {
+                    Some(reason) if matches!(reject, RejectReason::Restored(_)) => {
+                        self.shared.reject(RejectionKind::Conflicting, reason);
+                    }
+                    Some(reason) => self.shared.fail(&reason),
+                    None => {}
                 }
             }
             RejectReason::Removed => stop(RejectionKind::Removed),

@@ -84,6 +84,16 @@ impl Holder {
         cluster.leader().and_then(|leader| leader.inspect(has_ended)) == Some(true)
     }
 
+    /// Returns only if the session expires.
+    pub async fn renew_constantly(self, machine: &Machine) -> Verdict {
+        loop {
+            let renew =
+                machine.operate(async move |node: Node, app: App| node.renew(self.0, app.deadline()).await);
+            ensure!(renew.await != Ok(Err(RenewError::Expired)), "S6", "", "a renewed session has expired");
+            sleep(PAUSE).await;
+        }
+    }
+
     /// Renews three times per TTL, and moves on from a node that fails. Returns only if the session expires or becomes suspect.
     async fn keep_alive(self, cluster: &Cluster, mut turn: usize) -> Verdict {
         loop {

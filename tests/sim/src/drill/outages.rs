@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_raft::Node;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::clients::{self, Holder, TTL};
@@ -48,6 +48,27 @@ pub(super) async fn quorum_outage(cluster: &Rc<Cluster>, roles: &Roles, are_kill
     with_checks(steps, holders).await
 }
 
+/// The leader's own clients can still renew, which must not make the time count against the others.
+pub(super) async fn no_successor(cluster: &Rc<Cluster>, roles: &Roles) -> Verdict {
+    let local = Holder::open(cluster).await?;
+    let remote = Holder::open(cluster).await?;
+    let minority = &roles.followers[..roles.followers.len() / 2];
+    let firewall = HalfFailure::Network(Direction::Inbound, Traffic::Connections);
+    let steps = async {
+        join(take_away(cluster, minority, true, 2 * TTL), firewall.inject(cluster, &roles.leader, 2 * TTL))
+            .await;
+        cluster.recovers().await?;
+        ensure!(
+            !remote.has_expired(cluster),
+            "S6",
+            "",
+            "a session has expired while it could not be renewed"
+        );
+        Ok(())
+    };
+    with_checks(steps, local.renew_constantly(&roles.leader)).await
+}
+
 pub(super) async fn flapping_quorum(cluster: &Rc<Cluster>) -> Verdict {
     flap(cluster, async |_, leader| {
         let mut followers = cluster.machines();
@@ -58,11 +79,9 @@ pub(super) async fn flapping_quorum(cluster: &Rc<Cluster>) -> Verdict {
 }
 
 pub(super) async fn changing_leaders(cluster: &Rc<Cluster>) -> Verdict {
-    // A node that returns by a snapshot lacks the countdown.
-    let keeps_log = cluster.plan.setup.keep_entries > 1000;
     flap(cluster, async |round, leader| match round % 3 {
-        0 if keeps_log => take_away(cluster, &[leader], true, Duration::from_millis(500)).await,
-        1 if keeps_log => take_away(cluster, &[leader], false, Duration::from_secs(2)).await,
+        0 => take_away(cluster, &[leader], true, Duration::from_millis(500)).await,
+        1 => take_away(cluster, &[leader], false, Duration::from_secs(2)).await,
         _ => drop(
             leader
                 .operate(async |node: Node, app: App| node.hand_over_leadership(app.deadline()).await)

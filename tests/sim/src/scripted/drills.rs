@@ -3,19 +3,12 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use coracle_store::FeatureLevel;
-
 use crate::drill::Drill;
 use crate::plan::{Plan, PlanOverrides};
 
 fn run_all(members: usize, round_trip: Duration) {
     let fails = |drill: Drill| {
-        let mut plan = Plan {
-            initial_members: members,
-            may_join: false,
-            build: FeatureLevel::NEWEST,
-            ..Plan::generate(0, &PlanOverrides::default())
-        };
+        let mut plan = Plan::generate(0, &PlanOverrides::default()).with_only(drill, members);
         plan.setup.network_millis = 1;
         plan.setup.disk_millis = 4;
         plan.setup.keep_entries = 100_000;

@@ -100,6 +100,56 @@ fn the_time_without_a_majority_is_no_stall() {
     let isolated = Sample { peers: [].into(), ..sample.clone() };
     let mut tracker = StallTracker::default();
     assert!((0..20).all(|_| tracker.update(&isolated).is_none()));
-    assert!((0..9).all(|_| tracker.update(&sample).is_none()));
+    assert!((0..5).all(|_| tracker.update(&sample).is_none()));
     assert!(tracker.update(&sample).is_some());
+}
+
+#[test]
+fn a_stall_lasts_while_each_commit_is_late() {
+    let mut sample = healthy(1);
+    let mut tracker = StallTracker::default();
+    for step in 0..100_u64 {
+        sample.last_log = step;
+        sample.committed = step.saturating_sub(12);
+        let stalls = tracker.update(&sample).unwrap_or_default();
+        assert_eq!(stalls.commits >= STALL_LIMIT, step > 10, "{step}: {stalls:?}");
+    }
+}
+
+#[test]
+fn one_rehearsal_is_enough_unless_a_disk_has_become_slow_since() {
+    let mut sample = Sample { last_log: 1, ..healthy(1) };
+    let mut results = rehearsals(&sample);
+    results.remove(&3);
+    assert_eq!(decide(&sample, &results), Some((Stall::Commits, vec![2, 3])));
+    sample.peer(3).delay = Millis(800);
+    assert_eq!(decide(&sample, &results), None);
+}
+
+#[test]
+fn failed_probes_add_up_only_in_quick_succession() {
+    for (good_steps, expected) in [(3, 1400), (30, 700)] {
+        let mut sample = healthy(1);
+        let mut tracker = StallTracker::default();
+        let mut longest = Duration::ZERO;
+        for steps in std::iter::repeat_n(0, good_steps).chain(1..=7).cycle().take(200) {
+            sample.own.unconfirmed = steps * sample.step;
+            let probes = tracker.update(&sample).unwrap_or_default().probes;
+            assert!(steps > 5 || probes.is_zero(), "a stall ends with the next successful probe");
+            longest = longest.max(probes);
+        }
+        assert_eq!(longest.as_millis(), expected);
+    }
+}
+
+#[test]
+fn sessions_keep_expiring_while_probes_only_wait_behind_other_requests() {
+    let mut sample = healthy(1);
+    for (id, is_called) in [(2, true), (3, false)] {
+        sample.peer(id).unconfirmed = Millis(2000);
+        sample.peer(id).is_answered = true;
+        assert_eq!(is_called_by_majority(&sample), is_called);
+    }
+    sample.own.intake = BUSY_BYTES_PER_SECOND;
+    assert!(is_called_by_majority(&sample));
 }

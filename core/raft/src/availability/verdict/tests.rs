@@ -38,6 +38,7 @@ fn an_election_may_take_longer_on_slow_disks() {
         sample.peers.remove(&1);
         sample.peer(3).unconfirmed = Millis(1000);
         sample.peer(3).delay = Millis(delay);
+        sample.peer(3).applied = 1;
         assert_eq!(first_outage(sample, miss_probe), Some((Outage::NoLeader, expected)));
     }
 }
@@ -89,22 +90,28 @@ fn a_node_is_behind_only_if_others_apply_more() {
     assert!(matches!(first_outage(healthy(2), trickle), Some((Outage::Behind, ..=4))));
     let mut with_older_leader = healthy(2);
     with_older_leader.peers.insert(1, None);
-    assert_eq!(first_outage(with_older_leader, all_lag), Some((Outage::Behind, 2)));
+    assert_eq!(first_outage(with_older_leader.clone(), all_lag), Some((Outage::Behind, 2)));
+    with_older_leader.own.cpu_delay = BUSY_DELAY;
+    assert_eq!(first_outage(with_older_leader, all_lag), None, "overload");
 }
 
 #[test]
-fn a_node_that_was_behind_serves_once_it_has_caught_up() {
-    let mut sample = healthy(2);
-    let mut verdict = Verdict::default();
-    sample.peer(1).applied = 10;
-    for _ in 0..30 {
-        verdict.update(&sample);
-    }
-    sample.peer(1).applied = 20;
-    for (applied, outage) in [(10, Some(Outage::Behind)), (20, None)] {
-        sample.applied = applied;
-        verdict.update(&sample);
-        assert_eq!((verdict.outage, verdict.is_lagging), (outage, outage.is_some()));
+fn a_node_that_was_behind_serves_once_it_has_caught_up_or_keeps_up() {
+    for (steps_behind, expected) in [(0, Some(0)), (10, Some(49)), (25, None)] {
+        let mut sample = healthy(2);
+        let mut verdict = Verdict::default();
+        for _ in 0..30 {
+            sample.peer(1).applied += 1;
+            verdict.update(&sample);
+        }
+        assert_eq!((verdict.outage, verdict.is_lagging), (Some(Outage::Behind), true));
+        let serves_at = (0..600).find(|_| {
+            sample.peer(1).applied += 1;
+            sample.applied = sample.peer(1).applied - steps_behind;
+            verdict.update(&sample);
+            verdict.outage.is_none()
+        });
+        assert_eq!((serves_at, verdict.is_lagging), (expected, steps_behind > 0));
     }
 }
 
