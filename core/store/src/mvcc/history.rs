@@ -14,25 +14,30 @@
 //! | 9 and later | the current value (absent) |
 //!
 //! Every write adds to the history, but few reads use it. So a write only appends, eviction drops whole blocks, and
-//! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, are scanned.
+//! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, have an index
+//! that lasts until the next write. A batch of lookups therefore sorts them once, instead of scanning them each time.
 
 pub(crate) mod backward;
 mod changed_keys;
 
 use std::collections::{BTreeMap, VecDeque, btree_map, vec_deque};
-use std::iter::Peekable;
-use std::ops::{Bound, Range, RangeBounds};
+use std::iter;
+use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use self::changed_keys::{ChangedKeys, RangeEnd};
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::mvcc::KeyBounds;
 use crate::mvcc::record::{Change, Event, Record};
+use crate::testing::work_counter::examine_event;
 
 /// Bytes counted per event in addition to its key and value.
 const EVENT_OVERHEAD: usize = 128;
-/// The number of events that completes a block. It is small in debug builds, so that all tests read across blocks.
-const BLOCK_EVENTS: usize = if cfg!(debug_assertions) { 16 } else { 1_024 };
+/// The number of events that completes a block.
+const BLOCK_EVENTS: usize = 1_024;
+
+/// The events of consecutive changes, sorted by key and then by revision. It is built on first use.
+type Index = OnceLock<Box<[(Key, EventRef)]>>;
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -42,7 +47,9 @@ pub(crate) struct History {
     bytes: usize,
     blocks: VecDeque<HistoryBlock>,
     /// The number of events after the last block.
-    unindexed: usize,
+    recent_events: usize,
+    /// The index of those events.
+    recent_index: Index,
     /// For each session, the events that detached a key from it, oldest first.
     detached: BTreeMap<SessionId, VecDeque<EventRef>>,
 }
@@ -52,8 +59,7 @@ struct HistoryBlock {
     /// The block starts after this revision.
     after: Revision,
     last: Revision,
-    /// The block's events, sorted by key and then by revision.
-    touches: OnceLock<Box<[(Key, EventRef)]>>,
+    index: Index,
 }
 
 /// Refers to the event at index `position` in the change of `revision`.
@@ -114,11 +120,12 @@ impl History {
             }
         }
         self.bytes += change.annotation_bytes();
-        self.unindexed += change.events.len();
-        if self.unindexed >= BLOCK_EVENTS {
-            let after = self.blocks.back().map_or(self.start, |block| block.last);
-            self.blocks.push_back(HistoryBlock { after, last: change.revision, touches: OnceLock::new() });
-            self.unindexed = 0;
+        self.recent_events += change.events.len();
+        self.recent_index.take();
+        if self.recent_events >= BLOCK_EVENTS {
+            let after = self.last_in_blocks();
+            self.blocks.push_back(HistoryBlock { after, last: change.revision, index: Index::new() });
+            self.recent_events = 0;
         }
         self.changes.push_back(change);
     }
@@ -132,7 +139,7 @@ impl History {
         match self.blocks.front() {
             Some(block) if block.last == self.start => drop(self.blocks.pop_front()),
             Some(_) => {}
-            None => self.unindexed -= change.events.len(),
+            None => self.recent_events -= change.events.len(),
         }
         Some(change)
     }
@@ -160,42 +167,29 @@ impl History {
         self.changes.range(skip..)
     }
 
-    /// Returns the keys of a range that changed after `at`.
+    /// Returns the keys of a range that may have changed after `at`. It costs one or two searches per block.
     pub fn changed_keys(&self, bounds: &KeyBounds, at: Revision) -> ChangedKeys<'_> {
-        let of_block = |number| {
-            let touches = self.block_index(number);
-            let begin = match &bounds.0 {
-                Bound::Included(start) => touches.partition_point(|(key, _)| key < start),
-                _ => 0,
+        let runs = self.indexes_after(at).filter_map(|touches| {
+            let rest = match &bounds.0 {
+                Bound::Included(start) => &touches[touches.partition_point(|(key, _)| key < start)..],
+                _ => touches,
             };
-            let end = match &bounds.1 {
-                Bound::Excluded(end) => touches.partition_point(|(key, _)| key < end),
-                _ => touches.len(),
-            };
-            &touches[begin..end]
-        };
-        let mut whole = self.blocks_after(at);
-        // If a block starts before `at`, scan the rest of it. Its index may include older events, even removed ones.
-        let cut = whole.next_if(|number| self.blocks[*number].after < at);
-        let rest = cut.into_iter().flat_map(|number| self.events_after(at, self.blocks[number].last));
-        let mut loose = BTreeMap::new();
-        for (touch, event) in rest.chain(self.unindexed_after(at)) {
-            if bounds.contains(&event.key) {
-                loose.entry(&event.key).or_insert(touch);
+            let (first, _) = rest.first()?;
+            match &bounds.1 {
+                Bound::Excluded(end) if first >= end => None,
+                Bound::Excluded(end) => Some(&rest[..rest.partition_point(|(key, _)| key < end)]),
+                _ => Some(rest),
             }
-        }
-        ChangedKeys::new(whole.map(of_block), loose)
+        });
+        ChangedKeys::new(runs, at)
     }
 
     /// Returns the first event of a key after `at`.
     pub fn first_event_after(&self, key: &Key, at: Revision) -> Option<EventRef> {
-        let of_block = |number| {
-            let touches = self.block_index(number);
+        self.indexes_after(at).find_map(|touches| {
             let place = touches.partition_point(|(other, touch)| (other, touch.revision) <= (key, at));
             touches.get(place).filter(|(other, _)| other == key).map(|(_, touch)| *touch)
-        };
-        let loose = || self.unindexed_after(at).find(|(_, event)| event.key == *key).map(|(touch, _)| touch);
-        self.blocks_after(at).find_map(of_block).or_else(loose)
+        })
     }
 
     /// Returns the key's record before the event.
@@ -230,7 +224,9 @@ impl History {
             let end = touches.partition_point(|(other, _)| *other <= of_block);
             touches[begin..end].iter().rev().map(|(_, touch)| *touch)
         };
-        let loose = self.unindexed_after(self.start).rev().filter(move |(_, event)| event.key == loose);
+        // One scan is cheaper than building their index.
+        let recent = self.changes_after(self.last_in_blocks()).flat_map(event_refs);
+        let loose = recent.rev().filter(move |(_, event)| event.key == loose);
         let touches = loose.map(|(touch, _)| touch);
         let all = touches.chain((0..self.blocks.len()).rev().flat_map(of_block));
         // A block's index can still refer to changes that have left the tail.
@@ -242,31 +238,32 @@ impl History {
         Some((change, change.events.get(touch.position as usize)?))
     }
 
-    /// Returns the indexes of the blocks that have a change after `at`.
-    fn blocks_after(&self, at: Revision) -> Peekable<Range<usize>> {
-        (self.blocks.partition_point(|block| block.last <= at)..self.blocks.len()).peekable()
+    /// Returns the last revision of the last block, or the start if there is no block.
+    fn last_in_blocks(&self) -> Revision {
+        self.blocks.back().map_or(self.start, |block| block.last)
     }
 
-    /// Returns a block's sorted index, and builds it on first use.
+    /// Returns the indexes that cover the changes after `at`, oldest first. The first may also have earlier events,
+    /// even some that have left the tail.
+    fn indexes_after(&self, at: Revision) -> impl Iterator<Item = &[(Key, EventRef)]> {
+        let first = self.blocks.partition_point(|block| block.last <= at);
+        let recent =
+            || &**self.recent_index.get_or_init(|| self.sorted(self.last_in_blocks(), self.newest()));
+        (first..self.blocks.len()).map(|number| self.block_index(number)).chain(iter::once_with(recent))
+    }
+
     fn block_index(&self, number: usize) -> &[(Key, EventRef)] {
-        let HistoryBlock { after, last, touches } = &self.blocks[number];
-        touches.get_or_init(|| {
-            let all = self.events_after(*after, *last);
-            let mut touches: Vec<_> = all.map(|(touch, event)| (event.key.clone(), touch)).collect();
-            touches.sort_unstable();
-            touches.into()
-        })
+        let HistoryBlock { after, last, index } = &self.blocks[number];
+        index.get_or_init(|| self.sorted(*after, *last))
     }
 
-    /// Returns the events after revision `after`, up to and including `upto`.
-    fn events_after(&self, after: Revision, upto: Revision) -> impl Iterator<Item = (EventRef, &Event)> {
-        self.changes_after(after).take_while(move |change| change.revision <= upto).flat_map(event_refs)
-    }
-
-    /// Returns the events after `at` that are not in a block yet.
-    fn unindexed_after(&self, at: Revision) -> impl DoubleEndedIterator<Item = (EventRef, &Event)> + use<'_> {
-        let last = self.blocks.back().map_or(self.start, |block| block.last);
-        self.changes_after(last.max(at)).flat_map(event_refs)
+    /// Builds the index of the changes after revision `after`, up to and including `upto`.
+    fn sorted(&self, after: Revision, upto: Revision) -> Box<[(Key, EventRef)]> {
+        let changes = self.changes_after(after).take_while(|change| change.revision <= upto);
+        let mut touches: Vec<_> =
+            changes.flat_map(event_refs).map(|(touch, event)| (event.key.clone(), touch)).collect();
+        touches.sort_unstable();
+        touches.into()
     }
 }
 
@@ -274,6 +271,7 @@ impl History {
 fn event_refs(change: &Arc<Change>) -> impl DoubleEndedIterator<Item = (EventRef, &Event)> {
     let revision = change.revision;
     change.events.iter().enumerate().map(move |(position, event)| {
+        examine_event();
         let position = u32::try_from(position).expect("an entry has fewer than 2^32 events");
         (EventRef { revision, position }, event)
     })

@@ -40,8 +40,8 @@ impl<'a> PastRange<'a> {
             let then = if turn.is_ge() { self.touched.pop(end) } else { None };
             let key = now.map(|(key, _)| key).or(then.map(|(key, _)| key))?;
             let record = match then {
-                Some((_, touch)) => self.history.previous_record(touch),
-                None => now.map(|(_, record)| record),
+                Some((_, Some(touch))) => self.history.previous_record(touch),
+                Some((_, None)) | None => now.map(|(_, record)| record),
             };
             if let Some(record) = record {
                 return Some((key, record));

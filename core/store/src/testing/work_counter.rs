@@ -17,6 +17,7 @@ pub struct Steps {
 
 thread_local! {
     static TAKEN: Cell<Steps> = const { Cell::new(Steps { rows: 0, bytes: 0 }) };
+    static EVENTS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Returns the totals for the current thread.
@@ -29,6 +30,17 @@ pub fn taken() -> Steps {
 pub(crate) fn step(bytes: usize) {
     let Steps { rows, bytes: before } = TAKEN.get();
     TAKEN.set(Steps { rows: rows + 1, bytes: before + bytes as u64 });
+}
+
+/// Returns how many events of the history the current thread has scanned, indexed or merged.
+#[must_use]
+pub fn examined_events() -> u64 {
+    EVENTS.get()
+}
+
+#[inline]
+pub(crate) fn examine_event() {
+    EVENTS.set(EVENTS.get() + 1);
 }
 
 /// Runs `work` without counting its steps.

@@ -13,6 +13,7 @@ mod gaps;
 mod golden;
 mod incarnation;
 mod model;
+mod past_reads;
 mod properties;
 mod replies;
 mod restore;

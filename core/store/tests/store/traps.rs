@@ -5,7 +5,7 @@ use coracle_store::limits::{COMPACT_BATCH, DELETE_BATCH, EXPIRE_BATCH, HOLDS, OP
 use coracle_store::program::NoProgram;
 use coracle_store::{
     Action, Attach, Command, ContentType, FeatureLevel, Key, Loader, Millis, Operation, Outcome, Principal,
-    Rejection, Reply, ResourceType, Revision, RowSource, SessionId, Store, Timestamp, Value,
+    Rejection, Reply, Revision, RowSource, SessionId, Store, Timestamp, Value,
 };
 
 use crate::rows_of;
@@ -241,22 +241,4 @@ fn listing_and_discarding_a_delta_yield_after_each_item() {
     assert!(found >= CHANGES, "{found}");
     delta.discard(&mut || let_go += 1);
     assert!(let_go >= CHANGES, "{let_go}");
-}
-
-/// Regression test: after a compaction ended inside an indexed block, a historical list omitted keys changed earlier.
-#[test]
-fn retained_history_is_complete_after_compaction_to_any_revision() {
-    for target in 1..60 {
-        let mut store = store();
-        for number in 0..60 {
-            apply(&mut store, Action::One(put(kv(&format!("{number:03}")), Attach::None)));
-        }
-        let keys =
-            |store: &Store, at| store.view_at(Revision(at)).unwrap().scan(ResourceType::KV, b"").count();
-        assert_eq!(keys(&store, 1), 1);
-        apply(&mut store, Action::Compact(Revision(target)));
-        for at in target..=60 {
-            assert_eq!(keys(&store, at) as u64, at, "at {at}, compacted to {target}");
-        }
-    }
 }

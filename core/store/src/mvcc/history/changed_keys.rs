@@ -1,11 +1,12 @@
 //! Merges the sorted indexes of the history's blocks into one sequence of keys.
 
 use std::cmp::Ordering;
+use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BinaryHeap};
 
 use super::EventRef;
-use crate::ids::Key;
+use crate::ids::{Key, Revision};
+use crate::testing::work_counter::examine_event;
 
 /// One end of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -14,13 +15,12 @@ pub(crate) enum RangeEnd {
     Back,
 }
 
-/// The keys of a range that changed after some revision, each with its first event after that revision. They can be
-/// taken in order from either end. Taking a key costs the logarithm of the number of blocks for each of its events.
+/// The keys of a range that changed after some revision, and some that changed shortly before it. They can be taken in
+/// order from either end. Taking a key costs the logarithm of the number of blocks for each of its events.
 pub(crate) struct ChangedKeys<'a> {
     /// The matching part of each block's index. The part with the next key is on top.
     runs: BinaryHeap<Run<'a>>,
-    /// The keys found by scanning changes without an index.
-    unindexed: BTreeMap<&'a Key, EventRef>,
+    after: Revision,
 }
 
 /// Sorted events, of which there is at least one. A run is greater than another if its next key comes first.
@@ -30,37 +30,34 @@ struct Run<'a> {
 }
 
 impl<'a> ChangedKeys<'a> {
-    pub fn new(
-        blocks: impl Iterator<Item = &'a [(Key, EventRef)]>,
-        unindexed: BTreeMap<&'a Key, EventRef>,
-    ) -> Self {
-        let blocks = blocks.filter(|touches| !touches.is_empty());
-        Self { runs: blocks.map(|touches| Run { touches, end: RangeEnd::Front }).collect(), unindexed }
+    /// None of the `runs` may be empty.
+    pub fn new(runs: impl Iterator<Item = &'a [(Key, EventRef)]>, after: Revision) -> Self {
+        Self { runs: runs.map(|touches| Run { touches, end: RangeEnd::Front }).collect(), after }
     }
 
     pub fn peek(&mut self, end: RangeEnd) -> Option<&'a Key> {
         if self.runs.peek().is_some_and(|run| run.end != end) {
             self.runs = self.runs.drain().map(|run| Run { end, ..run }).collect();
         }
-        let indexed = self.runs.peek().map(|run| &run.next().0).into_iter();
-        match end {
-            RangeEnd::Front => indexed.chain(self.unindexed.keys().next().copied()).min(),
-            RangeEnd::Back => indexed.chain(self.unindexed.keys().next_back().copied()).max(),
-        }
+        self.runs.peek().map(|run| &run.next().0)
     }
 
-    pub fn pop(&mut self, end: RangeEnd) -> Option<(&'a Key, EventRef)> {
+    /// Takes the next key, with its first event after the revision if it has one.
+    pub fn pop(&mut self, end: RangeEnd) -> Option<(&'a Key, Option<EventRef>)> {
         let key = self.peek(end)?;
-        let mut first = self.unindexed.remove(key);
+        let mut first: Option<EventRef> = None;
         while let Some(mut run) = self.runs.peek_mut().filter(|run| run.next().0 == *key) {
+            examine_event();
             let touch = run.next().1;
-            first = Some(first.map_or(touch, |first| first.min(touch)));
+            if touch.revision > self.after {
+                first = Some(first.map_or(touch, |first| first.min(touch)));
+            }
             match (run.touches, end) {
                 ([] | [_], _) => drop(PeekMut::pop(run)),
                 ([_, rest @ ..], RangeEnd::Front) | ([rest @ .., _], RangeEnd::Back) => run.touches = rest,
             }
         }
-        Some((key, first?))
+        Some((key, first))
     }
 }
 
