@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use coracle_server::{REMOVED, config};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 use tempfile::TempDir;
 
 use super::owner::DirectoryOwner;
@@ -98,10 +98,23 @@ fn swap(data: &Path, new: &TempDir) -> io::Result<()> {
     File::open(new)?.sync_all()?;
     let mut names = (1..u32::MAX).map(|number| data.with_added_extension(format!("old-{number}")));
     let old = names.find(|name| name.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists)?;
-    fs::rename(data, &old)?;
+    replace(data, new, &old)?;
     report!("coracle: the previous data is now in {}. Never start a node on it", old.display());
-    fs::rename(new, data)?;
     File::open(data.join(".."))?.sync_all()
+}
+
+/// Moves `data` to `old`, and `new` to `data`. If this process were killed while `data` does not exist, a node that
+/// started there could bootstrap an empty cluster. So the directories are exchanged in one step.
+fn replace(data: &Path, new: &Path, old: &Path) -> io::Result<()> {
+    fs::rename(new, old)?;
+    if renameat_with(CWD, data, CWD, old, RenameFlags::EXCHANGE).is_ok() {
+        return Ok(());
+    }
+    // Some file systems, such as NFS, cannot exchange.
+    fs::rename(old, new)?;
+    fs::rename(data, old)?;
+    fs::rename(new, data)
+        .map_err(|error| io::Error::other(format!("{error}; the previous data is now in {}", old.display())))
 }
 
 /// Takes the lock that a running node holds.
@@ -115,5 +128,35 @@ fn lock(data: &Path) -> io::Result<Option<File>> {
             Err(io::Error::other("a node is running on it, so stop that first"))
         }
         locked => Ok(locked.map(|()| Some(file))?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_data_directory_exists_throughout_its_replacement() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        let new = folder.path().join("new");
+        fs::create_dir(&data).unwrap();
+        fs::write(data.join("0"), "").unwrap();
+        let replace_repeatedly = || {
+            for round in 0..200 {
+                let old = folder.path().join(format!("old-{round}"));
+                fs::create_dir(&new).unwrap();
+                fs::write(new.join((round + 1).to_string()), "").unwrap();
+                replace(&data, &new, &old).unwrap();
+                assert!(old.join(round.to_string()).exists());
+            }
+        };
+        std::thread::scope(|scope| {
+            let replacing = scope.spawn(replace_repeatedly);
+            while !replacing.is_finished() {
+                assert!(data.exists());
+            }
+        });
+        assert!(data.join("200").exists());
     }
 }
