@@ -5,23 +5,12 @@ mod outages;
 mod rotation;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{ports, skip};
+use coracle_tests::ports;
+use coracle_tests::skip::installed;
 use tokio::process::Command;
-
-/// Finds a program, or reports a skipped test.
-fn installed(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    let found = folders.map(|folder| folder.join(program)).find(|file| file.is_file());
-    if found.is_none() {
-        skip::missing(program);
-    }
-    found
-}
 
 fn free_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], ports::reserve()))

@@ -3,6 +3,7 @@
 mod clients;
 mod disconnects;
 mod partition;
+mod reverse_proxies;
 
 use coracle_client::{Coracle, TlsOptions};
 use coracle_tests::certificates::TestCa;
