@@ -30,7 +30,7 @@ mod state;
 pub use handlers::effective;
 pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
-pub use message::Request;
+pub use message::IncomingRequest;
 pub use message::delegate::{DelegatedRequest, ProtocolMatcher};
 #[cfg(debug_assertions)]
 pub use openapi::{acquiring_paths, text as document};

@@ -31,8 +31,8 @@ pub fn is_overwritten(authority: &str) -> bool {
     !authority.is_empty() && authority.bytes().all(|byte| byte == AUTHORITY_FILLER)
 }
 
-pub type Request = http::Request<Incoming>;
-pub type Response = http::Response<Body>;
+pub type IncomingRequest = http::Request<Incoming>;
+pub type OutgoingResponse = http::Response<OutgoingBody>;
 
 /// Marks a response whose body is packed JSON. Its `Content-Length` is the unpacked length.
 #[derive(Clone, Copy)]
@@ -49,22 +49,22 @@ pub fn take_whole(body: &mut body::Body) -> Option<Bytes> {
 }
 
 /// Converts a response of the router for the connection.
-pub fn outgoing(mut response: axum::response::Response) -> Response {
+pub fn outgoing(mut response: axum::response::Response) -> OutgoingResponse {
     // axum gives every empty body a length, which these must not have.
     if matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
     let is_packed = response.extensions().get::<IsPacked>().is_some();
     response.map(|mut body| match take_whole(&mut body) {
-        Some(bytes) if is_packed && !bytes.is_empty() => Body::Packed(bytes),
-        Some(bytes) => Body::Whole(bytes),
-        None => Body::Streamed(body),
+        Some(bytes) if is_packed && !bytes.is_empty() => OutgoingBody::Packed(bytes),
+        Some(bytes) => OutgoingBody::Whole(bytes),
+        None => OutgoingBody::Streamed(body),
     })
 }
 
 /// The body of a response, by how the connection must account for its memory.
 #[derive(Default)]
-pub enum Body {
+pub enum OutgoingBody {
     #[default]
     Empty,
     Whole(Bytes),
@@ -76,7 +76,7 @@ pub enum Body {
     Delegated(DelegatedBody),
 }
 
-impl http_body::Body for Body {
+impl http_body::Body for OutgoingBody {
     type Data = Bytes;
     type Error = axum::Error;
 

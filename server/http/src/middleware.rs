@@ -23,12 +23,12 @@ use tower::Service;
 use crate::response::problem::HttpError;
 
 /// The rest of the stack. It is always ready, and it is `Copy` because axum clones a route for each request.
-pub trait Next<E = Refusal>:
+pub trait InnerService<E = Refusal>:
     Service<Request, Response = Response, Error = E, Future: Send + 'static> + Copy + Send + Sync + 'static
 {
 }
 
-impl<S, E> Next<E> for S where
+impl<S, E> InnerService<E> for S where
     S: Service<Request, Response = Response, Error = E, Future: Send + 'static>
         + Copy
         + Send
@@ -55,7 +55,7 @@ impl<E: Into<HttpError>> From<E> for Refusal {
 pub type LayerResult = Result<Response, Refusal>;
 
 /// Passes the request on if a check of it has succeeded.
-fn pass_if<N: Next>(
+fn pass_if<N: InnerService>(
     checked: Result<(), Refusal>,
     request: Request,
     mut next: N,

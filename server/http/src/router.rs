@@ -16,12 +16,12 @@ use tower::{Layer, ServiceBuilder, service_fn};
 
 use crate::endpoint::Endpoint;
 use crate::handlers::{self, keys};
-use crate::middleware::{Next, admission, auth, browser, event_source, origin, prepare, report};
+use crate::middleware::{InnerService, admission, auth, browser, event_source, origin, prepare, report};
 use crate::response::problem::HttpError;
 
 /// Turns a function of a request and the next service into a layer. Unlike `axum::middleware::from_fn`, it allocates
 /// nothing per request.
-fn from_fn<F, S, R, E>(function: F) -> impl Layer<S, Service: Next<E>>
+fn function_layer<F, S, R, E>(function: F) -> impl Layer<S, Service: InnerService<E>>
 where
     F: Fn(Request, S) -> R + Copy + Send + Sync + 'static,
     S: Copy + Send + Sync + 'static,
@@ -51,31 +51,31 @@ pub fn router() -> Router {
 }
 
 /// Wraps a service in the layers that every request passes through, from the outside in.
-fn with_common_layers<S: Next>(
+fn with_common_layers<S: InnerService>(
     endpoint: &'static Endpoint,
     label: &'static str,
     inner: S,
-) -> impl Next<Infallible> {
+) -> impl InnerService<Infallible> {
     ServiceBuilder::new()
-        .layer(from_fn(browser::protect))
-        .layer(from_fn(event_source::make_retryable))
-        .layer(from_fn(move |request, next| report::respond(endpoint, label, request, next)))
-        .layer(from_fn(admission::admit))
-        .layer(from_fn(origin::check_destination))
+        .layer(function_layer(browser::protect))
+        .layer(function_layer(event_source::make_retryable))
+        .layer(function_layer(move |request, next| report::respond(endpoint, label, request, next)))
+        .layer(function_layer(admission::admit))
+        .layer(function_layer(origin::check_destination))
         .service(inner)
 }
 
-fn serving(endpoint: &'static Endpoint) -> impl Next<Infallible> {
+fn serving(endpoint: &'static Endpoint) -> impl InnerService<Infallible> {
     let inner = ServiceBuilder::new()
-        .layer(from_fn(prepare::parse_target))
-        .layer(from_fn(auth::authorize))
-        .layer(from_fn(prepare::adapt_to_versions))
+        .layer(function_layer(prepare::parse_target))
+        .layer(function_layer(auth::authorize))
+        .layer(function_layer(prepare::adapt_to_versions))
         .service_fn(move |request| (endpoint.handler)(request).map(Ok));
     with_common_layers(endpoint, endpoint.label, inner)
 }
 
 /// Rejects every request without authenticating it, with the problem that `reject` builds from the route's label.
-fn rejecting(label: &'static str, reject: fn(&Request, &str) -> Problem) -> impl Next<Infallible> {
+fn rejecting(label: &'static str, reject: fn(&Request, &str) -> Problem) -> impl InnerService<Infallible> {
     let inner = service_fn(move |request| ready(Err(HttpError::from(reject(&request, label)).into())));
     with_common_layers(Endpoint::none(), label, inner)
 }

@@ -339,7 +339,7 @@ const ASSETS: Assets = Assets {
 };
 
 /// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
-fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
+fn route_to_etcd(request: &coracle_http::IncomingRequest) -> Option<DelegatedRequest> {
     let route = coracle_etcd::route(request)?;
     Some(DelegatedRequest {
         route: route.name(),

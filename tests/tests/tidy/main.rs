@@ -7,6 +7,7 @@
     reason = "names in this repository are lower case"
 )]
 
+mod axum_names;
 mod feature_levels;
 mod simulated;
 mod tree;

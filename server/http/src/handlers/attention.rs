@@ -31,7 +31,10 @@ params! { struct AttentionParams {
     freshness: Freshness,
 }}
 
-async fn list(Query(params): Query<AttentionParams>, mut call: Call) -> ApiResult<api::AttentionList> {
+async fn list(
+    QueryParams(params): QueryParams<AttentionParams>,
+    mut call: Call,
+) -> ApiResult<api::AttentionList> {
     let AttentionParams { family, prefix, name, freshness } = params;
     let is_exact = name.is_some();
     let start = match (recipes::resource_type_by_name(family), prefix, name) {

@@ -52,7 +52,7 @@ const READ_ACCESS: Permission = Permission::Privilege(Privilege::ReadAccess);
 
 pub const ROLE_EXAMPLE: &str = r#"{"allow":["write locks/team-a.*"]}"#;
 
-async fn status(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::Status> {
+async fn status(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> ApiResult<api::Status> {
     call.await_freshness(&Selection::All, freshness).await?;
     Ok(Reply::read(call.state.revision(), &api::Status { closed: call.state.is_auth_enabled() }))
 }
@@ -80,8 +80,8 @@ async fn init(Write(call, caller, body): Write<api::Init>) -> ApiResult<api::Tok
 }
 
 async fn set_role(
-    Path(AuthName(name)): Path<AuthName>,
-    Query(precondition): Query<Precondition>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
+    QueryParams(precondition): QueryParams<Precondition>,
     Write(call, caller, body): Write<OptionalJson<api::RoleSpec>>,
 ) -> ApiResult<api::RoleInfo> {
     let config = body.required(ROLE_EXAMPLE)?;
@@ -108,7 +108,7 @@ pub fn role_from_json(config: &api::RoleSpec) -> HandlerResult<Role> {
 }
 
 async fn remove_role(
-    Path(AuthName(name)): Path<AuthName>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::RoleDeleted> {
     let mut body = api::RoleDeleted::default();
@@ -129,8 +129,8 @@ impl SecretBody for api::UserConfig {
 }
 
 async fn set_user(
-    Path(AuthName(name)): Path<AuthName>,
-    Query(precondition): Query<Precondition>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
+    QueryParams(precondition): QueryParams<Precondition>,
     Write(call, caller, config): Write<api::UserConfig>,
 ) -> ApiResult<api::User> {
     let roles = config.roles.as_deref().map(names).transpose()?;
@@ -171,8 +171,8 @@ params! { struct NewTokenParams {
 }}
 
 async fn new_token(
-    Path(AuthName(name)): Path<AuthName>,
-    Query(params): Query<NewTokenParams>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
+    QueryParams(params): QueryParams<NewTokenParams>,
     Write(call, caller, config): Write<api::TokenConfig>,
 ) -> ApiResult<api::TokenInfo> {
     let (secret, token) = token_from_json(config)?;
@@ -239,7 +239,7 @@ fn written_response<T: AuthResourceJson>(
     call: &Context,
     name: &str,
     done: &AppReply<bool>,
-) -> ApiResult<T::Body> {
+) -> ApiResult<T::Shown> {
     let body = resources::read_json::<T>(call, name).map_err(ApiError::with_unknown_effect)?;
     Ok(Reply::written(done, &body).created_if(done.outcome).audit_note(&body))
 }

@@ -87,13 +87,17 @@ fn routes() -> Routes {
 static OBJECTS: ResourceReader<BarrierSnapshot, api::Barrier> =
     ResourceReader { resource: &BARRIERS, to_json: body::barrier, sessions: None };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Barrier> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Barrier> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
 async fn create(
-    Path(name): Path<String>,
-    Write(call, caller, Json(params)): Write<Json<api::NewBarrier>>,
+    PathParams(name): PathParams<String>,
+    Write(call, caller, JsonPayload(params)): Write<JsonPayload<api::NewBarrier>>,
 ) -> ApiResult<api::Barrier> {
     let members = latches::members(call.part_names(&name, &params.members))?;
     let (ttl, config) = (latches::ttl(params.ttl)?, config(&params, members.len() as u64)?);
@@ -139,22 +143,25 @@ fn config(params: &api::NewBarrier, members: u64) -> HandlerResult<Config> {
     Ok(Config { kind, parties, exact, timeout: timeout.map(|timeout| Millis(timeout.as_millis())) })
 }
 
-async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn delete(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
 async fn delete_by_prefix(
-    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    QueryParams(DeletePrefix(prefix)): QueryParams<DeletePrefix>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
 }
 
-async fn open(Path(name): Path<String>, write: Write) -> ApiResult<api::Gate> {
+async fn open(PathParams(name): PathParams<String>, write: Write) -> ApiResult<api::Gate> {
     set_open(write, &name, true).await
 }
 
-async fn close(Path(name): Path<String>, write: Write) -> ApiResult<api::Gate> {
+async fn close(PathParams(name): PathParams<String>, write: Write) -> ApiResult<api::Gate> {
     set_open(write, &name, false).await
 }
 
@@ -173,8 +180,8 @@ params! { struct AwaitParams {
 /// Returns 200 if the gate is open, or was open at any time since the request arrived (or since `after`). On timeout it
 /// returns 409, or 202 with `keep=true`.
 async fn wait(
-    Path(name): Path<String>,
-    Query(AwaitParams { wait, keep, after }): Query<AwaitParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(AwaitParams { wait, keep, after }): QueryParams<AwaitParams>,
     call: Call,
 ) -> ApiResult<api::Gate> {
     let deferred =
@@ -200,8 +207,8 @@ params! { struct EnterParams {
 }}
 
 async fn enter(
-    Path(barrier): Path<Box<str>>,
-    Query(EnterParams { id, wait, keep, generation, lifetime, claim }): Query<EnterParams>,
+    PathParams(barrier): PathParams<Box<str>>,
+    QueryParams(EnterParams { id, wait, keep, generation, lifetime, claim }): QueryParams<EnterParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Entered> {
     let id = id.map(|id| call.party_id(&barrier, &id)).transpose()?;
@@ -222,8 +229,8 @@ params! { struct LeaveParams {
 
 /// Leaves immediately. Returns 200 once all parties have left, and 202 while others are still inside.
 async fn leave(
-    Path(barrier): Path<Box<str>>,
-    Query(params): Query<LeaveParams>,
+    PathParams(barrier): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<LeaveParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Leaving> {
     let id = params.id.map(|id| call.party_id(&barrier, &id)).transpose()?;

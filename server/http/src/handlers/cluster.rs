@@ -40,7 +40,7 @@ fn routes() -> Routes {
     ]
 }
 
-async fn show(_: Query<Freshness>, call: Call) -> ApiResult<api::ClusterInfo> {
+async fn show(_: QueryParams<Freshness>, call: Call) -> ApiResult<api::ClusterInfo> {
     // Report this node's local view even without a leader, because that is when operators need it.
 
     let status = app::status(&call.state);
@@ -79,7 +79,7 @@ fn settings(settings: &Settings, level: FeatureLevel) -> api::SettingsInfo {
 }
 
 async fn configure(
-    Write(call, caller, Json(body)): Write<Json<api::SettingsUpdate>>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::SettingsUpdate>>,
 ) -> ApiResult<api::SettingsInfo> {
     if body == api::SettingsUpdate::default() {
         return Err(bad_body(
@@ -118,7 +118,7 @@ params! { struct CompactParams {
 }}
 
 async fn compact(
-    Query(params): Query<CompactParams>,
+    QueryParams(params): QueryParams<CompactParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::HistoryCompacted> {
     let forget = match (params.revision, params.keep) {

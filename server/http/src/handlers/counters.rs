@@ -48,8 +48,8 @@ static OBJECTS: ResourceReader<Counter, api::Counter> =
     ResourceReader { resource: &COUNTERS, to_json, sessions: None };
 
 async fn show(
-    Path(name): Path<String>,
-    Query(RawReadParams { format, mode }): Query<RawReadParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(RawReadParams { format, mode }): QueryParams<RawReadParams>,
     mut call: Call,
 ) -> ApiResult<api::Counter> {
     if let Some(watch) = mode.watch {
@@ -79,8 +79,8 @@ params! { struct AddParams {
 }}
 
 async fn add(
-    Path(counter): Path<Box<str>>,
-    Query(params): Query<AddParams>,
+    PathParams(counter): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<AddParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Counted> {
     let (delta, min, max) = (params.delta.unwrap_or(1), params.min, params.max);
@@ -88,8 +88,8 @@ async fn add(
 }
 
 async fn set(
-    Path(counter): Path<Box<str>>,
-    Query(precondition): Query<Precondition>,
+    PathParams(counter): PathParams<Box<str>>,
+    QueryParams(precondition): QueryParams<Precondition>,
     Write(call, caller, bytes): Write<Bytes>,
 ) -> ApiResult<api::Counted> {
     let text = coracle_api::text::decode(&bytes).unwrap_or_default();
@@ -101,15 +101,15 @@ async fn set(
 }
 
 async fn delete(
-    Path(name): Path<String>,
-    Query(precondition): Query<Precondition>,
+    PathParams(name): PathParams<String>,
+    QueryParams(precondition): QueryParams<Precondition>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Counted> {
     Ok(counted(&app::delete(&call.state, caller, &name, precondition).await?))
 }
 
 async fn delete_by_prefix(
-    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    QueryParams(DeletePrefix(prefix)): QueryParams<DeletePrefix>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))

@@ -35,7 +35,7 @@ params! { struct SearchParams {
     q: Option<String> = param().example("fencing token"),
 }}
 
-async fn front_page(Query(params): Query<SearchParams>, call: Call) -> HandlerResult {
+async fn front_page(QueryParams(params): QueryParams<SearchParams>, call: Call) -> HandlerResult {
     let render = call.state.assets.front_page;
     let page = match params.q {
         Some(words) => objects::aside(move || render(Some(&words))).await,
@@ -57,7 +57,7 @@ impl FromPath for PageName {
     }
 }
 
-async fn page(Path(PageName(name)): Path<PageName>, call: Call) -> HandlerResult {
+async fn page(PathParams(PageName(name)): PathParams<PageName>, call: Call) -> HandlerResult {
     let detail = format!("documentation page not found; see /docs for the contents page={name:?}");
     let page = (call.state.assets.page)(&name);
     Ok(html_response(&call, &page.ok_or_else(|| Problem::from_code(ErrorCode::RouteNotFound, detail))?))
@@ -66,7 +66,7 @@ async fn page(Path(PageName(name)): Path<PageName>, call: Call) -> HandlerResult
 const CODE: Param = pattern("^[a-z_]+$").named("code").description("An error code.").example("lock_held");
 
 /// Shows the page that a problem's `type` links to, as HTML to browsers and as text to other clients.
-async fn problem(Path(name): Path<String>, headers: HeaderMap, call: Call) -> HandlerResult {
+async fn problem(PathParams(name): PathParams<String>, headers: HeaderMap, call: Call) -> HandlerResult {
     let assets = &call.state.assets;
     let response = name.parse::<ErrorCode>().ok().and_then(|code| {
         if is_browser(&headers) {

@@ -69,8 +69,8 @@ static OBJECTS: ResourceReader<ElectionDetails, api::Election> =
     ResourceReader { resource: &ELECTIONS, to_json: body::election, sessions: Some(body::leader_session) };
 
 async fn show(
-    Path(name): Path<String>,
-    Query(RawReadParams { format, mode }): Query<RawReadParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(RawReadParams { format, mode }): QueryParams<RawReadParams>,
     mut call: Call,
 ) -> ApiResult<api::Election> {
     call.note_path_alias(&name);
@@ -96,8 +96,8 @@ params! { struct CampaignParams {
 }}
 
 async fn campaign(
-    Path(name): Path<String>,
-    Query(params): Query<CampaignParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<CampaignParams>,
     Write(call, caller, body): Write<RawValue>,
 ) -> ApiResult<api::Elected> {
     let CampaignParams { priority, owner, .. } = params;
@@ -124,8 +124,8 @@ params! { struct ProclaimParams {
 }}
 
 async fn proclaim(
-    Path(election): Path<Box<str>>,
-    Query(params): Query<ProclaimParams>,
+    PathParams(election): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<ProclaimParams>,
     Write(call, caller, body): Write<RawValue>,
 ) -> ApiResult<api::Renewed> {
     let claim = CandidateRef { election, session: params.session, token: Some(params.token) };
@@ -142,8 +142,8 @@ params! { struct ResignParams {
 }}
 
 async fn resign(
-    Path(election): Path<Box<str>>,
-    Query(params): Query<ResignParams>,
+    PathParams(election): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<ResignParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Resigned> {
     let claim = CandidateRef { election, session: params.session, token: params.token };

@@ -44,7 +44,7 @@ params! {
     }
 }
 
-async fn stream(Query(params): Query<EventsParams>, mut call: Call) -> HandlerResult {
+async fn stream(QueryParams(params): QueryParams<EventsParams>, mut call: Call) -> HandlerResult {
     let EventsParams { filter, keys_only, freshness, mut watch, .. } = params;
     watch.stream.freshness = freshness;
     let values = if keys_only { EventValues::SizeOnly } else { EventValues::Whole };

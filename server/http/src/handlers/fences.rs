@@ -37,7 +37,11 @@ static OBJECTS: ResourceReader<Option<Fence>, api::Fence> =
 /// resource permanently.
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Fence> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Fence> {
     let absent =
         |_: &str| ApiError::new(ErrorCode::Internal, "reading a fence unexpectedly returned nothing");
     OBJECTS.show(name, query, call, absent).await
@@ -49,8 +53,8 @@ params! { struct CheckParams {
 }}
 
 async fn check(
-    Path(resource): Path<String>,
-    Query(params): Query<CheckParams>,
+    PathParams(resource): PathParams<String>,
+    QueryParams(params): QueryParams<CheckParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::FencePassed> {
     let done = app::check(&call.state, caller, &resource, params.token).await?;
@@ -58,12 +62,15 @@ async fn check(
     Ok(Reply::written(&done, &api::FencePassed { token, previous, revision: done.revision.0 }))
 }
 
-async fn delete(Path(resource): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn delete(
+    PathParams(resource): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &resource).await?))
 }
 
 async fn delete_by_prefix(
-    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    QueryParams(DeletePrefix(prefix)): QueryParams<DeletePrefix>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))

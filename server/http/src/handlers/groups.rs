@@ -75,8 +75,10 @@ params! { struct ShowParams {
 }}
 
 async fn show(
-    Path(name): Path<String>,
-    Query(ShowParams { min, slots, mode: watch::ReadOrAwait { mode, wait, .. } }): Query<ShowParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(ShowParams { min, slots, mode: watch::ReadOrAwait { mode, wait, .. } }): QueryParams<
+        ShowParams,
+    >,
     mut call: Call,
 ) -> ApiResult<api::Group> {
     if let Some(watch) = mode.watch {
@@ -126,8 +128,8 @@ params! { struct MemberParams {
 }}
 
 async fn member(
-    Path(MemberPath(name, id)): Path<MemberPath>,
-    Query(MemberParams { slots, read }): Query<MemberParams>,
+    PathParams(MemberPath(name, id)): PathParams<MemberPath>,
+    QueryParams(MemberParams { slots, read }): QueryParams<MemberParams>,
     mut call: Call,
 ) -> ApiResult<api::GroupMember> {
     if let Some(unchanged) =
@@ -147,8 +149,8 @@ params! { struct JoinParams {
 }}
 
 async fn join(
-    Path(MemberPath(name, id)): Path<MemberPath>,
-    Query(JoinParams { progress, lifetime, claim }): Query<JoinParams>,
+    PathParams(MemberPath(name, id)): PathParams<MemberPath>,
+    QueryParams(JoinParams { progress, lifetime, claim }): QueryParams<JoinParams>,
     Write(call, caller, body): Write<RawValue>,
 ) -> ApiResult<api::Joined> {
     let RawValue(payload, content_type) = body.at_most("metadata_bytes", limits::META_BYTES)?;
@@ -180,8 +182,8 @@ params! { struct LeaveParams {
 }}
 
 async fn leave(
-    Path(MemberPath(name, id)): Path<MemberPath>,
-    Query(params): Query<LeaveParams>,
+    PathParams(MemberPath(name, id)): PathParams<MemberPath>,
+    QueryParams(params): QueryParams<LeaveParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Left> {
     let (group, id, session) = (name.into(), id.into(), params.session);

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::handlers::prelude::*;
 use crate::handlers::{events, txn};
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 
 /// The path of all keys, which is also the route of each in metrics.
 pub const PATH: &str = "/v1/kv";
@@ -41,7 +41,8 @@ pub fn group() -> RouteGroup {
 }
 
 pub fn wrong_method(uri: &Uri) -> Problem {
-    let has_key = uri.path().len() > PATH.len() + 1 || RawQuery::parse(uri).is_ok_and(|it| it.has(&["key"]));
+    let has_key =
+        uri.path().len() > PATH.len() + 1 || QueryString::parse(uri).is_ok_and(|it| it.has(&["key"]));
     let allowed = if has_key { "GET, HEAD, PUT, DELETE, POST" } else { "GET, HEAD, DELETE" };
     let detail = format!("method not allowed; this path accepts {allowed}");
     Problem::from_code(ErrorCode::MethodNotAllowed, detail).with("allowed", allowed)
@@ -63,7 +64,7 @@ impl FromPath for Key {
     }
 }
 
-impl Field for Key {
+impl QueryField for Key {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         match input.query.bytes(param.name) {
             None if creates_key(input.call) => Err(wrong_method(&input.call.uri).into()),

@@ -51,13 +51,17 @@ fn routes() -> Routes {
 static OBJECTS: ResourceReader<LatchSnapshot, api::Latch> =
     ResourceReader { resource: &LATCHES, to_json, sessions: None };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Latch> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Latch> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
 async fn create(
-    Path(name): Path<String>,
-    Write(call, caller, Json(config)): Write<Json<api::LatchConfig>>,
+    PathParams(name): PathParams<String>,
+    Write(call, caller, JsonPayload(config)): Write<JsonPayload<api::LatchConfig>>,
 ) -> ApiResult<api::Latch> {
     let (members, ttl) = (members(call.part_names(&name, &config.members))?, ttl(config.ttl)?);
     let count = match config.count {
@@ -101,8 +105,8 @@ params! { struct CountDownParams {
 }}
 
 async fn count_down(
-    Path(latch): Path<Box<str>>,
-    Query(params): Query<CountDownParams>,
+    PathParams(latch): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<CountDownParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::CountedDown> {
     let id = call.party_id(&latch, &params.id)?;
@@ -111,12 +115,15 @@ async fn count_down(
     Ok(Reply::written(&done, &api::CountedDown { count, left, counted, revision: done.revision.0 }))
 }
 
-async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn delete(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
 async fn delete_by_prefix(
-    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    QueryParams(DeletePrefix(prefix)): QueryParams<DeletePrefix>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))
@@ -129,8 +136,8 @@ params! { struct AwaitParams {
 
 /// Returns 200 once the latch is open. On timeout it returns 409, or 202 with `keep=true`.
 async fn wait(
-    Path(name): Path<String>,
-    Query(params): Query<AwaitParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<AwaitParams>,
     call: Call,
 ) -> ApiResult<api::Latch> {
     let wait = params.wait.unwrap_or_default();

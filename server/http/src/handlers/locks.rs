@@ -87,7 +87,7 @@ words!(Mode { "exclusive" => Exclusive, "shared" => Shared });
 static OBJECTS: ResourceReader<lock::LockDetails, api::Lock> =
     ResourceReader { resource: &LOCKS, to_json: body::lock, sessions: Some(body::holder_sessions) };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Lock> {
+async fn show(name: PathParams<String>, query: QueryParams<ReadOrWatch>, call: Call) -> ApiResult<api::Lock> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
@@ -108,8 +108,8 @@ params! { struct AcquireParams {
 }}
 
 async fn acquire(
-    Path(name): Path<String>,
-    Query(params): Query<AcquireParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<AcquireParams>,
     Write(call, mut caller, ()): Write,
 ) -> ApiResult<api::Acquired> {
     let AcquireParams { mode, reentrant, convert, owner, note, within, .. } = params;
@@ -142,8 +142,8 @@ params! { struct AcquireManyParams {
 }}
 
 async fn acquire_many(
-    Query(params): Query<AcquireManyParams>,
-    Write(call, mut caller, Json(body)): Write<Json<api::AcquireMany>>,
+    QueryParams(params): QueryParams<AcquireManyParams>,
+    Write(call, mut caller, JsonPayload(body)): Write<JsonPayload<api::AcquireMany>>,
 ) -> ApiResult<api::AcquiredMany> {
     let AcquireManyParams { owner, within, .. } = params;
     let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
@@ -170,7 +170,7 @@ async fn acquire_many(
 }
 
 /// The enclosing sessions. They only improve deadlock detection, so an older feature level ignores them.
-impl Field for Vec<SessionId> {
+impl QueryField for Vec<SessionId> {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Some(text) = String::parse(param, input)? else { return Ok(None) };
         let sessions: Option<Vec<SessionId>> = text.split(',').map(|id| id.trim().parse().ok()).collect();
@@ -183,8 +183,8 @@ impl Field for Vec<SessionId> {
 }
 
 async fn release(
-    Path(lock): Path<Box<str>>,
-    Query(params): Query<ClaimRef>,
+    PathParams(lock): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<ClaimRef>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Released> {
     let claim = LockClaimRef { lock, session: params.session, token: params.token };
@@ -199,8 +199,8 @@ params! { struct BreakParams {
 }}
 
 async fn break_all(
-    Path(name): Path<String>,
-    Query(params): Query<BreakParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<BreakParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Broken> {
     let done = app::break_all(&call.state, caller, &name, params.reason, params.max_token).await?;
@@ -209,7 +209,7 @@ async fn break_all(
 }
 
 async fn configure(
-    Path(name): Path<String>,
+    PathParams(name): PathParams<String>,
     Write(call, caller, body): Write<OptionalJson<api::LockConfig>>,
 ) -> ApiResult<api::Lock> {
     let body =

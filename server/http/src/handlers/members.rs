@@ -60,7 +60,7 @@ impl FromPath for MemberId {
     }
 }
 
-async fn show(Path(MemberId(id)): Path<MemberId>, call: Call) -> ApiResult<api::Member> {
+async fn show(PathParams(MemberId(id)): PathParams<MemberId>, call: Call) -> ApiResult<api::Member> {
     let member = app::read(&call.state, id)?;
     Ok(Reply::read(cluster::status(&call.state).revision, &to_json(&member)))
 }
@@ -85,7 +85,7 @@ pub struct Add {
     key: Option<String>,
 }
 
-async fn add(Write(call, caller, Json(body)): Write<Json<Add>>) -> ApiResult<api::MemberAdded> {
+async fn add(Write(call, caller, JsonPayload(body)): Write<JsonPayload<Add>>) -> ApiResult<api::MemberAdded> {
     let member = member(body)?;
     let added = app::admit(&call.state, caller, member, call.client.local_ip).await?;
     let id = added.outcome;
@@ -129,7 +129,7 @@ fn key(text: &str) -> HandlerResult<PublicKey> {
 }
 
 async fn promote(
-    Path(MemberId(id)): Path<MemberId>,
+    PathParams(MemberId(id)): PathParams<MemberId>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Member> {
     let done = app::promote(&call.state, caller, id).await?;
@@ -137,14 +137,17 @@ async fn promote(
 }
 
 async fn transfer(
-    Path(MemberId(id)): Path<MemberId>,
+    PathParams(MemberId(id)): PathParams<MemberId>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Member> {
     let done = app::transfer(&call.state, caller, id).await?;
     Ok(Reply::written(&done, &to_json(&done.outcome)))
 }
 
-async fn remove(Path(MemberId(id)): Path<MemberId>, Write(call, caller, ()): Write) -> ApiResult<Removed> {
+async fn remove(
+    PathParams(MemberId(id)): PathParams<MemberId>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<Removed> {
     let done = app::remove(&call.state, caller, id).await?;
     Ok(Reply::written(&done, &Removed { removed: id.to_string() }))
 }

@@ -19,7 +19,7 @@ use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
 use crate::metrics::to_prometheus_text;
 use crate::request::body::JSON_BYTES;
 use crate::request::extract::AnyParams;
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 use crate::request::read::WAIT_MAX;
 use crate::state::HttpState;
 
@@ -123,7 +123,7 @@ async fn limits(call: Call) -> ApiResult<api::ServerLimits> {
     Ok(Reply::read(revision, &body))
 }
 
-async fn version(_: Query<AnyParams>, call: Call) -> ApiResult<api::Version> {
+async fn version(_: QueryParams<AnyParams>, call: Call) -> ApiResult<api::Version> {
     // The query is ignored, because etcd v2 clients send their usual parameters.
     let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
     let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
@@ -140,14 +140,14 @@ params! { struct CheckParams {
 /// The names of checks, separated by commas. etcd's clients repeat the parameter instead.
 pub struct Excluded(String);
 
-impl Field for Excluded {
+impl QueryField for Excluded {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Ok(Some(Self(input.query.texts(param.name)?.join(","))))
     }
 }
 
 /// Succeeds if the process responds and the node has not stopped.
-async fn livez(Query(params): Query<CheckParams>, call: Call) -> HandlerResult {
+async fn livez(QueryParams(params): QueryParams<CheckParams>, call: Call) -> HandlerResult {
     Ok(params.report(health::liveness(&call.state), &[]))
 }
 
@@ -156,7 +156,7 @@ const QUOTA_FULL: &str =
     "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
 
 /// Succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
-async fn readyz(Query(params): Query<CheckParams>, call: Call) -> HandlerResult {
+async fn readyz(QueryParams(params): QueryParams<CheckParams>, call: Call) -> HandlerResult {
     ready(&call.state, &params, call.deadline).await
 }
 
@@ -172,7 +172,7 @@ pub async fn ready(state: &HttpState, params: &CheckParams, deadline: Instant) -
 
 impl CheckParams {
     /// Parses a request to the probe port, which has no router because it opens before the node has started.
-    pub fn of_probe(mut query: RawQuery) -> HandlerResult<Self> {
+    pub fn of_probe(mut query: QueryString) -> HandlerResult<Self> {
         let verbose = query.flag("verbose")?.unwrap_or(false);
         let exclude = Some(Excluded(query.texts("exclude")?.join(",")));
         query.finish().map(|()| Self { verbose, exclude })
@@ -209,7 +209,7 @@ pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Re
     (status, [(header::CONTENT_TYPE, HeaderValue::from_static(content_type))], text).into_response()
 }
 
-async fn metrics(_: Query<AnyParams>, headers: HeaderMap, call: Call) -> HandlerResult {
+async fn metrics(_: QueryParams<AnyParams>, headers: HeaderMap, call: Call) -> HandlerResult {
     // The query is ignored, as by etcd: scrape configurations add parameters of their own.
     let read_filter = if call.auth.is_anonymous() {
         ReadFilter::for_anonymous(&call.state)

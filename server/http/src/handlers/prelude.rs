@@ -16,10 +16,10 @@ pub use crate::handlers::shared::objects::{DeletePrefix, ListParams, ResourceRea
 pub use crate::handlers::shared::watch::{self, ReadOrWatch, UNLESS_WATCH};
 pub use crate::request::body::RawValue;
 pub use crate::request::call::{Call, Context};
-pub use crate::request::extract::{FromPath, Path, Query, Write};
-pub use crate::request::field::{Field, FromParams, Input, Parsed};
+pub use crate::request::extract::{FromPath, PathParams, QueryParams, Write};
+pub use crate::request::field::{FromParams, Input, Parsed, QueryField};
 pub(crate) use crate::request::field::{params, words};
-pub use crate::request::json::{Json, OptionalJson};
+pub use crate::request::json::{JsonPayload, OptionalJson};
 pub use crate::request::lifetime::Lifetime;
 pub use crate::request::names::check_name;
 pub use crate::request::param::{

@@ -100,12 +100,16 @@ const fn duration_from(least: Millis) -> Param {
     duration(Span::from_millis_saturating(least.0), Span::from_millis_saturating(MAX_DURATION.0))
 }
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<wire::QueueInfo> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<wire::QueueInfo> {
     ONE.show(name, query, call, app::not_found).await
 }
 
 async fn configure(
-    Path(name): Path<String>,
+    PathParams(name): PathParams<String>,
     Write(call, caller, config::ConfigBody { body, keeps_pause }): Write<config::ConfigBody>,
 ) -> ApiResult<wire::QueueInfo> {
     // Flow control is left out, because a request without a body keeps it.
@@ -122,8 +126,8 @@ async fn configure(
 }
 
 async fn change_flow(
-    Path(name): Path<String>,
-    Write(call, caller, Json(wanted)): Write<Json<wire::QueueFlow>>,
+    PathParams(name): PathParams<String>,
+    Write(call, caller, JsonPayload(wanted)): Write<JsonPayload<wire::QueueFlow>>,
 ) -> ApiResult<wire::QueueInfo> {
     let flow = flow::from_json(wanted)?;
     let done =
@@ -131,7 +135,10 @@ async fn change_flow(
     Ok(Reply::written(&done, &done.outcome))
 }
 
-async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn delete(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
@@ -141,8 +148,8 @@ params! { struct PurgeParams {
 }}
 
 async fn purge(
-    Path(name): Path<String>,
-    Query(params): Query<PurgeParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<PurgeParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<wire::RedriveResult> {
     let done = app::purge(&call.state, caller, &name, params.in_flight).await?;
@@ -155,8 +162,8 @@ params! { struct TransferParams {
 }}
 
 async fn transfer(
-    Path(name): Path<String>,
-    Query(TransferParams { session: from, to }): Query<TransferParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(TransferParams { session: from, to }): QueryParams<TransferParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<wire::Consuming> {
     let done = app::transfer(&call.state, caller, &name, (from, to)).await?;
@@ -176,8 +183,8 @@ params! { struct OpenParams {
 }}
 
 async fn open(
-    Path(name): Path<String>,
-    Query(params): Query<OpenParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<OpenParams>,
     write: Write,
 ) -> ApiResult<wire::Controlled> {
     let act = match (params.signal, params.now) {
@@ -189,7 +196,7 @@ async fn open(
     control(write, Control { queue: name.into(), token: params.token, act }).await
 }
 
-async fn close(Path(name): Path<String>, write: Write) -> ApiResult<wire::Controlled> {
+async fn close(PathParams(name): PathParams<String>, write: Write) -> ApiResult<wire::Controlled> {
     pause(write, &name, true).await
 }
 
@@ -203,8 +210,8 @@ params! { struct BreakParams {
 }}
 
 async fn break_generation(
-    Path(queue): Path<Box<str>>,
-    Query(params): Query<BreakParams>,
+    PathParams(queue): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<BreakParams>,
     write: Write,
 ) -> ApiResult<wire::Controlled> {
     let act = ControlAction::Break(params.reason, params.items);

@@ -42,7 +42,11 @@ fn routes() -> Routes {
 static OBJECTS: ResourceReader<RateSnapshot, api::RateLimit> =
     ResourceReader { resource: &RATES, to_json: rate_limit, sessions: None };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::RateLimit> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::RateLimit> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
@@ -57,8 +61,8 @@ params! { struct TakeParams {
 }}
 
 async fn take(
-    Path(name): Path<Box<str>>,
-    Query(TakeParams { rate, burst, tokens, wait }): Query<TakeParams>,
+    PathParams(name): PathParams<Box<str>>,
+    QueryParams(TakeParams { rate, burst, tokens, wait }): QueryParams<TakeParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::RateTaken> {
     let wait = wait.unwrap_or_default();
@@ -73,7 +77,10 @@ async fn take(
     Ok(Reply::deferred(deferred, |done| taken(&done)))
 }
 
-async fn reset(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn reset(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::reset(&call.state, caller, &name).await?))
 }
 

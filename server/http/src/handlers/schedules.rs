@@ -79,13 +79,17 @@ fn routes() -> Routes {
 static OBJECTS: ResourceReader<Schedule, api::Schedule> =
     ResourceReader { resource: &SCHEDULES, to_json: body::schedule, sessions: None };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Schedule> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Schedule> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
 async fn put(
-    Path(name): Path<String>,
-    Write(call, caller, Json(wanted)): Write<Json<api::ScheduleConfig>>,
+    PathParams(name): PathParams<String>,
+    Write(call, caller, JsonPayload(wanted)): Write<JsonPayload<api::ScheduleConfig>>,
 ) -> ApiResult<api::Schedule> {
     let definition = config::from_json(Some(&call.state), &name, wanted)?;
     let done = app::put(&call.state, caller, &name, definition).await?;
@@ -94,18 +98,24 @@ async fn put(
     Ok(Reply::written(&done, &done.outcome).created_if(is_new))
 }
 
-async fn pause(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Schedule> {
+async fn pause(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Schedule> {
     let done = app::pause(&call.state, caller, &name).await?.map(|it| body::schedule(&name, it));
     Ok(Reply::written(&done, &done.outcome))
 }
 
-async fn resume(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Schedule> {
+async fn resume(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Schedule> {
     let done = app::resume(&call.state, caller, &name).await?.map(|it| body::schedule(&name, it));
     Ok(Reply::written(&done, &done.outcome))
 }
 
 async fn trigger(
-    Path(name): Path<String>,
+    PathParams(name): PathParams<String>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::ScheduleTriggered> {
     let done = app::trigger(&call.state, caller, &name).await?;
@@ -114,12 +124,15 @@ async fn trigger(
     Ok(Reply::written(&done, &triggered))
 }
 
-async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn delete(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete(&call.state, caller, &name).await?))
 }
 
 async fn delete_by_prefix(
-    Query(DeletePrefix(prefix)): Query<DeletePrefix>,
+    QueryParams(DeletePrefix(prefix)): QueryParams<DeletePrefix>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::delete_prefix(&call.state, &caller, &prefix).await?))

@@ -70,7 +70,11 @@ fn routes() -> Routes {
 static OBJECTS: ResourceReader<SemaphoreDetails, api::Semaphore> =
     ResourceReader { resource: &SEMAPHORES, to_json: body::semaphore, sessions: Some(body::holder_sessions) };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Semaphore> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Semaphore> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
@@ -87,8 +91,8 @@ params! { struct AcquireParams {
 }}
 
 async fn acquire(
-    Path(name): Path<String>,
-    Query(params): Query<AcquireParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<AcquireParams>,
     Write(call, mut caller, ()): Write,
 ) -> ApiResult<api::PermitsAcquired> {
     let AcquireParams { permits, limit, owner, note, .. } = params;
@@ -107,8 +111,8 @@ async fn acquire(
 }
 
 async fn release(
-    Path(semaphore): Path<Box<str>>,
-    Query(params): Query<ClaimRef>,
+    PathParams(semaphore): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<ClaimRef>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Released> {
     let claim = PermitClaimRef { semaphore, session: params.session, token: params.token };
@@ -123,8 +127,8 @@ params! { struct BreakParams {
 }}
 
 async fn break_all(
-    Path(name): Path<String>,
-    Query(params): Query<BreakParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<BreakParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::PermitsBroken> {
     let done = app::break_all(&call.state, caller, &name, params.reason).await?;
@@ -136,8 +140,8 @@ async fn break_all(
 }
 
 async fn configure(
-    Path(name): Path<String>,
-    Write(call, caller, Json(config)): Write<Json<api::SemaphoreConfig>>,
+    PathParams(name): PathParams<String>,
+    Write(call, caller, JsonPayload(config)): Write<JsonPayload<api::SemaphoreConfig>>,
 ) -> ApiResult<api::Semaphore> {
     if !(1..=MAX_PERMITS).contains(&config.limit) {
         return Err(bad_body(format!("limit: must be 1 to {MAX_PERMITS} actual={}", config.limit)));

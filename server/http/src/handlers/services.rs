@@ -103,17 +103,17 @@ params! {
 }
 
 async fn register(
-    Path(instance): Path<InstancePath>,
-    Query(params): Query<RegisterParams>,
-    write: Write<Json<api::InstanceSpec>>,
+    PathParams(instance): PathParams<InstancePath>,
+    QueryParams(params): QueryParams<RegisterParams>,
+    write: Write<JsonPayload<api::InstanceSpec>>,
 ) -> ApiResult<api::InstanceInfo> {
     put(instance.at(params.generation), params.options, write).await
 }
 
 async fn create(
-    Path(service): Path<Box<str>>,
-    Query(params): Query<CreateParams>,
-    write: Write<Json<api::InstanceSpec>>,
+    PathParams(service): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<CreateParams>,
+    write: Write<JsonPayload<api::InstanceSpec>>,
 ) -> ApiResult<api::InstanceInfo> {
     put(InstanceRef { service, id: app::generate_instance_id(&write.1), generation: None }, params, write)
         .await
@@ -122,7 +122,7 @@ async fn create(
 async fn put(
     named: InstanceRef,
     CreateParams { permanent, lifetime, claim }: CreateParams,
-    Write(call, caller, Json(registration)): Write<Json<api::InstanceSpec>>,
+    Write(call, caller, JsonPayload(registration)): Write<JsonPayload<api::InstanceSpec>>,
 ) -> ApiResult<api::InstanceInfo> {
     if permanent && lifetime.is_given() {
         return Err(bad_query("permanent", "cannot be combined with session, ttl or hold"));
@@ -167,8 +167,8 @@ params! { struct RenewParams {
 }}
 
 async fn renew(
-    Path(instance): Path<InstancePath>,
-    Query(params): Query<RenewParams>,
+    PathParams(instance): PathParams<InstancePath>,
+    QueryParams(params): QueryParams<RenewParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::InstanceRenewed> {
     let RenewParams { generation, status, note, weight, load } = params;
@@ -189,8 +189,8 @@ params! { struct DeregisterParams {
 }}
 
 async fn deregister(
-    Path(instance): Path<InstancePath>,
-    Query(params): Query<DeregisterParams>,
+    PathParams(instance): PathParams<InstancePath>,
+    QueryParams(params): QueryParams<DeregisterParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     let (named, session) = (instance.at(params.generation), params.session);
@@ -208,8 +208,8 @@ params! { struct DrainParams {
 }}
 
 async fn drain(
-    Path(instance): Path<InstancePath>,
-    Query(params): Query<DrainParams>,
+    PathParams(instance): PathParams<InstancePath>,
+    QueryParams(params): QueryParams<DrainParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::InstanceInfo> {
     let named = instance.at(params.generation);
@@ -225,8 +225,8 @@ params! { struct ReportParams {
 }}
 
 async fn report(
-    Path(instance): Path<InstancePath>,
-    Query(params): Query<ReportParams>,
+    PathParams(instance): PathParams<InstancePath>,
+    QueryParams(params): QueryParams<ReportParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::InstanceInfo> {
     let named = instance.at(params.generation);
@@ -237,8 +237,8 @@ async fn report(
 }
 
 async fn configure(
-    Path(name): Path<String>,
-    Query(merge): Query<MergeParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(merge): QueryParams<MergeParams>,
     Write(call, caller, body): Write<OptionalJson<api::ServiceSpec>>,
 ) -> ApiResult<api::ServiceInfo> {
     let config = body
@@ -255,6 +255,9 @@ async fn configure(
     Ok(Reply::written(&done, &body::service(&name, service.clone())).created_if(*is_new))
 }
 
-async fn reset(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::Deleted> {
+async fn reset(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::reset(&call.state, caller, &name).await?))
 }

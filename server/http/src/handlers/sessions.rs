@@ -75,8 +75,8 @@ params! {
 }
 
 async fn open(
-    Query(params): Query<OpenParams>,
-    Write(call, caller, Json(body)): Write<Json<api::SessionCreate>>,
+    QueryParams(params): QueryParams<OpenParams>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::SessionCreate>>,
 ) -> ApiResult<api::SessionCreated> {
     let ttl = query_or_body("ttl", params.ttl, body.ttl)?.unwrap_or(TTL_DEFAULT);
     check_range("ttl", body.ttl, TTL_MIN..=TTL_MAX)?;
@@ -173,9 +173,9 @@ params! { struct RenewParams {
 }}
 
 async fn renew(
-    Path(id): Path<SessionId>,
-    Query(params): Query<RenewParams>,
-    Write(call, caller, Json(body)): Write<Json<api::SessionRenew>>,
+    PathParams(id): PathParams<SessionId>,
+    QueryParams(params): QueryParams<RenewParams>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::SessionRenew>>,
 ) -> ApiResult<api::SessionRenewed> {
     let update = update(id, &body)?;
     let renewed = app::renew(&call.state, caller, update, params.after).await?;
@@ -203,8 +203,8 @@ params! { struct HoldSessionParams {
 }}
 
 async fn hold(
-    Path(id): Path<SessionId>,
-    Query(params): Query<HoldSessionParams>,
+    PathParams(id): PathParams<SessionId>,
+    QueryParams(params): QueryParams<HoldSessionParams>,
     call: Call,
 ) -> HandlerResult {
     let expire_at_once = params.on_disconnect == Some("expire");
@@ -218,7 +218,10 @@ async fn hold(
     Ok(holds::response(client, stream.revision, stream.outcome, body::taken))
 }
 
-async fn close(Path(id): Path<SessionId>, Write(call, caller, ()): Write) -> ApiResult<api::SessionClosed> {
+async fn close(
+    PathParams(id): PathParams<SessionId>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::SessionClosed> {
     call.auth.count_session_close(&call.state, id).await?;
     let is_foreign = call.state.is_owned_by_other(&call.auth.principal, id);
     let audit = if is_foreign { Audit::Always } else { Audit::Never };

@@ -29,7 +29,7 @@ pub fn routes() -> Routes {
 const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 
 /// If an error occurs after the headers are sent, the response is aborted without its final chunk.
-async fn save(Query(freshness): Query<Freshness>, call: Call) -> HandlerResult {
+async fn save(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> HandlerResult {
     let backup = backup::open(&call.state, &call.plain_caller(), freshness).await?;
     let (revision, raw_bytes) = (backup.revision, backup.raw_bytes);
     let pieces = futures::stream::try_unfold((backup, call.state.app.clone()), |(mut backup, app)| async {

@@ -38,7 +38,7 @@ params! {
     }
 }
 
-async fn show(Query(params): Query<SummaryParams>, call: Call) -> ApiResult<api::Summary> {
+async fn show(QueryParams(params): QueryParams<SummaryParams>, call: Call) -> ApiResult<api::Summary> {
     if let Some(params) = params.stream {
         return stream(&call, &params).map(Reply::from);
     }

@@ -74,13 +74,17 @@ const POSITION: Param = pattern("^(new|first|last|[0-9]+|[0-9]{4}-.+)$").example
 static OBJECTS: ResourceReader<TopicDetails, api::Topic> =
     ResourceReader { resource: &TOPICS, to_json: body::topic, sessions: None };
 
-async fn show(name: Path<String>, query: Query<ReadOrWatch>, call: Call) -> ApiResult<api::Topic> {
+async fn show(
+    name: PathParams<String>,
+    query: QueryParams<ReadOrWatch>,
+    call: Call,
+) -> ApiResult<api::Topic> {
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
 async fn configure(
-    Path(name): Path<String>,
-    Query(merge): Query<MergeParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(merge): QueryParams<MergeParams>,
     Write(call, caller, body): Write<OptionalJson<api::TopicConfig>>,
 ) -> ApiResult<api::Topic> {
     let config =
@@ -121,7 +125,10 @@ pub fn retention(config: &api::TopicConfig, base: &Retention) -> HandlerResult<R
     })
 }
 
-async fn delete(Path(name): Path<String>, Write(call, caller, ()): Write) -> ApiResult<api::TopicDeleted> {
+async fn delete(
+    PathParams(name): PathParams<String>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::TopicDeleted> {
     let done = app::delete(&call.state, &caller, &name).await?;
     let app::TopicDeletion { messages, subscriptions } = done.outcome;
     let body = api::TopicDeleted { messages, subscriptions, revision: done.revision.0 };

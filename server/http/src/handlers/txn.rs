@@ -75,7 +75,7 @@ impl Payload for TxnBody {
 }
 
 async fn run(
-    Query(comment): Query<Comment>,
+    QueryParams(comment): QueryParams<Comment>,
     Write(mut call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
 ) -> ApiResult<api::TxnResult> {
     let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();

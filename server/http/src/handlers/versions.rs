@@ -103,7 +103,7 @@ params! {
 
 pub struct Prefix(Key);
 
-impl Field for Prefix {
+impl QueryField for Prefix {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         match input.query.bytes(param.name) {
             Some(prefix) if prefix.len() > limits::KEY_BYTES => {
@@ -176,7 +176,10 @@ params! { struct VersionsParams {
     page: PageParams,
 }}
 
-async fn list(Query(params): Query<VersionsParams>, mut call: Call) -> ApiResult<api::KeyVersions> {
+async fn list(
+    QueryParams(params): QueryParams<VersionsParams>,
+    mut call: Call,
+) -> ApiResult<api::KeyVersions> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
     let (newest, with_values) = (params.revision, !params.keys_only);
     let page = Page::prepare(&call, params.page, &scope, b"versions").await?;
@@ -194,7 +197,7 @@ params! { struct DiffParams {
     page: PageParams,
 }}
 
-async fn diff(Query(params): Query<DiffParams>, mut call: Call) -> ApiResult<api::KeyDiff> {
+async fn diff(QueryParams(params): QueryParams<DiffParams>, mut call: Call) -> ApiResult<api::KeyDiff> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
     let (from, to) = (params.from, params.to);
     let page = Page::prepare(&call, params.page, &scope, format!("diff {from} {to:?}").as_bytes()).await?;
@@ -214,7 +217,7 @@ params! { struct RollbackParams {
 }}
 
 async fn rollback(
-    Query(params): Query<RollbackParams>,
+    QueryParams(params): QueryParams<RollbackParams>,
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::RolledBack> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Write).await?;
@@ -224,14 +227,17 @@ async fn rollback(
 }
 
 async fn purge(
-    Query(params): Query<ScopeParams>,
+    QueryParams(params): QueryParams<ScopeParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     let scope = authorized_scope(&mut call, params, Verb::Purge).await?;
     Ok(Reply::deleted(&app::purge(&call.state, caller, scope).await?))
 }
 
-async fn policies(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::VersionPolicies> {
+async fn policies(
+    QueryParams(freshness): QueryParams<Freshness>,
+    call: Call,
+) -> ApiResult<api::VersionPolicies> {
     call.await_freshness(&Selection::All, freshness).await?;
     let (policies, revision) = app::policies(&call.state, &call.auth.read_filter());
     let mut body = api::VersionPolicies::default();
@@ -249,7 +255,7 @@ params! { struct SetPolicyParams {
 }}
 
 async fn set_policy(
-    Query(params): Query<SetPolicyParams>,
+    QueryParams(params): QueryParams<SetPolicyParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::VersionPolicy> {
     let prefix = authorized_prefix(&mut call, params.policy).await?;
@@ -259,7 +265,7 @@ async fn set_policy(
 }
 
 async fn delete_policy(
-    Query(params): Query<PolicyParams>,
+    QueryParams(params): QueryParams<PolicyParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     let prefix = authorized_prefix(&mut call, params).await?;

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::listener::activity::{ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest};
 use crate::listener::connection_io::ConnectionIo;
 use crate::listener::{close, http2};
-use crate::message::{AmbiguousFraming, Incoming, Request, Response};
+use crate::message::{AmbiguousFraming, Incoming, IncomingRequest, OutgoingResponse};
 use crate::middleware::service::HttpService;
 use crate::request::call::ClientInfo;
 use crate::socket::{ClientGone, ClientSocket, RecheckTimer};
@@ -217,7 +217,7 @@ impl ClientConnection {
             activity.mark_http2();
         }
         let (service, watched, state) = (self.service.clone(), activity.clone(), self.state.clone());
-        let handler = move |mut request: Request| {
+        let handler = move |mut request: IncomingRequest| {
             let (service, client, state) = (service.clone(), client.clone(), state.clone());
             let open = InFlightRequest::new(watched.clone(), request.version());
             if watched.take_head(request.headers().contains_key(header::TRANSFER_ENCODING)) {
@@ -246,10 +246,10 @@ impl ClientConnection {
     }
 }
 
-async fn serve_http1<F: Future<Output = Result<Response, ClientGone>>>(
+async fn serve_http1<F: Future<Output = Result<OutgoingResponse, ClientGone>>>(
     socket: &Arc<ClientSocket>,
     activity: &Arc<ConnectionActivity>,
-    handler: impl Fn(Request) -> F,
+    handler: impl Fn(IncomingRequest) -> F,
 ) -> hyper::Result<()> {
     let service =
         hyper::service::service_fn(move |request: http::Request<_>| handler(request.map(Incoming::http1)));

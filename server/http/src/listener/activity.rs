@@ -19,7 +19,7 @@ use http_body::Frame;
 use tokio::time::Instant;
 
 use crate::message::delegate::DelegatedBody;
-use crate::message::{Body, Response};
+use crate::message::{OutgoingBody, OutgoingResponse};
 use crate::state::HttpState;
 
 /// The shortest and the longest time between two sweeps.
@@ -285,15 +285,15 @@ impl InFlightRequest {
 
     /// Prepares a response for sending. A stream stays in progress until its body is dropped, and any other response
     /// ends here. Large bodies and frames are held in [`coracle_app::request::body_budget`] until the client reads them.
-    pub fn track_response(self, mut response: Response, state: HttpState) -> Response {
+    pub fn track_response(self, mut response: OutgoingResponse, state: HttpState) -> OutgoingResponse {
         // HTTP/2 has no `Connection` header, so send a GOAWAY instead.
         if self.0.multiplexed.load(Ordering::Relaxed) && response.headers().contains_key(header::CONNECTION) {
             self.0.command(ConnectionCommand::Drain);
         }
         let body = match std::mem::take(response.body_mut()) {
-            Body::Streamed(frames) => {
+            OutgoingBody::Streamed(frames) => {
                 let frames = frames.into_data_stream();
-                Body::Streamed(axum::body::Body::from_stream(TrackedBody {
+                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
                     frames,
                     rest: None,
                     state,
@@ -301,22 +301,35 @@ impl InFlightRequest {
                 }))
             }
             // gRPC reports an error in a head that ends the stream.
-            Body::Delegated(body) if http_body::Body::is_end_stream(&body) => Body::Empty,
-            Body::Delegated(body) => {
-                Body::Streamed(axum::body::Body::new(RelayedBody { body, rest: None, state, _open: self }))
-            }
+            OutgoingBody::Delegated(body) if http_body::Body::is_end_stream(&body) => OutgoingBody::Empty,
+            OutgoingBody::Delegated(body) => OutgoingBody::Streamed(axum::body::Body::new(RelayedBody {
+                body,
+                rest: None,
+                state,
+                _open: self,
+            })),
             // A shared buffer is a stored value, which stays in memory whether or not the client reads it.
-            Body::Whole(bytes) if bytes.len() > SMALL && bytes.is_unique() => {
+            OutgoingBody::Whole(bytes) if bytes.len() > SMALL && bytes.is_unique() => {
                 response
                     .headers_mut()
                     .entry(header::CONTENT_LENGTH)
                     .or_insert(HeaderValue::from(bytes.len()));
                 let (frames, rest) = (futures::stream::empty(), Some(state.body_budget.keep(bytes, 0)));
-                Body::Streamed(axum::body::Body::from_stream(TrackedBody { frames, rest, state, open: None }))
+                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
+                    frames,
+                    rest,
+                    state,
+                    open: None,
+                }))
             }
-            Body::Packed(json) => {
+            OutgoingBody::Packed(json) => {
                 let (frames, rest) = (futures::stream::empty(), Some(state.body_budget.keep_packed(json, 0)));
-                Body::Streamed(axum::body::Body::from_stream(TrackedBody { frames, rest, state, open: None }))
+                OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
+                    frames,
+                    rest,
+                    state,
+                    open: None,
+                }))
             }
             small => small,
         };

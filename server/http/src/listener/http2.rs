@@ -25,7 +25,7 @@ use crate::listener::activity::{ConnectionActivity, ConnectionCommand};
 use crate::listener::connection_io::ConnectionIo;
 use crate::listener::cork::Cork;
 use crate::message::http2_body::Http2Body;
-use crate::message::{Incoming, Request, Response};
+use crate::message::{Incoming, IncomingRequest, OutgoingResponse};
 use crate::socket::{ClientGone, ClientSocket};
 
 /// Concurrent requests on one connection. etcd clients use one connection, and some open a stream for each watch.
@@ -66,10 +66,10 @@ pub async fn serve<F>(
     link: &Arc<ClientSocket>,
     activity: &Arc<ConnectionActivity>,
     body_timeout: Duration,
-    handler: impl Fn(Request) -> F,
+    handler: impl Fn(IncomingRequest) -> F,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>>
 where
-    F: Future<Output = Result<Response, ClientGone>> + Send + 'static,
+    F: Future<Output = Result<OutgoingResponse, ClientGone>> + Send + 'static,
 {
     let turn = Arc::<Http2PollIo>::default();
     let io = ConnectionIo::new(link.clone(), activity.clone(), Some(turn.clone()));

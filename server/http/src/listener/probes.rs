@@ -23,8 +23,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::handlers::operations::{self, CheckParams, TEXT, plain};
 use crate::listener::accept::HEAD_BYTES;
-use crate::message::{Incoming, Request};
-use crate::request::query::RawQuery;
+use crate::message::{Incoming, IncomingRequest};
+use crate::request::query::QueryString;
 
 use crate::response::problem::HandlerResult;
 use crate::state::HttpState;
@@ -103,9 +103,9 @@ async fn serve(tcp: TcpStream, acceptor: Acceptor, node: Arc<OnceLock<HttpState>
     }
 }
 
-async fn handle(request: Request, state: Option<HttpState>) -> HandlerResult {
+async fn handle(request: IncomingRequest, state: Option<HttpState>) -> HandlerResult {
     let (uri, reads) = (request.uri().clone(), matches!(*request.method(), Method::GET | Method::HEAD));
-    let (path, query) = (uri.path(), || RawQuery::parse(&uri));
+    let (path, query) = (uri.path(), || QueryString::parse(&uri));
     let params = || CheckParams::of_probe(query()?);
     let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
     if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {
@@ -137,7 +137,7 @@ async fn handle(request: Request, state: Option<HttpState>) -> HandlerResult {
 }
 
 /// etcd's health endpoints, as the client port serves them to an anonymous client.
-async fn etcd_check(state: &HttpState, request: Request) -> Response {
+async fn etcd_check(state: &HttpState, request: IncomingRequest) -> Response {
     let Some(delegation) = (state.delegate)(&request) else {
         return plain(StatusCode::NOT_FOUND, TEXT, "no such check\n".to_owned());
     };

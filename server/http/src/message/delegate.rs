@@ -11,13 +11,13 @@ use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 
-use crate::message::Request;
+use crate::message::IncomingRequest;
 use crate::socket::{ClientPresence, ClientSocket};
 
 pub type DelegatedBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
 /// Returns `Some` if a request belongs to the other protocol.
-pub type ProtocolMatcher = fn(&Request) -> Option<DelegatedRequest>;
+pub type ProtocolMatcher = fn(&IncomingRequest) -> Option<DelegatedRequest>;
 
 /// A request that the other protocol handles.
 pub struct DelegatedRequest {
@@ -26,13 +26,13 @@ pub struct DelegatedRequest {
     /// `Host` and `Origin` are checked unless it is a gRPC call.
     pub is_grpc: bool,
     /// The 421 response with this message, in the error format of the request's API.
-    pub reject_host: fn(&Request, &str) -> http::Response<DelegatedBody>,
+    pub reject_host: fn(&IncomingRequest, &str) -> http::Response<DelegatedBody>,
     /// Whether the request may wait. Its time is then counted as wait time, and it is canceled if the client
     /// disconnects.
     pub waits: bool,
     /// Handles the request. If the HTTP status does not reflect the outcome, the response has the effective status as
     /// an extension.
-    pub handle: Box<dyn FnOnce(App, Arc<ClientIdentity>, Request) -> DelegatedFuture + Send>,
+    pub handle: Box<dyn FnOnce(App, Arc<ClientIdentity>, IncomingRequest) -> DelegatedFuture + Send>,
 }
 
 type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;

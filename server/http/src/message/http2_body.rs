@@ -14,12 +14,12 @@ use h2::RecvStream;
 const MAX_READ_BYTES: usize = 16 * 1024;
 
 /// The handler's side of a request body.
-pub struct Http2Body(Arc<Mutex<State>>);
+pub struct Http2Body(Arc<Mutex<BodyState>>);
 
 /// The connection's side: moves frames into the buffer until the body ends or its handler drops it.
-pub struct BodyPump(Weak<Mutex<State>>);
+pub struct BodyPump(Weak<Mutex<BodyState>>);
 
-struct State {
+struct BodyState {
     stream: RecvStream,
     buffer: BytesMut,
     has_ended: bool,
@@ -28,14 +28,14 @@ struct State {
     pump: Option<Waker>,
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<BodyState>) -> MutexGuard<'_, BodyState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Http2Body {
     /// Most bodies have arrived completely, and need no pump.
     pub fn new(stream: RecvStream) -> (Self, Option<BodyPump>) {
-        let mut state = State {
+        let mut state = BodyState {
             stream,
             buffer: BytesMut::new(),
             has_ended: false,
@@ -86,7 +86,7 @@ impl Future for BodyPump {
     }
 }
 
-impl State {
+impl BodyState {
     fn fill(&mut self, context: &mut Context<'_>) {
         while !self.has_ended
             && let Poll::Ready(frame) = self.stream.poll_data(context)
@@ -107,7 +107,7 @@ impl State {
     }
 }
 
-impl Drop for State {
+impl Drop for BodyState {
     fn drop(&mut self) {
         // The response may go on for long, and other streams need the connection's window.
         if !self.buffer.is_empty() {

@@ -2,11 +2,11 @@
 
 use axum::extract::Request;
 
-use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::middleware::{InnerService, LayerResult, Refusal, pass_if};
 use crate::request::call::Context;
 
 /// Rejects before any parsing, because under overload that is the most common path.
-pub fn admit(mut request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+pub fn admit(mut request: Request, next: impl InnerService) -> impl Future<Output = LayerResult> {
     pass_if(take_slot(Context::of(request.extensions_mut())), request, next)
 }
 

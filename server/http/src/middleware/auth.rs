@@ -18,14 +18,14 @@ use http::{HeaderValue, header};
 use crate::endpoint::permission::Permission;
 use crate::message::is_stream;
 use crate::middleware::endpoint::HttpEndpoint;
-use crate::middleware::{LayerResult, Next, response_guard};
+use crate::middleware::{InnerService, LayerResult, response_guard};
 use crate::request::call::Context;
 use crate::request::extract::FromPath;
 use crate::response::problem::{HandlerResult, PendingProblem};
 use crate::response::respond::{self, REVISION};
 
 /// Authenticates and authorizes a request, and checks and audits its response. Most are authorized from cached state.
-pub fn authorize(mut request: Request, mut next: impl Next) -> impl Future<Output = LayerResult> {
+pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Future<Output = LayerResult> {
     let header = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let (has_credentials, credentials) = (header.is_some(), RequestCredentials::parse(header));
     let call = Context::of(request.extensions_mut());
@@ -77,7 +77,7 @@ fn hide_revision(mut response: Response) -> Response {
 
 async fn run_guarded(
     mut http: Request,
-    mut next: impl Next,
+    mut next: impl InnerService,
     auth: Result<AuthContext, RequestCredentials>,
 ) -> LayerResult {
     let call = Context::of(http.extensions_mut());

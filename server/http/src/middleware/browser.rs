@@ -17,7 +17,7 @@ use futures::TryFutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 
 use crate::handlers::docs::console::ConsoleFile;
-use crate::middleware::Next;
+use crate::middleware::InnerService;
 
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
@@ -48,7 +48,7 @@ const ACTIVE_TYPES: [&str; 11] = [
 
 pub fn protect(
     request: Request,
-    mut next: impl Next<Infallible>,
+    mut next: impl InnerService<Infallible>,
 ) -> impl Future<Output = Result<Response, Infallible>> {
     let client = BrowserRequest::of(&request);
     next.call(request).map_ok(move |mut response| {

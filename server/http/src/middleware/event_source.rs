@@ -12,14 +12,14 @@ use futures::TryFutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 
 use crate::message::take_whole;
-use crate::middleware::Next;
+use crate::middleware::InnerService;
 use crate::request::headers::LAST_EVENT_ID;
 
 pub const EVENT_STREAM: &str = "text/event-stream";
 
 pub fn make_retryable(
     request: Request,
-    mut next: impl Next<Infallible>,
+    mut next: impl InnerService<Infallible>,
 ) -> impl Future<Output = Result<Response, Infallible>> {
     let headers = request.headers();
     let is_event_source = request.method() == Method::GET

@@ -11,7 +11,7 @@ use coracle_host::Config;
 use coracle_host::config::proxies::{ProxyHeader, TrustedProxies};
 use http::HeaderMap;
 
-use crate::message::Request;
+use crate::message::IncomingRequest;
 use crate::request::call::ClientInfo;
 
 /// A request extension with the `Host` that the client sent to a trusted proxy. If the proxy does not set it, the client
@@ -26,7 +26,11 @@ struct Hop {
 }
 
 /// Returns the client of one request. A proxy sends the requests of many clients over the same `connection`.
-pub fn client(config: &Config, request: &mut Request, connection: Arc<ClientInfo>) -> Arc<ClientInfo> {
+pub fn client(
+    config: &Config,
+    request: &mut IncomingRequest,
+    connection: Arc<ClientInfo>,
+) -> Arc<ClientInfo> {
     let (proxies, header) = (&config.trusted_proxy, config.trusted_proxy_header);
     let Some(peer) = connection.identity.from.filter(|peer| proxies.contains(*peer)) else {
         return connection;

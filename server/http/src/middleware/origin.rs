@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header};
 use crate::endpoint::permission::Permission;
 use crate::message::{AmbiguousFraming, is_overwritten};
 use crate::middleware::forwarded::ForwardedHost;
-use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::middleware::{InnerService, LayerResult, Refusal, pass_if};
 use crate::request::call::{ClientInfo, Context};
 use crate::response::problem::{HandlerResult, HttpError, bad_header};
 use crate::state::{HttpState, hosts};
@@ -16,7 +16,7 @@ use crate::state::{HttpState, hosts};
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Rejects a request that is meant for another host or cluster, or that another site has made a browser send.
-pub fn check_destination(request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+pub fn check_destination(request: Request, next: impl InnerService) -> impl Future<Output = LayerResult> {
     let Context { state, client, endpoint, .. } = Context::of_request(&request);
     let is_backup = endpoint.permission == Permission::Privilege(Privilege::Backup);
     let checked = check(state, &request, client, is_backup)

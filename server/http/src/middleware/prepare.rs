@@ -6,28 +6,28 @@ use coracle_api::{Problem, ValueEncoding};
 use futures::future::Either;
 use http::HeaderMap;
 
-use crate::middleware::{LayerResult, Next, Refusal, pass_if};
+use crate::middleware::{InnerService, LayerResult, Refusal, pass_if};
 use crate::request::call::Context;
-use crate::request::query::{self, RawQuery};
+use crate::request::query::{self, QueryString};
 use crate::response::problem::HttpError;
 use crate::response::{legacy, values};
 
 /// Rejects a malformed path or query, and splits the query into its parameters.
-pub fn parse_target(request: Request, next: impl Next) -> impl Future<Output = LayerResult> {
+pub fn parse_target(request: Request, next: impl InnerService) -> impl Future<Output = LayerResult> {
     let (mut parts, body) = request.into_parts();
     pass_if(parse(Context::of(&mut parts.extensions), &parts.headers), Request::from_parts(parts, body), next)
 }
 
 fn parse(call: &mut Context, headers: &HeaderMap) -> Result<(), Refusal> {
     query::check_escapes(call.uri.path()).map_err(|detail| Problem::invalid("path", "path", detail))?;
-    call.query = RawQuery::parse(&call.uri)?;
+    call.query = QueryString::parse(&call.uri)?;
     call.values = values::requested(headers, &mut call.query, call.endpoint.has_values)?;
     call.is_legacy_client = legacy::is_legacy_client(headers);
     Ok(())
 }
 
 /// Requires the endpoint's feature rule, and encodes the stored values in the response as the client can read them.
-pub fn adapt_to_versions(request: Request, mut next: impl Next) -> impl Future<Output = LayerResult> {
+pub fn adapt_to_versions(request: Request, mut next: impl InnerService) -> impl Future<Output = LayerResult> {
     let call = Context::of_request(&request);
     let Context { endpoint, values, is_legacy_client, deadline, .. } = *call;
     // A freshly started node may not know yet whether the cluster normalizes names.

@@ -20,7 +20,7 @@ use crate::endpoint::Endpoint;
 use crate::message::request_id::RequestId;
 use crate::middleware::browser::BEARER_CHALLENGE;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
-use crate::middleware::{Next, Refusal};
+use crate::middleware::{InnerService, Refusal};
 use crate::request::call::Context;
 use crate::response::json;
 use crate::response::problem::{PendingProblem, retry_after};
@@ -34,7 +34,7 @@ pub fn respond(
     endpoint: &'static Endpoint,
     mut route: &'static str,
     mut request: Request,
-    mut next: impl Next,
+    mut next: impl InnerService,
 ) -> impl Future<Output = Result<Response, Infallible>> {
     Context::of(request.extensions_mut()).endpoint = endpoint;
     let (call, id, method) = (Context::of_request(&request), RequestId::next(), request.method().clone());

@@ -13,7 +13,7 @@ use tower::Service;
 use crate::message::delegate::{self, DelegatedRequest};
 use crate::message::incoming::UnreadBody;
 use crate::message::request_id::RequestId;
-use crate::message::{self, Body, Request, Response};
+use crate::message::{self, IncomingRequest, OutgoingBody, OutgoingResponse};
 use crate::middleware::browser::BrowserRequest;
 use crate::middleware::report::{problem_response, run_handler};
 use crate::middleware::request_log::RequestRecord;
@@ -36,7 +36,11 @@ impl HttpService {
     ///
     /// # Errors
     /// Fails if the client has disconnected.
-    pub async fn handle(self, mut request: Request, client: Arc<ClientInfo>) -> Result<Response, ClientGone> {
+    pub async fn handle(
+        self,
+        mut request: IncomingRequest,
+        client: Arc<ClientInfo>,
+    ) -> Result<OutgoingResponse, ClientGone> {
         let Self { state, mut router } = self;
         let client = forwarded::client(&state.config, &mut request, client);
         if !request.uri().path().starts_with("/v1/")
@@ -60,9 +64,9 @@ impl HttpService {
 async fn delegated(
     state: &HttpState,
     delegation: DelegatedRequest,
-    mut request: Request,
+    mut request: IncomingRequest,
     client: &ClientInfo,
-) -> Result<Response, ClientGone> {
+) -> Result<OutgoingResponse, ClientGone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
     let mut record = RequestRecord::open(state, &request, client, id, delegation.route);
     let browser = BrowserRequest::of(&request);
@@ -85,7 +89,7 @@ async fn delegated(
             rejection.map(|it| std::future::ready(it).boxed()).ok_or(error)
         }
     };
-    let handled = Box::pin(async move { Ok(answer?.await.map(Body::Delegated)) });
+    let handled = Box::pin(async move { Ok(answer?.await.map(OutgoingBody::Delegated)) });
     let answer = run_handler(state, &id, record.as_deref(), handled);
     let answer = if is_alone && delegation.waits {
         while_connected(client.socket.clone(), answer).await?
@@ -95,7 +99,7 @@ async fn delegated(
     let mut response = answer.unwrap_or_else(|HttpError(problem)| {
         message::outgoing(problem_response(state, *problem, &id, record.as_deref_mut()))
     });
-    if let Body::Delegated(body) = response.body_mut()
+    if let OutgoingBody::Delegated(body) = response.body_mut()
         && body.size_hint().exact().is_none()
     {
         if is_alone {

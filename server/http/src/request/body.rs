@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::endpoint::operation::SchemaOf;
 use crate::request::call::{Call, Context};
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 use crate::request::{headers, json, misplaced};
 use crate::response::problem::{HandlerResult, bad_body, bad_header, too_large};
 
@@ -98,7 +98,7 @@ impl RawValue {
     }
 }
 
-pub fn is_batch(query: &RawQuery) -> bool {
+pub fn is_batch(query: &QueryString) -> bool {
     query.peek_flag("batch") == Some(true)
 }
 

@@ -12,9 +12,9 @@ use http::{Extensions, HeaderMap, Uri};
 use tokio::time::Instant;
 
 use crate::endpoint::Endpoint;
-use crate::request::field::{Field, Input};
+use crate::request::field::{Input, QueryField};
 use crate::request::param::param;
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 use crate::response::problem::HandlerResult;
 use crate::socket::ClientSocket;
 use crate::state::HttpState;
@@ -40,7 +40,7 @@ pub struct Context {
     pub state: HttpState,
     pub endpoint: &'static Endpoint,
     pub uri: Uri,
-    pub query: RawQuery,
+    pub query: QueryString,
     /// How the response encodes stored values.
     pub values: ValueEncoding,
     /// See [`crate::response::legacy`].
@@ -77,7 +77,7 @@ impl Context {
             state,
             endpoint: Endpoint::none(),
             uri,
-            query: RawQuery::default(),
+            query: QueryString::default(),
             values: ValueEncoding::Inline,
             is_legacy_client: false,
             auth: client.identity.anonymous_context(),
@@ -101,7 +101,7 @@ impl Context {
     }
 
     /// Consumes a struct of parameters.
-    pub fn parse<T: Field>(&mut self, headers: &HeaderMap) -> HandlerResult<T> {
+    pub fn parse<T: QueryField>(&mut self, headers: &HeaderMap) -> HandlerResult<T> {
         let mut query = std::mem::take(&mut self.query);
         let parsed = T::parse(&const { param() }, &mut Input::new(&mut query, headers, self));
         self.query = query;
@@ -117,7 +117,7 @@ impl Context {
     /// buffer and would keep it allocated.
     pub fn park(&mut self) {
         (self.admitted, self.body_reservation) = (None, None);
-        (self.uri, self.query) = (Uri::default(), RawQuery::default());
+        (self.uri, self.query) = (Uri::default(), QueryString::default());
     }
 
     /// Returns a deadline one request timeout from now, for work that starts after a wait.

@@ -14,13 +14,13 @@ use http::request::Parts;
 use crate::endpoint::operation::{Describe, LastExtractor, Operation};
 use crate::request::body::{self, Payload};
 use crate::request::call::{Call, Context};
-use crate::request::field::{Field, Input, Parsed};
+use crate::request::field::{Input, Parsed, QueryField};
 use crate::request::param::{Param, param};
 use crate::request::write::WriteParams;
 use crate::response::problem::{HandlerResult, HttpError};
 
 /// Extracts the parameters of the path.
-pub struct Path<T>(pub T);
+pub struct PathParams<T>(pub T);
 
 /// A value in the path.
 pub trait FromPath: Sized {
@@ -30,7 +30,7 @@ pub trait FromPath: Sized {
     fn from_path(call: &Context) -> HandlerResult<Self>;
 }
 
-impl<T: FromPath + Send> FromRequestParts<()> for Path<T> {
+impl<T: FromPath + Send> FromRequestParts<()> for PathParams<T> {
     type Rejection = HttpError;
 
     fn from_request_parts(parts: &mut Parts, (): &()) -> impl Future<Output = HandlerResult<Self>> {
@@ -38,16 +38,16 @@ impl<T: FromPath + Send> FromRequestParts<()> for Path<T> {
     }
 }
 
-impl<T: FromPath> Describe for Path<T> {
+impl<T: FromPath> Describe for PathParams<T> {
     fn describe(operation: &mut Operation) {
         operation.path.extend_from_slice(T::PARAMS);
     }
 }
 
 /// Extracts query parameters and their equivalent headers, into a struct that `params!` declares.
-pub struct Query<T>(pub T);
+pub struct QueryParams<T>(pub T);
 
-impl<T: Field + Send> FromRequestParts<()> for Query<T> {
+impl<T: QueryField + Send> FromRequestParts<()> for QueryParams<T> {
     type Rejection = HttpError;
 
     fn from_request_parts(parts: &mut Parts, (): &()) -> impl Future<Output = HandlerResult<Self>> {
@@ -55,7 +55,7 @@ impl<T: Field + Send> FromRequestParts<()> for Query<T> {
     }
 }
 
-impl<T: Field> Describe for Query<T> {
+impl<T: QueryField> Describe for QueryParams<T> {
     fn describe(operation: &mut Operation) {
         T::describe(&const { param() }, operation);
     }
@@ -64,7 +64,7 @@ impl<T: Field> Describe for Query<T> {
 /// Accepts and ignores any query.
 pub struct AnyParams;
 
-impl Field for AnyParams {
+impl QueryField for AnyParams {
     fn parse(_: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         std::mem::take(input.query);
         Ok(Some(Self))
@@ -130,7 +130,7 @@ impl<B: Payload> FromRequest<()> for Write<B> {
 impl<B: Payload> Describe for Write<B> {
     fn describe(operation: &mut Operation) {
         WithBody::<B>::describe(operation);
-        Query::<WriteParams>::describe(operation);
+        QueryParams::<WriteParams>::describe(operation);
     }
 }
 

@@ -12,10 +12,10 @@ use crate::request::call::Context;
 use crate::request::headers;
 use crate::request::names::check_name;
 use crate::request::param::{Kind, Param, param};
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 use crate::response::problem::{HandlerResult, bad_query};
 
-/// Declares structs for the `Query` extractor. A field has the form `name: Type = definition`, where the [`Param`] is
+/// Declares structs for the `QueryParams` extractor. A field has the form `name: Type = definition`, where the [`Param`] is
 /// optional, and its comment is its description in the OpenAPI document. A field's type may be another such struct.
 macro_rules! params {
     ($($(#[$meta:meta])* struct $name:ident {
@@ -25,14 +25,14 @@ macro_rules! params {
         pub struct $name { $(pub(crate) $field: $type,)+ }
 
         const _: () = {
-            use $crate::request::field::{Field, Input, describe};
+            use $crate::request::field::{QueryField, Input, describe};
             use $crate::request::param::{Param, param};
 
             static FIELDS: [Param; [$(stringify!($field)),+].len()] = [$(
-                ($($param,)? param(),).0.for_field(stringify!($field), concat!($($comment),*), <$type as Field>::KIND)
+                ($($param,)? param(),).0.for_field(stringify!($field), concat!($($comment),*), <$type as QueryField>::KIND)
             ),+];
 
-            impl Field for $name {
+            impl QueryField for $name {
                 fn parse(_: &Param, input: &mut Input<'_>) -> $crate::request::field::Parsed<Self> {
                     let [$($field),+] = &FIELDS;
                     Ok(Some(Self { $($field: input.read($field)?,)+ }))
@@ -49,7 +49,7 @@ macro_rules! params {
 /// Lets an enum be the type of a field.
 macro_rules! words {
     ($type:ty { $($word:literal => $variant:ident),+ $(,)? }) => {
-        impl Field for $type {
+        impl QueryField for $type {
             const KIND: Kind = Kind::Word(&[$($word),+]);
             const IS_SCALAR: bool = true;
 
@@ -66,7 +66,7 @@ pub(crate) use {params, words};
 pub type Parsed<T> = HandlerResult<Option<T>>;
 
 /// The type of a field in [`params!`].
-pub trait Field: Sized {
+pub trait QueryField: Sized {
     const KIND: Kind = param().kind;
     /// Whether `parse` reads only its own parameter, and returns `None` without it. It is then not even called.
     const IS_SCALAR: bool = false;
@@ -85,7 +85,7 @@ pub trait Field: Sized {
 
 /// A field that is computed from a group of parameters.
 pub trait FromParams: Sized {
-    type Params: Field;
+    type Params: QueryField;
 
     fn from_params(params: Self::Params, input: &Input<'_>) -> HandlerResult<Self>;
 
@@ -93,14 +93,14 @@ pub trait FromParams: Sized {
     fn describe(_: &mut Operation) {}
 }
 
-pub fn describe<T: Field>(param: &Param, operation: &mut Operation) {
+pub fn describe<T: QueryField>(param: &Param, operation: &mut Operation) {
     let required = param.required || (T::absent().is_none() && param.default.is_none());
     T::describe(&Param { required, ..*param }, operation);
 }
 
 /// The parts of a request that parameters come from.
 pub struct Input<'a> {
-    pub query: &'a mut RawQuery,
+    pub query: &'a mut QueryString,
     pub headers: &'a HeaderMap,
     pub call: &'a Context,
     /// Whether the client requests a stream, with `watch=true` or with `Accept: text/event-stream`.
@@ -108,7 +108,7 @@ pub struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    pub fn new(query: &'a mut RawQuery, headers: &'a HeaderMap, call: &'a Context) -> Self {
+    pub fn new(query: &'a mut QueryString, headers: &'a HeaderMap, call: &'a Context) -> Self {
         let accepts_events =
             || headers.get(header::ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"));
         let is_watch =
@@ -117,7 +117,7 @@ impl<'a> Input<'a> {
     }
 
     /// Consumes the parameter, or the parameters of a group.
-    pub fn read<T: Field>(&mut self, param: &Param) -> HandlerResult<T> {
+    pub fn read<T: QueryField>(&mut self, param: &Param) -> HandlerResult<T> {
         let (mut no_query, no_headers);
         let input = if self.accepts(param)? {
             if T::IS_SCALAR
@@ -164,7 +164,7 @@ impl<'a> Input<'a> {
     }
 }
 
-impl<T: FromParams> Field for T {
+impl<T: FromParams> QueryField for T {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         T::Params::parse(param, input)?.map(|params| T::from_params(params, input)).transpose()
     }
@@ -175,7 +175,7 @@ impl<T: FromParams> Field for T {
     }
 }
 
-impl<T: Field> Field for Option<T> {
+impl<T: QueryField> QueryField for Option<T> {
     const KIND: Kind = T::KIND;
     const IS_SCALAR: bool = T::IS_SCALAR;
 
@@ -193,7 +193,7 @@ impl<T: Field> Field for Option<T> {
 }
 
 /// A parameter and its header must be equal if both are present.
-impl Field for String {
+impl QueryField for String {
     const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
@@ -217,11 +217,11 @@ impl Field for String {
 }
 
 /// Text that is empty by default.
-impl Field for Box<str> {
+impl QueryField for Box<str> {
     const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
-        Ok(<String as Field>::parse(param, input)?.map(Into::into))
+        Ok(<String as QueryField>::parse(param, input)?.map(Into::into))
     }
 
     fn absent() -> Option<Self> {
@@ -230,7 +230,7 @@ impl Field for Box<str> {
 }
 
 /// A parameter that can be repeated.
-impl Field for Vec<String> {
+impl QueryField for Vec<String> {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         input.query.texts(param.name).map(Some)
     }
@@ -245,7 +245,7 @@ impl Field for Vec<String> {
 }
 
 /// Bytes that need not be UTF-8.
-impl Field for Vec<u8> {
+impl QueryField for Vec<u8> {
     const IS_SCALAR: bool = true;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
@@ -253,7 +253,7 @@ impl Field for Vec<u8> {
     }
 }
 
-impl Field for bool {
+impl QueryField for bool {
     const KIND: Kind = Kind::Flag;
     const IS_SCALAR: bool = true;
 
@@ -267,7 +267,7 @@ impl Field for bool {
 }
 
 /// One of the words in the definition.
-impl Field for &'static str {
+impl QueryField for &'static str {
     const KIND: Kind = Kind::Word(&[]);
     const IS_SCALAR: bool = true;
 
@@ -277,7 +277,7 @@ impl Field for &'static str {
     }
 }
 
-impl Field for u64 {
+impl QueryField for u64 {
     const KIND: Kind = Kind::Number(0, Self::MAX);
     const IS_SCALAR: bool = true;
 
@@ -287,7 +287,7 @@ impl Field for u64 {
     }
 }
 
-impl Field for i64 {
+impl QueryField for i64 {
     const KIND: Kind = Kind::Integer(Self::MIN, Self::MAX);
     const IS_SCALAR: bool = true;
 
@@ -298,7 +298,7 @@ impl Field for i64 {
 }
 
 /// The header of a duration is `Prefer`. A preference that cannot be honored is ignored (RFC 7240).
-impl Field for Span {
+impl QueryField for Span {
     const KIND: Kind = Kind::Duration(Self::ZERO, Self::MAX);
     const IS_SCALAR: bool = true;
 
@@ -313,7 +313,7 @@ impl Field for Span {
     }
 }
 
-impl Field for SessionId {
+impl QueryField for SessionId {
     const KIND: Kind = Kind::Session;
     const IS_SCALAR: bool = true;
 
@@ -325,12 +325,12 @@ impl Field for SessionId {
 
 macro_rules! converted_fields {
     ($($type:ty: $from:ty = $convert:expr;)+) => {$(
-        impl Field for $type {
+        impl QueryField for $type {
             const KIND: Kind = <$from>::KIND;
             const IS_SCALAR: bool = true;
 
             fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
-                Ok(<$from as Field>::parse(param, input)?.map($convert))
+                Ok(<$from as QueryField>::parse(param, input)?.map($convert))
             }
         }
     )+};

@@ -9,7 +9,7 @@ use http::HeaderName;
 use percent_encoding::percent_decode_str;
 
 use crate::endpoint::operation::Operation;
-use crate::request::field::{Field, Input, Parsed};
+use crate::request::field::{Input, Parsed, QueryField};
 use crate::request::headers::header_text;
 use crate::request::param::Param;
 use crate::request::{names, query};
@@ -20,7 +20,7 @@ pub const IF_HELD: HeaderName = HeaderName::from_static("if-held");
 /// The guards of all `if_held` parameters and `If-Held` headers.
 pub struct Guards(pub Vec<Condition>);
 
-impl Field for Guards {
+impl QueryField for Guards {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let mut guards = Vec::new();
         while let Some(text) = input.query.text(param.name)? {

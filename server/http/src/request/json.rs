@@ -23,9 +23,9 @@ use crate::response::problem::{HandlerResult, HttpError, bad_body};
 const FORM: &str = "application/x-www-form-urlencoded";
 
 /// A JSON body, which is the default if it is empty.
-pub struct Json<T>(pub T);
+pub struct JsonPayload<T>(pub T);
 
-impl<T: DeserializeOwned + JsonSchema + Default + Send> Payload for Json<T> {
+impl<T: DeserializeOwned + JsonSchema + Default + Send> Payload for JsonPayload<T> {
     const KIND: BodyKind = BodyKind::Json;
     const SCHEMA: Option<SchemaOf> = Some(schema_of::<T>());
 

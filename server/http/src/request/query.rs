@@ -14,25 +14,25 @@ use crate::response::problem::{HandlerResult, HttpError, bad_query};
 
 /// A query with more parameters than this is rejected.
 const MAX_PARAMETERS: usize = 64;
-/// Initial capacity of [`RawQuery::known`], enough for most handlers.
+/// Initial capacity of [`QueryString::known`], enough for most handlers.
 const KNOWN_CAPACITY: usize = 16;
 
-/// Parameters that may be given more than once. If a handler reads only one of them, [`RawQuery::finish`] rejects the rest.
+/// Parameters that may be given more than once. If a handler reads only one of them, [`QueryString::finish`] rejects the rest.
 const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id"];
 
-/// The query string of a request. Extractors consume parameters by name, and [`RawQuery::finish`] rejects any that are left,
+/// The query string of a request. Extractors consume parameters by name, and [`QueryString::finish`] rejects any that are left,
 /// so that a typo is never silently ignored.
 #[derive(Debug, Default)]
-pub struct RawQuery {
+pub struct QueryString {
     target: Option<PathAndQuery>,
-    params: Vec<QueryParam>,
+    params: Vec<QueryPair>,
     /// The names that the handler has looked up, listed in the error for an unknown parameter. Empty if the request has
     /// no parameters.
     known: Vec<Cow<'static, str>>,
 }
 
 #[derive(Debug)]
-struct QueryParam {
+struct QueryPair {
     name: Cow<'static, str>,
     /// Range of the raw value in the query.
     value: std::ops::Range<usize>,
@@ -41,12 +41,12 @@ struct QueryParam {
     consumed: bool,
 }
 
-impl RawQuery {
+impl QueryString {
     /// # Errors
     /// Fails on too many parameters, on an invalid percent-escape, or on a duplicate that is not in [`REPEATED`].
     pub fn parse(uri: &Uri) -> HandlerResult<Self> {
         let Some(text) = uri.query() else { return Ok(Self::default()) };
-        let mut params: Vec<QueryParam> = Vec::new();
+        let mut params: Vec<QueryPair> = Vec::new();
         let mut start = 0;
         for part in text.split('&') {
             let end = start + part.len();
@@ -63,7 +63,7 @@ impl RawQuery {
                 if !REPEATED.contains(&&*name) && params.iter().any(|p| p.name == name) {
                     return Err(bad_query(&name, "must not be repeated"));
                 }
-                params.push(QueryParam {
+                params.push(QueryPair {
                     name,
                     value: (start + split + 1).min(end)..end,
                     bare: split == part.len(),
@@ -302,8 +302,8 @@ fn decode(raw: &str) -> Cow<'_, [u8]> {
 mod tests {
     use super::*;
 
-    fn parse(query: &str) -> HandlerResult<RawQuery> {
-        RawQuery::parse(&format!("/x?{query}").parse().unwrap())
+    fn parse(query: &str) -> HandlerResult<QueryString> {
+        QueryString::parse(&format!("/x?{query}").parse().unwrap())
     }
 
     fn detail<T: std::fmt::Debug>(answer: HandlerResult<T>) -> String {

@@ -9,7 +9,7 @@ use http::header;
 
 use crate::endpoint::operation::{Content, Operation};
 use crate::request::call::Context;
-use crate::request::field::{Field, FromParams, Input, Parsed, params};
+use crate::request::field::{FromParams, Input, Parsed, QueryField, params};
 use crate::request::headers::preferred_wait;
 use crate::request::param::{Kind, Param, duration, one_of};
 use crate::response::problem::{HandlerResult, bad_query};
@@ -45,11 +45,11 @@ impl Format {
     }
 }
 
-impl Field for Format {
+impl QueryField for Format {
     const KIND: Kind = Kind::Word(&[]);
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
-        if let Some(word) = Field::parse(param, input)? {
+        if let Some(word) = QueryField::parse(param, input)? {
             return Ok(Some(Self(word)));
         }
         let Some(accept) = input.headers.get(header::ACCEPT).and_then(|it| it.to_str().ok()) else {

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName};
 
 use crate::message::is_stream;
 use crate::request::param::{Param, one_of};
-use crate::request::query::RawQuery;
+use crate::request::query::QueryString;
 use crate::response::problem::{HandlerResult, bad_header};
 use crate::response::respond;
 
@@ -30,7 +30,7 @@ pub const PARAM: Param = one_of(&["base64"])
 /// Parses the header and the equivalent parameter.
 pub fn requested(
     headers: &HeaderMap,
-    query: &mut RawQuery,
+    query: &mut QueryString,
     has_effect: bool,
 ) -> HandlerResult<ValueEncoding> {
     // A lookup adds the name to the `known` parameters of an error.

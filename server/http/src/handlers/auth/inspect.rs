@@ -34,7 +34,7 @@ params! { struct CheckParams {
     freshness: Freshness,
 }}
 
-async fn check(Query(params): Query<CheckParams>, call: Call) -> ApiResult<api::Check> {
+async fn check(QueryParams(params): QueryParams<CheckParams>, call: Call) -> ApiResult<api::Check> {
     let CheckParams { subject, rule, freshness } = params;
     call.await_freshness(&Selection::All, freshness).await?;
     let (kind, name) = match subject.as_deref().and_then(|it| it.split_once(':')) {
@@ -53,14 +53,14 @@ async fn check(Query(params): Query<CheckParams>, call: Call) -> ApiResult<api::
     Ok(Reply::read(call.state.revision(), &check))
 }
 
-async fn dry_run(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::DryRun> {
+async fn dry_run(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> ApiResult<api::DryRun> {
     call.await_freshness(&Selection::All, freshness).await?;
     Ok(Reply::read(call.state.revision(), &call.state.dry_run()))
 }
 
 async fn logins(
-    Path(AuthName(user)): Path<AuthName>,
-    Query(freshness): Query<Freshness>,
+    PathParams(AuthName(user)): PathParams<AuthName>,
+    QueryParams(freshness): QueryParams<Freshness>,
     call: Call,
 ) -> ApiResult<coracle_api::Page<api::LoginInfo>> {
     call.await_freshness(&Selection::All, freshness).await?;

@@ -64,13 +64,13 @@ pub fn routes() -> Routes {
 
 /// Converts a stored role, user or token to its JSON representation.
 pub trait AuthResourceJson: AuthRecord {
-    type Body: Serialize + Send;
+    type Shown: Serialize + Send;
 
-    fn into_json(self, call: &Context, name: &str, revision: Revision) -> Self::Body;
+    fn into_json(self, call: &Context, name: &str, revision: Revision) -> Self::Shown;
 }
 
 impl AuthResourceJson for Role {
-    type Body = api::RoleInfo;
+    type Shown = api::RoleInfo;
 
     fn into_json(self, call: &Context, name: &str, revision: Revision) -> api::RoleInfo {
         let RoleLimits { rate, streams, waits, sessions, bytes, write_rate } = self.limits;
@@ -87,7 +87,7 @@ impl AuthResourceJson for Role {
 }
 
 impl AuthResourceJson for User {
-    type Body = api::User;
+    type Shown = api::User;
 
     fn into_json(self, _: &Context, name: &str, revision: Revision) -> api::User {
         let roles = self.roles.into_iter().map(Into::into).collect();
@@ -101,7 +101,7 @@ impl AuthResourceJson for User {
 }
 
 impl AuthResourceJson for AccessToken {
-    type Body = api::TokenInfo;
+    type Shown = api::TokenInfo;
 
     fn into_json(self, call: &Context, name: &str, revision: Revision) -> api::TokenInfo {
         let mut token = api::TokenInfo::new(name.to_owned(), instant(self.created_at));
@@ -127,15 +127,15 @@ impl FromPath for AuthName {
 }
 
 /// Reads a role, user or token from this node's state and returns its JSON representation.
-pub fn read_json<T: AuthResourceJson>(call: &Context, name: &str) -> Result<T::Body, ApiError> {
+pub fn read_json<T: AuthResourceJson>(call: &Context, name: &str) -> Result<T::Shown, ApiError> {
     admin::find::<T>(&call.state, name).map(|(it, revision)| it.into_json(call, name, revision))
 }
 
 async fn list<T: AuthResourceJson>(
-    Query(page): Query<PageParams>,
-    Query(freshness): Query<Freshness>,
+    QueryParams(page): QueryParams<PageParams>,
+    QueryParams(freshness): QueryParams<Freshness>,
     call: Call,
-) -> ApiResult<coracle_api::Page<T::Body>> {
+) -> ApiResult<coracle_api::Page<T::Shown>> {
     let pagination = Pagination::new(page, &[b"auth", &[T::KIND as u8]])?;
     pagination.await_freshness(&call, &Selection::All, freshness).await?;
     let names = |view: View<'_>, after: Option<&str>, limit| admin::names(view, T::KIND, after, limit);
@@ -147,20 +147,20 @@ async fn list<T: AuthResourceJson>(
         .await?;
     let items = std::mem::take(&mut page.items).into_iter();
     let items = items.map(|(name, (it, revision), _)| it.into_json(&call, &name, revision)).collect();
-    Ok(page.with_items::<T::Body>(items).into_response().into())
+    Ok(page.with_items::<T::Shown>(items).into_response().into())
 }
 
 async fn show<T: AuthResourceJson>(
-    Path(AuthName(name)): Path<AuthName>,
-    Query(freshness): Query<Freshness>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
+    QueryParams(freshness): QueryParams<Freshness>,
     call: Call,
-) -> ApiResult<T::Body> {
+) -> ApiResult<T::Shown> {
     call.await_freshness(&Selection::All, freshness).await?;
     Ok(Reply::read(call.state.revision(), &read_json::<T>(&call, &name)?))
 }
 
 async fn remove<T: AuthResourceJson>(
-    Path(AuthName(name)): Path<AuthName>,
+    PathParams(AuthName(name)): PathParams<AuthName>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<Deleted> {
     let done = admin::change(&call.state, caller, vec![AuthChange::Remove(T::KIND, name)]).await?;

@@ -71,7 +71,7 @@ impl SecretBody for api::OwnTokenConfig {
     const EXAMPLE: &str = r#"{"ttl":"30d"}"#;
 }
 
-async fn me(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<api::CallerInfo> {
+async fn me(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> ApiResult<api::CallerInfo> {
     call.await_freshness(&Selection::All, freshness).await?;
     let who = &call.auth.principal;
     let mut me = api::CallerInfo::default();
@@ -137,7 +137,10 @@ async fn rotate(Write(call, caller, body): Write<api::Rotation>) -> ApiResult<ap
     Ok(super::new_token_response(&call, &done.outcome, secret, &done)?.status(StatusCode::OK))
 }
 
-async fn tokens(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<Page<api::TokenInfo>> {
+async fn tokens(
+    QueryParams(freshness): QueryParams<Freshness>,
+    call: Call,
+) -> ApiResult<Page<api::TokenInfo>> {
     call.await_freshness(&Selection::All, freshness).await?;
     let names = self_service::list(&call.state, &call.auth);
     let items =
@@ -147,7 +150,7 @@ async fn tokens(Query(freshness): Query<Freshness>, call: Call) -> ApiResult<Pag
 }
 
 async fn new_token(
-    Path(AuthName(label)): Path<AuthName>,
+    PathParams(AuthName(label)): PathParams<AuthName>,
     Write(call, caller, body): Write<api::OwnTokenConfig>,
 ) -> ApiResult<api::TokenInfo> {
     let api::OwnTokenConfig { ttl, token, .. } = body;
@@ -158,7 +161,7 @@ async fn new_token(
 }
 
 async fn revoke_token(
-    Path(AuthName(label)): Path<AuthName>,
+    PathParams(AuthName(label)): PathParams<AuthName>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<Deleted> {
     let done = self_service::revoke(&call.state, &call.auth, caller, &label).await?;

@@ -53,7 +53,11 @@ impl FromPath for FileName {
     }
 }
 
-async fn file(Path(FileName(name)): Path<FileName>, headers: HeaderMap, call: Call) -> HandlerResult {
+async fn file(
+    PathParams(FileName(name)): PathParams<FileName>,
+    headers: HeaderMap,
+    call: Call,
+) -> HandlerResult {
     serve(&call, &headers, &name).await
 }
 

@@ -42,7 +42,7 @@ params! {
     }
 }
 
-async fn show(_: Query<HomeParams>, headers: HeaderMap, call: Call) -> HandlerResult {
+async fn show(_: QueryParams<HomeParams>, headers: HeaderMap, call: Call) -> HandlerResult {
     let mut response = if super::is_browser(&headers) {
         super::console::serve(&call, &headers, super::console::PAGE).await?
     } else {

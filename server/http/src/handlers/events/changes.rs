@@ -37,7 +37,7 @@ params! {
     }
 }
 
-async fn stream(Query(params): Query<ChangesParams>, mut call: Call) -> HandlerResult {
+async fn stream(QueryParams(params): QueryParams<ChangesParams>, mut call: Call) -> HandlerResult {
     let ChangesParams { filter, interval, after, stream, .. } = params;
     let (interval, after) = (interval.unwrap_or(INTERVAL_DEFAULT), after.map(|after| after.revision));
     let (heartbeat, sse, StreamParams { limit, freshness, .. }) =

@@ -44,7 +44,7 @@ params! { struct HistoryParams {
 /// Text whose parser has a better message for an empty value.
 const PARSED: Param = NOT_EMPTY.check(|_| Ok(()));
 
-async fn list(Query(params): Query<HistoryParams>, mut call: Call) -> ApiResult<api::History> {
+async fn list(QueryParams(params): QueryParams<HistoryParams>, mut call: Call) -> ApiResult<api::History> {
     let HistoryParams { filter: params, item, op, principal: author, until, limit, cursor, mut freshness } =
         params;
     let (selected, ops) = (params.families()?, word_list(op.as_deref(), "op", "operation", &operations())?);

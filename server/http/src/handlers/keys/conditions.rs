@@ -44,7 +44,7 @@ impl EntityTags {
 /// A revision that no key ever has.
 const IMPOSSIBLE_REVISION: u64 = u64::MAX;
 
-impl Field for EntityTags {
+impl QueryField for EntityTags {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Joined::parse(param, input)?.map(|Joined(text)| parse_tags(param.name, &text)).transpose()
     }
@@ -53,7 +53,7 @@ impl Field for EntityTags {
 /// A query parameter, or all lines of its header joined with commas.
 pub struct Joined(String);
 
-impl Field for Joined {
+impl QueryField for Joined {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let Some(mut text) = String::parse(param, input)? else { return Ok(None) };
         if let Some(header) = input.header_of(param) {

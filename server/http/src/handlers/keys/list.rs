@@ -92,10 +92,10 @@ params! {
 
 words!(Order { "asc" => Ascending, "desc" => Descending });
 
-async fn list(Query(params): Query<ListKeysParams>, mut call: Call) -> ApiResult<Listed> {
+async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) -> ApiResult<Listed> {
     let ListKeysParams { listing, key, one, page, mode } = params;
     if let (Some(key), Some(one)) = (key, one) {
-        return Ok(read::get(Path(key), Query(one), call).await?.0.into());
+        return Ok(read::get(PathParams(key), QueryParams(one), call).await?.0.into());
     }
     let Listing { range, keys_only, contains, count_only, delimiter, order } = listing;
     let keys = selector(range)?.unwrap_or(KeySelector::Prefix(Vec::new()));
@@ -161,11 +161,11 @@ params! { struct DeleteRangeParams {
 }}
 
 async fn delete(
-    Query(params): Query<DeleteRangeParams>,
+    QueryParams(params): QueryParams<DeleteRangeParams>,
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     if let (Some(key), Some(one)) = (params.key, params.one) {
-        return write::delete(Path(key), Query(one), Write(call, caller, ())).await;
+        return write::delete(PathParams(key), QueryParams(one), Write(call, caller, ())).await;
     }
     let Some(keys) = selector(params.range)? else {
         return Err(bad_query("prefix", "required unless start or end is given"));

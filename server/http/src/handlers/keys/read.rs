@@ -80,13 +80,17 @@ fn reads_value(input: &Input<'_>) -> bool {
     !input.is_watch && input.query.peek_flag("history") != Some(true)
 }
 
-async fn head(key: Path<Key>, Query(params): Query<HeadParams>, call: Call) -> HandlerResult {
-    Ok(get(key, Query(params.read), call).await?.0)
+async fn head(
+    key: PathParams<Key>,
+    QueryParams(params): QueryParams<HeadParams>,
+    call: Call,
+) -> HandlerResult {
+    Ok(get(key, QueryParams(params.read), call).await?.0)
 }
 
 pub(super) async fn get(
-    Path(key): Path<Key>,
-    Query(params): Query<KeyRead>,
+    PathParams(key): PathParams<Key>,
+    QueryParams(params): QueryParams<KeyRead>,
     mut call: Call,
 ) -> ApiResult<One> {
     call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;

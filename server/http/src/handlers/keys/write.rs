@@ -93,7 +93,7 @@ params! {
 
 async fn put(
     Writable(key): Writable,
-    Query(params): Query<PutParams>,
+    QueryParams(params): QueryParams<PutParams>,
     Write(call, mut caller, RawValue(value, content_type)): Write<RawValue>,
 ) -> ApiResult<api::Put> {
     let PutParams { precondition, returns, keep_session, comment, lifetime } = params;
@@ -131,8 +131,8 @@ params! { struct DeleteParams {
 }}
 
 pub(super) async fn delete(
-    Path(key): Path<Key>,
-    Query(params): Query<DeleteParams>,
+    PathParams(key): PathParams<Key>,
+    QueryParams(params): QueryParams<DeleteParams>,
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     call.require(|| Verb::Write.on(NameSet::One(key.clone()))).await?;
@@ -156,7 +156,7 @@ params! {
 
 async fn append(
     Writable(key): Writable,
-    Query(params): Query<AppendParams>,
+    QueryParams(params): QueryParams<AppendParams>,
     Write(call, mut caller, RawValue(value, content_type)): Write<RawValue>,
 ) -> ApiResult<api::Put> {
     let Some((b'/', directory)) = key.name().split_last() else {

@@ -75,8 +75,8 @@ params! { struct MessagesParams {
 }}
 
 async fn messages(
-    Path(name): Path<String>,
-    Query(params): Query<MessagesParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<MessagesParams>,
     mut call: Call,
 ) -> ApiResult<api::ResultPage<api::queue::Message>> {
     let MessagesParams { state: requested, generation, id, group, contains, preview, page, mode } = params;
@@ -172,8 +172,8 @@ params! { struct MessageParams {
 }}
 
 async fn message(
-    Path((name, id)): Path<(String, MessageId)>,
-    Query(MessageParams { with_receipt, mode }): Query<MessageParams>,
+    PathParams((name, id)): PathParams<(String, MessageId)>,
+    QueryParams(MessageParams { with_receipt, mode }): QueryParams<MessageParams>,
     mut call: Call,
 ) -> ApiResult<api::queue::Message> {
     let selection = QUEUES.selection(&name)?;
@@ -192,7 +192,7 @@ async fn message(
 }
 
 async fn remove(
-    Path((name, id)): Path<(String, MessageId)>,
+    PathParams((name, id)): PathParams<(String, MessageId)>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::remove(&call.state, caller, &name, id).await?))

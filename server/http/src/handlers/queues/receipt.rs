@@ -47,9 +47,9 @@ params! { struct AckParams {
 }}
 
 async fn ack(
-    Path(queue): Path<Box<str>>,
-    Query(params): Query<AckParams>,
-    Write(call, caller, Json(body)): Write<Json<api::Receipts>>,
+    PathParams(queue): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<AckParams>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     let receipts = parse_receipts(queue, params.receipt, body)?;
     let settled = app::ack(&call.state, caller, receipts.clone()).await?;
@@ -67,9 +67,9 @@ params! { struct NackParams {
 }}
 
 async fn nack(
-    Path(queue): Path<Box<str>>,
-    Query(params): Query<NackParams>,
-    Write(call, caller, Json(body)): Write<Json<api::Receipts>>,
+    PathParams(queue): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<NackParams>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     let NackParams { delay, count, fatal, reason, .. } = params;
     if fatal && delay.is_some() {
@@ -88,9 +88,9 @@ params! { struct RenewParams {
 }}
 
 async fn renew(
-    Path(queue): Path<Box<str>>,
-    Query(params): Query<RenewParams>,
-    Write(call, caller, Json(body)): Write<Json<api::Receipts>>,
+    PathParams(queue): PathParams<Box<str>>,
+    QueryParams(params): QueryParams<RenewParams>,
+    Write(call, caller, JsonPayload(body)): Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     let receipts = parse_receipts(queue, params.receipt, body)?;
     let settled = app::renew(&call.state, caller, receipts.clone(), params.visibility).await?;
@@ -98,8 +98,8 @@ async fn renew(
 }
 
 async fn receipts(
-    Path(name): Path<String>,
-    Query(params): Query<ReceiverParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<ReceiverParams>,
     call: Call,
 ) -> ApiResult<api::Receipts> {
     let session = params.authorize(&call, &QUEUES.selection(&name)?).await?;

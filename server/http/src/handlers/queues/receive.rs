@@ -55,8 +55,8 @@ params! { struct ReceiveParams {
 }}
 
 async fn receive(
-    Path(name): Path<String>,
-    Query(params): Query<ReceiveParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<ReceiveParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::ReceivedBatch> {
     let ReceiveParams { max, visibility, ack: at_most_once, after, acks, owner, wait, format, lifetime } =

@@ -38,8 +38,8 @@ params! { struct RedriveParams {
 }}
 
 async fn redrive(
-    Path(name): Path<String>,
-    Query(RedriveParams { id, to, rate, limit }): Query<RedriveParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(RedriveParams { id, to, rate, limit }): QueryParams<RedriveParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::queue::RedriveResult> {
     let to = to.map(|to| names::object(&call.state, queue::NAME, &to));

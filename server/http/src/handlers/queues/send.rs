@@ -70,8 +70,8 @@ params! {
 }
 
 async fn send(
-    Path(name): Path<String>,
-    Query(params): Query<SendParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<SendParams>,
     Write(call, caller, body): Write<Messages<wire::SendMany>>,
 ) -> ApiResult<wire::Sent> {
     let (RawValue(value, content_type), headers) = match body {

@@ -144,13 +144,13 @@ impl InstanceFilter {
 /// All parameters of the form `meta.NAME`.
 pub struct MetaFilter(Vec<(String, String)>);
 
-impl Field for MetaFilter {
+impl QueryField for MetaFilter {
     fn parse(_: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Ok(Some(Self(input.query.with_prefix("meta.")?)))
     }
 }
 
-impl Field for Ratio {
+impl QueryField for Ratio {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         let ratio = input.query.text(param.name)?.map(|text| text.parse()).transpose();
         ratio.map_err(|error: api::InvalidRatio| bad_query(param.name, error.to_string()))

@@ -50,8 +50,8 @@ params! { struct PickParams {
 }}
 
 async fn pick(
-    Path(name): Path<String>,
-    Query(params): Query<PickParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<PickParams>,
     call: Call,
 ) -> ApiResult<api::PickedInstances> {
     let PickParams { strategy, key, n: count, zone, exclude, filter, freshness, wait, format } = params;

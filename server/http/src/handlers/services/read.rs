@@ -98,10 +98,14 @@ params! {
     }
 }
 
-async fn list(Query(params): Query<ListServicesParams>, mut call: Call) -> ApiResult<Listed> {
+async fn list(QueryParams(params): QueryParams<ListServicesParams>, mut call: Call) -> ApiResult<Listed> {
     let ListServicesParams { prefix, filter, targets, page, mode, read } = params;
     let Some(targets) = targets else {
-        return Ok(OBJECTS.list(Query(ListParams { prefix, filter, page, mode }), call).await?.0.into());
+        return Ok(OBJECTS
+            .list(QueryParams(ListParams { prefix, filter, page, mode }), call)
+            .await?
+            .0
+            .into());
     };
     let (prefix, filter) = (call.name_prefix(&prefix), targets.filter.in_zone(targets.zone));
     if let Some(unchanged) = call.prepare_read(SERVICES.selection_under(&prefix)?, read).await? {
@@ -127,7 +131,11 @@ params! { struct ShowParams {
     mode: watch::ReadOrAwait,
 }}
 
-async fn show(Path(name): Path<String>, Query(params): Query<ShowParams>, mut call: Call) -> ApiResult<One> {
+async fn show(
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<ShowParams>,
+    mut call: Call,
+) -> ApiResult<One> {
     let ShowParams { filter, zone, min, format, mode: watch::ReadOrAwait { mode, wait, .. } } = params;
     let filter = filter.in_zone(zone);
     let selection = SERVICES.selection(&name)?;
@@ -183,8 +191,8 @@ params! { struct InstancesParams {
 }}
 
 async fn instances(
-    Path(name): Path<String>,
-    Query(InstancesParams { page, mode }): Query<InstancesParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(InstancesParams { page, mode }): QueryParams<InstancesParams>,
     mut call: Call,
 ) -> ApiResult<api::Page<api::InstanceInfo>> {
     let selection = SERVICES.selection(&name)?;
@@ -202,8 +210,8 @@ async fn instances(
 }
 
 async fn instance(
-    Path(InstancePath(name, id)): Path<InstancePath>,
-    Query(mode): Query<ReadOrWatch>,
+    PathParams(InstancePath(name, id)): PathParams<InstancePath>,
+    QueryParams(mode): QueryParams<ReadOrWatch>,
     mut call: Call,
 ) -> ApiResult<api::InstanceInfo> {
     let selection = app::instance_selection(&name, &id);

@@ -26,8 +26,8 @@ pub fn routes() -> Routes {
 }
 
 async fn show(
-    Path(id): Path<SessionId>,
-    Query(mode): Query<ReadOrWatch>,
+    PathParams(id): PathParams<SessionId>,
+    QueryParams(mode): QueryParams<ReadOrWatch>,
     mut call: Call,
 ) -> ApiResult<api::Session> {
     // A change of what is attached to the session also counts as a change of the session.
@@ -76,7 +76,7 @@ params! { struct ListSessionsParams {
     mode: ReadOrWatch,
 }}
 
-async fn list(Query(params): Query<ListSessionsParams>, mut call: Call) -> ApiResult<Listed> {
+async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Call) -> ApiResult<Listed> {
     let ListSessionsParams { prefix, contains, count_only, brief: is_brief, attention, page, mode } = params;
     let prefix = prefix.to_ascii_lowercase();
     let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);

@@ -160,8 +160,8 @@ fn hold_kind(call: &Context) -> HoldKind {
 
 /// Renews the session, if it holds the named resource.
 pub async fn renew(
-    Path(name): Path<Box<str>>,
-    Query(ClaimRef { session, token, claim }): Query<ClaimRef>,
+    PathParams(name): PathParams<Box<str>>,
+    QueryParams(ClaimRef { session, token, claim }): QueryParams<ClaimRef>,
     call: Call,
 ) -> ApiResult<api::Renewed> {
     let caller = claim.add_to(call.plain_caller());
@@ -173,8 +173,8 @@ pub async fn renew(
 
 /// Transfers the session's hold on the named resource to the session in `to=`.
 pub async fn transfer(
-    Path(name): Path<Box<str>>,
-    Query(TransferParams { session, token, to }): Query<TransferParams>,
+    PathParams(name): PathParams<Box<str>>,
+    QueryParams(TransferParams { session, token, to }): QueryParams<TransferParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Renewed> {
     let hold = HoldRef { kind: hold_kind(&call), name, session, token };

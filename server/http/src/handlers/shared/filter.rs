@@ -30,7 +30,7 @@ params! {
 }
 
 /// Empty text is no filter.
-impl Field for TextFilter {
+impl QueryField for TextFilter {
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
         Ok(String::parse(param, input)?.filter(|text| !text.is_empty()).map(|text| Self::new(&text)))
     }

@@ -37,14 +37,14 @@ pub trait Batch: Send {
 
 impl<B: Batch> Payload for Messages<B>
 where
-    Json<B>: Payload,
+    JsonPayload<B>: Payload,
 {
     const KIND: BodyKind = BodyKind::ValueOrBatch;
-    const SCHEMA: Option<SchemaOf> = Json::<B>::SCHEMA;
+    const SCHEMA: Option<SchemaOf> = JsonPayload::<B>::SCHEMA;
 
     fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
         if is_batch(&call.query) {
-            return Ok(Self::Batch(Json::parse(bytes, headers, call)?.0));
+            return Ok(Self::Batch(JsonPayload::parse(bytes, headers, call)?.0));
         }
         Ok(Self::One(RawValue::parse(bytes, headers, call)?, B::message_headers(headers)?))
     }

@@ -58,8 +58,8 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     /// Reads or watches one object. `absent` builds the error if it does not exist.
     pub async fn show(
         &'static self,
-        Path(name): Path<String>,
-        Query(mode): Query<ReadOrWatch>,
+        PathParams(name): PathParams<String>,
+        QueryParams(mode): QueryParams<ReadOrWatch>,
         mut call: Call,
         absent: fn(&str) -> ApiError,
     ) -> ApiResult<B> {
@@ -93,7 +93,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     /// The handler that lists, counts or watches objects.
     pub async fn list(
         &'static self,
-        Query(params): Query<ListParams>,
+        QueryParams(params): QueryParams<ListParams>,
         mut call: Call,
     ) -> ApiResult<api::ResultPage<B>> {
         let ListParams { prefix, filter, page, mode } = params;

@@ -83,7 +83,7 @@ pub struct After {
     is_reconnect: bool,
 }
 
-impl Field for After {
+impl QueryField for After {
     const KIND: Kind = u64::KIND;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {

@@ -123,8 +123,8 @@ params! {
 }
 
 async fn list(
-    Path(Subject(subject)): Path<Subject>,
-    Query(params): Query<MessagesParams>,
+    PathParams(Subject(subject)): PathParams<Subject>,
+    QueryParams(params): QueryParams<MessagesParams>,
     call: Call,
 ) -> ApiResult<api::TopicMessages> {
     let MessagesParams { freshness, start, limit, stream, wait, .. } = params;
@@ -148,8 +148,8 @@ params! { struct MessageParams {
 }}
 
 async fn show(
-    Path((topic, seq)): Path<(String, u64)>,
-    Query(params): Query<MessageParams>,
+    PathParams((topic, seq)): PathParams<(String, u64)>,
+    QueryParams(params): QueryParams<MessageParams>,
     call: Call,
 ) -> ApiResult<api::TopicMessage> {
     call.await_freshness(&TOPICS.selection(&topic)?, params.freshness).await?;

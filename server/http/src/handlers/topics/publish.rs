@@ -42,8 +42,8 @@ params! { struct PublishParams {
 }}
 
 async fn publish(
-    Path(name): Path<String>,
-    Query(PublishParams { key, ttl, expect_last_seq, batch }): Query<PublishParams>,
+    PathParams(name): PathParams<String>,
+    QueryParams(PublishParams { key, ttl, expect_last_seq, batch }): QueryParams<PublishParams>,
     Write(call, caller, body): Write<Messages<api::PublishBatch>>,
 ) -> ApiResult<api::Published> {
     let max = call.state.config.max_value.0;

@@ -57,8 +57,10 @@ params! { struct ReceiveParams {
 }}
 
 async fn receive(
-    Path(from): Path<SubscriptionName>,
-    Query(ReceiveParams { max, wait, visibility, ack, acks, format, lifetime }): Query<ReceiveParams>,
+    PathParams(from): PathParams<SubscriptionName>,
+    QueryParams(ReceiveParams { max, wait, visibility, ack, acks, format, lifetime }): QueryParams<
+        ReceiveParams,
+    >,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::TopicBatch> {
     let (receipts, raw) = (receipts::parse_all(&acks)?, format.is_raw());

@@ -49,9 +49,9 @@ params! { struct AckParams {
 }}
 
 async fn ack(
-    Path(name): Path<SubscriptionName>,
-    Query(params): Query<AckParams>,
-    write: Write<Json<api::Receipts>>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(params): QueryParams<AckParams>,
+    write: Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     settle(write, name, params.receipt, Settle::Ack).await
 }
@@ -67,9 +67,9 @@ params! { struct NackParams {
 }}
 
 async fn nack(
-    Path(name): Path<SubscriptionName>,
-    Query(NackParams { receipt, delay, count, fatal, reason }): Query<NackParams>,
-    write: Write<Json<api::Receipts>>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(NackParams { receipt, delay, count, fatal, reason }): QueryParams<NackParams>,
+    write: Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     let nack = Nack { delay: delay.unwrap_or_default(), uncounted: count == Some(false), fatal, reason };
     settle(write, name, receipt, Settle::Nack(nack)).await
@@ -81,16 +81,16 @@ params! { struct RenewParams {
 }}
 
 async fn renew(
-    Path(name): Path<SubscriptionName>,
-    Query(params): Query<RenewParams>,
-    write: Write<Json<api::Receipts>>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(params): QueryParams<RenewParams>,
+    write: Write<JsonPayload<api::Receipts>>,
 ) -> ApiResult<api::ReceiptResults> {
     settle(write, name, params.receipt, Settle::Renew(params.visibility)).await
 }
 
 async fn attached(
-    Path(name): Path<SubscriptionName>,
-    Query(params): Query<ReceiverParams>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(params): QueryParams<ReceiverParams>,
     call: Call,
 ) -> ApiResult<api::Receipts> {
     let session = params.authorize(&call, &TOPICS.selection(&name.subject)?).await?;
@@ -100,7 +100,7 @@ async fn attached(
 }
 
 async fn settle(
-    Write(call, caller, Json(more)): Write<Json<api::Receipts>>,
+    Write(call, caller, JsonPayload(more)): Write<JsonPayload<api::Receipts>>,
     name: SubscriptionName,
     mut texts: Vec<String>,
     how: Settle,

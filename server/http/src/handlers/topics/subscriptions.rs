@@ -68,8 +68,8 @@ params! { struct SubscriptionsParams {
 }}
 
 async fn list(
-    Path(Subject(subject)): Path<Subject>,
-    Query(SubscriptionsParams { page, read }): Query<SubscriptionsParams>,
+    PathParams(Subject(subject)): PathParams<Subject>,
+    QueryParams(SubscriptionsParams { page, read }): QueryParams<SubscriptionsParams>,
     mut call: Call,
 ) -> ApiResult<api::Page<api::Subscription>> {
     let pagination = Pagination::new(page, &[b"subscriptions", subject.as_bytes()])?;
@@ -88,8 +88,8 @@ async fn list(
 }
 
 async fn show(
-    Path(name): Path<SubscriptionName>,
-    Query(freshness): Query<Freshness>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(freshness): QueryParams<Freshness>,
     call: Call,
 ) -> ApiResult<api::Subscription> {
     call.await_freshness(&TOPICS.selection(&name.subject)?, freshness).await?;
@@ -98,8 +98,8 @@ async fn show(
 }
 
 async fn subscribe(
-    Path(name): Path<SubscriptionName>,
-    Query(merge): Query<MergeParams>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(merge): QueryParams<MergeParams>,
     Write(call, caller, body): Write<OptionalJson<api::SubscriptionConfig>>,
 ) -> ApiResult<api::Subscription> {
     let mut config = body
@@ -157,7 +157,7 @@ fn settings(config: api::SubscriptionConfig, base: Settings) -> HandlerResult<Se
 }
 
 async fn unsubscribe(
-    Path(name): Path<SubscriptionName>,
+    PathParams(name): PathParams<SubscriptionName>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::unsubscribe(&call.state, caller, name).await?.map(|()| 1)))
@@ -169,8 +169,8 @@ params! { struct SeekParams {
 }}
 
 async fn seek(
-    Path(name): Path<SubscriptionName>,
-    Query(params): Query<SeekParams>,
+    PathParams(name): PathParams<SubscriptionName>,
+    QueryParams(params): QueryParams<SeekParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Subscription> {
     let to = parse_position("to", &params.to, &name.subject).map_err(|detail| bad_query("to", detail))?;

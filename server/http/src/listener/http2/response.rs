@@ -11,11 +11,11 @@ use h2::{Reason, SendStream};
 use http::{HeaderValue, header};
 use http_body::Body as _;
 
-use crate::message::{Body, Response};
+use crate::message::{OutgoingBody, OutgoingResponse};
 use crate::socket::ClientGone;
 
 pub async fn send(
-    mut handler: impl Future<Output = Result<Response, ClientGone>> + Unpin,
+    mut handler: impl Future<Output = Result<OutgoingResponse, ClientGone>> + Unpin,
     mut responder: SendResponse<Bytes>,
     is_head: bool,
 ) {
@@ -23,7 +23,7 @@ pub async fn send(
         Poll::Pending => responder.poll_reset(context).map(|_| Err(ClientGone)),
         done @ Poll::Ready(_) => done,
     });
-    let Ok((mut head, body)) = outcome.await.map(Response::into_parts) else {
+    let Ok((mut head, body)) = outcome.await.map(OutgoingResponse::into_parts) else {
         return responder.send_reset(Reason::INTERNAL_ERROR);
     };
     drop(handler);
@@ -46,7 +46,7 @@ pub async fn send(
 }
 
 /// `None` if the body failed or the stream is closed.
-async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()> {
+async fn send_body(mut body: OutgoingBody, stream: &mut SendStream<Bytes>) -> Option<()> {
     loop {
         let next = poll_fn(|context| match stream.poll_reset(context) {
             Poll::Ready(_) => Poll::Ready(None),
