@@ -3,6 +3,7 @@
 //! The router and the OpenAPI document are built from the same endpoints. Parameters, the body and the response are
 //! not stated here, because they are the types of the handler.
 
+mod builder;
 pub mod operation;
 pub mod permission;
 
@@ -12,22 +13,18 @@ use std::sync::LazyLock;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::Response;
-use coracle_api::{ErrorCode, Frame};
 use coracle_app::auth::audit::Audit;
 use coracle_store::FeatureRule;
 use futures::future::BoxFuture;
 use http::Method;
-use schemars::JsonSchema;
 
-use self::operation::{Content, DescribedHandler, Operation, schema_of};
+use self::operation::{DescribedHandler, Operation};
 use self::permission::Permission;
-use crate::request::param::Param;
-use crate::response::values;
 
 /// A handler without its type, so that the layers are compiled once and not for each handler.
 type ErasedHandler = Box<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// One method of one path. The builder methods explain the fields that they set.
+/// One method of one path. The methods in `builder` explain the fields that they set.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent properties")]
 pub struct Endpoint {
     pub method: Method,
@@ -86,19 +83,6 @@ macro_rules! constructors {
     )+};
 }
 
-/// Defines builder methods, each of which runs one statement on the endpoint.
-macro_rules! builders {
-    ($it:ident; $($(#[$doc:meta])+ $name:ident $(<$type:ident>)? ($($argument:tt)*) => $set:expr;)+) => {$(
-        $(#[$doc])+
-        #[inline(never)]
-        pub fn $name $(<$type: JsonSchema>)? (self: Box<Self>, $($argument)*) -> Box<Self> {
-            let mut $it = self;
-            $set;
-            $it
-        }
-    )+};
-}
-
 impl Endpoint {
     constructors! { get GET, head HEAD, put PUT, post POST, delete DELETE, }
 
@@ -141,66 +125,5 @@ impl Endpoint {
             operation,
             method,
         })
-    }
-
-    builders! { it;
-        /// Rejects requests until the cluster's feature level has this rule.
-        needs(rule: FeatureRule) => it.rule = Some(rule);
-        /// Marks a destructive or administrative endpoint. If only some of its requests are, the handler calls
-        /// `start_audit` instead.
-        audited(audit: Audit) => it.audit = audit;
-        /// Marks a POST that acquires something that would block other clients. It is skipped if its client has already
-        /// disconnected. Other writes are applied, because some clients send them and close without waiting.
-        acquiring() => it.acquires = true;
-        /// Exempts the endpoint from load limits, because it releases or renews something, or operators monitor with
-        /// it. Every DELETE is exempt.
-        limit_exempt() => it.is_limit_exempt = true;
-        /// Marks a POST whose response shows state directly, and not the result of a write that the state machine has
-        /// authorized.
-        exposing_state() => it.exposes_state = true;
-        /// Marks an endpoint that an operator uses while enabling authentication.
-        auth_setup() => it.is_auth_setup = true;
-        /// Marks an endpoint whose responses contain stored values.
-        with_values() => { it.has_values = true; it.operation.query.insert(0, values::PARAM) };
-
-        /// Sets the one-sentence summary, which must end with a period.
-        summary(text: &'static str) => it.operation.summary = text;
-        /// Sets the details that the summary leaves out.
-        description(text: &'static str) => it.operation.description = text;
-        /// Sets the `operationId`, which generated clients use as a method name. The default follows the path.
-        operation_id(id: &'static str) => it.operation.id = id;
-        /// Documents a parameter of the path differently than its type does.
-        path_param(param: &Param) => it.operation.path.insert(0, *param);
-        /// Documents a query parameter that an extractor reads on this route only.
-        query_param(param: &Param) => it.operation.query.insert(it.has_values.into(), *param);
-        /// Sets an example `name=value` for an endpoint that requires one of several parameters.
-        example_query(pair: &'static str) => it.operation.example_query = pair;
-        /// Sets an example of an optional body.
-        example_body(body: &'static str) => it.operation.example_body = body;
-        /// Documents the body as required, with an example unless that is empty.
-        required_body(body: &'static str) => (it.operation.requires_body, it.operation.example_body) = (true, body);
-        /// Sets the statuses of the handler's `Reply`, instead of 200.
-        statuses(statuses: &'static [u16]) => it.operation.statuses = Some(statuses);
-        /// Adds a successful response besides the handler's `Reply`.
-        responds(status: u16, content: Content) => it.operation.other_responses.push((status, content));
-        /// Adds a successful JSON response besides the handler's `Reply`.
-        responds_with<T>(status: u16) => it = it.responds(status, Content::Json(schema_of::<T>()));
-        /// Sets the headers of a raw response, instead of those of a key.
-        raw_headers(names: &'static [&'static str]) => it.operation.raw_headers = Some(names);
-        /// Documents the header `Coracle-Warning`.
-        warning() => it.operation.warns = true;
-        /// Documents a stream of frames `F`, which the parameter `when` requests.
-        streams<F>(when: &'static str) => it.operation.stream = Some((schema_of::<F>(), when));
-        /// Documents a watch whose snapshots have items of type `I`.
-        watches<I>() => it = it.streams::<Frame<I>>("watch=true").problems(&[ErrorCode::Compacted]);
-        /// Adds the error codes that do not follow from the parameters and the body.
-        problems(codes: &[ErrorCode]) => it.operation.problems.extend(codes);
-    }
-
-    /// Describes what a shared query parameter means for this endpoint.
-    pub fn param_description(mut self: Box<Self>, name: &str, text: &'static str) -> Box<Self> {
-        let param = self.operation.query.iter_mut().find(|param| param.name == name);
-        param.expect("the handler has this parameter").description = text;
-        self
     }
 }
