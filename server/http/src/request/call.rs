@@ -57,12 +57,23 @@ pub struct Context {
 }
 
 /// The request extension that holds the context until the handler takes it.
+#[derive(Clone)]
 pub struct ContextSlot(pub Option<Call>);
 
-/// An extension must be `Clone`, but only one request can own the admission slot.
-impl Clone for ContextSlot {
+/// An extension must be `Clone`. A copy serves the same client with the same deadline and permissions, but the admission
+/// slot and the memory reservation stay with the original, because the request is counted once.
+impl Clone for Context {
     fn clone(&self) -> Self {
-        Self(None)
+        Self {
+            state: self.state.clone(),
+            uri: self.uri.clone(),
+            query: self.query.clone(),
+            client: self.client.clone(),
+            auth: self.auth.clone(),
+            body_reservation: None,
+            admitted: None,
+            ..*self
+        }
     }
 }
 

@@ -22,7 +22,7 @@ const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id"
 
 /// The query string of a request. Extractors consume parameters by name, and [`QueryString::finish`] rejects any that are left,
 /// so that a typo is never silently ignored.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct QueryString {
     target: Option<PathAndQuery>,
     params: Vec<QueryPair>,
@@ -31,7 +31,7 @@ pub struct QueryString {
     known: Vec<Cow<'static, str>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct QueryPair {
     name: Cow<'static, str>,
     /// Range of the raw value in the query.
