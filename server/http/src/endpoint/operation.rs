@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use crate::request::body::BodyKind;
 use crate::request::param::Param;
 use crate::response::problem::HandlerResult;
-use crate::response::reply::Reply;
+use crate::response::reply::{Reply, UntypedReply};
 
 /// Returns the schema of one type from a generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -22,6 +22,26 @@ pub const fn schema_of<T: JsonSchema>() -> SchemaOf {
         }
     }
 }
+
+/// Documents the type `$body` with the schema of `$released`, including its name, which generated clients depend on.
+macro_rules! documented_as {
+    ($body:ty, $released:ty) => {
+        impl schemars::JsonSchema for $body {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                <$released as schemars::JsonSchema>::schema_name()
+            }
+
+            fn schema_id() -> std::borrow::Cow<'static, str> {
+                <$released as schemars::JsonSchema>::schema_id()
+            }
+
+            fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                <$released as schemars::JsonSchema>::json_schema(generator)
+            }
+        }
+    };
+}
+pub(crate) use documented_as;
 
 /// The kind of body that a successful response has.
 #[derive(Clone, Copy)]
@@ -91,6 +111,7 @@ pub trait Describe {
 pub trait LastExtractor: Describe {}
 
 impl Describe for HandlerResult<Response> {}
+impl Describe for HandlerResult<UntypedReply> {}
 
 impl<T: JsonSchema> Describe for HandlerResult<Reply<T>> {
     fn describe(operation: &mut Operation) {

@@ -10,9 +10,10 @@ use coracle_api::ErrorCode::{
 use coracle_app::resources::barrier::{self as app, BARRIERS, BarrierClaim, BarrierLeft, BarrierSnapshot};
 use coracle_recipes::barrier::{Config, Create, Kind, MAX_PARTIES, MAX_TIMEOUT_MS};
 
+use crate::endpoint::operation::documented_as;
 use crate::handlers::latches;
 use crate::handlers::prelude::*;
-use crate::handlers::shared::claims::{self, ClaimOptions, WaitParams};
+use crate::handlers::shared::claims::{self, ClaimBody, ClaimOptions, WaitParams};
 
 pub fn group() -> RouteGroup {
     let description = "Gates that block clients until they are opened, and barriers at which parties wait until all \
@@ -51,7 +52,6 @@ fn routes() -> Routes {
             )
             .acquiring()
             .example_query("id=a")
-            .responds_with::<api::Entering>(202)
             .problems(&[
                 BarrierNotFound,
                 BarrierWaiting,
@@ -95,17 +95,24 @@ async fn show(
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
+/// The body is `null` if another request has deleted the barrier before it could be read. Generated clients depend on the
+/// released schema, which omits that.
+#[derive(serde::Serialize)]
+#[serde(transparent)]
+struct CreatedBarrier(Option<api::Barrier>);
+
+documented_as!(CreatedBarrier, api::Barrier);
+
 async fn create(
     PathParams(name): PathParams<String>,
     Write(call, caller, JsonPayload(params)): Write<JsonPayload<api::NewBarrier>>,
-) -> ApiResult<api::Barrier> {
+) -> ApiResult<CreatedBarrier> {
     let members = latches::members(call.part_names(&name, &params.members))?;
     let (ttl, config) = (latches::ttl(params.ttl)?, config(&params, members.len() as u64)?);
     let create = Create { barrier: name.as_str().into(), config, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
-    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let body = done.outcome.barrier.clone().map(|snapshot| body::barrier(&name, snapshot));
-    Ok(respond::write_result(&done, status, &body).into())
+    Ok(Reply::written(&done, &CreatedBarrier(body)).created_if(done.outcome.is_new))
 }
 
 /// Validates a barrier's configuration. Fields that do not apply to its kind are rejected, not ignored.
@@ -210,7 +217,7 @@ async fn enter(
     PathParams(barrier): PathParams<Box<str>>,
     QueryParams(EnterParams { id, wait, keep, generation, lifetime, claim }): QueryParams<EnterParams>,
     Write(call, caller, ()): Write,
-) -> ApiResult<api::Entered> {
+) -> ApiResult<ClaimBody<api::Entered, api::Entering>> {
     let id = id.map(|id| call.party_id(&barrier, &id)).transpose()?;
     let new = if call.query.has(&["hold"]) { ClaimOptions::new } else { ClaimOptions::with_optional_session };
     let options = new(&WaitParams { wait, keep }, lifetime, claim)?;

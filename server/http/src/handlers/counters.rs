@@ -53,7 +53,7 @@ async fn show(
     mut call: Call,
 ) -> ApiResult<api::Counter> {
     if let Some(watch) = mode.watch {
-        return OBJECTS.watch(call, watch, Some(name), String::new()).await;
+        return OBJECTS.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
     }
     if let Some(unchanged) = call.prepare_read(COUNTERS.selection(&name)?, mode.read).await? {
         return Ok(unchanged.into());

@@ -9,7 +9,7 @@ use coracle_app::resources::election::{self as app, ELECTIONS};
 use coracle_recipes::election::{Campaign, Candidacy, CandidateRef, ElectionDetails, MAX_VALUE_BYTES};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::claims::{self, ClaimOptions, OWNER, WaitParams, renewed};
+use crate::handlers::shared::claims::{self, ClaimBody, ClaimOptions, OWNER, WaitParams, renewed};
 use crate::handlers::shared::objects::RawReadParams;
 use crate::response::wire;
 
@@ -45,7 +45,6 @@ fn routes() -> Routes {
             .acquiring()
             .example_query("ttl=1m")
             .example_body("10.0.0.7:80")
-            .responds_with::<api::Waiting>(202)
             .problems(&[NotElected, WouldDeadlock, TooManyWaiters]),
         Endpoint::post("/v1/elections/{name}/proclaim", proclaim, Object(Verb::Write))
             .summary("Publish a new value as the leader.")
@@ -75,7 +74,7 @@ async fn show(
 ) -> ApiResult<api::Election> {
     call.note_path_alias(&name);
     if let Some(watch) = mode.watch {
-        return OBJECTS.watch(call, watch, Some(name), String::new()).await;
+        return OBJECTS.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
     }
     if let Some(unchanged) = call.prepare_read(ELECTIONS.selection(&name)?, mode.read).await? {
         return Ok(unchanged.into());
@@ -99,7 +98,7 @@ async fn campaign(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<CampaignParams>,
     Write(call, caller, body): Write<RawValue>,
-) -> ApiResult<api::Elected> {
+) -> ApiResult<ClaimBody<api::Elected>> {
     let CampaignParams { priority, owner, .. } = params;
     let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
     let RawValue(value, content_type) = leader_value(body)?;

@@ -44,7 +44,10 @@ params! {
     }
 }
 
-async fn stream(QueryParams(params): QueryParams<EventsParams>, mut call: Call) -> HandlerResult {
+async fn stream(
+    QueryParams(params): QueryParams<EventsParams>,
+    mut call: Call,
+) -> HandlerResult<UntypedReply> {
     let EventsParams { filter, keys_only, freshness, mut watch, .. } = params;
     watch.stream.freshness = freshness;
     let values = if keys_only { EventValues::SizeOnly } else { EventValues::Whole };

@@ -86,38 +86,36 @@ async fn show(
             let why = "cannot be combined with watch; to follow slot assignments, long-poll with slots=N&after=REVISION&wait=1m";
             return Err(bad_query("slots", why));
         }
-        return WATCHED.watch(call, watch, Some(name), String::new()).await;
+        return WATCHED.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
     }
     if let Some(min) = min {
         let wait = wait.unwrap_or_default();
         let found = app::wait(&call.state, &call.plain_caller(), &name, min, wait, slots).await?;
         return match found {
-            Deferred::Ready(found) => wait_response(name, found).await.map(Reply::from),
-            Deferred::Pending(found) => {
-                Ok(respond::defer(async { wait_response(name, found.await?).await }).into())
-            }
+            Deferred::Ready(found) => wait_response(name, found).await,
+            Deferred::Pending(found) => Ok(Reply::later(async { wait_response(name, found.await?).await })),
         };
     }
     if let Some(unchanged) = call.prepare_read(GROUPS.selection(&name)?, mode.read).await? {
         return Ok(unchanged.into());
     }
     let group = app::read(&call.state, &name, slots).await?;
-    group_response(name, group).await.map(Reply::from)
+    group_response(name, group).await
 }
 
 async fn wait_response(
     name: String,
     (group, revision): (Option<ObjectAtRevision<GroupSnapshot>>, Revision),
-) -> HandlerResult {
+) -> ApiResult<api::Group> {
     match group {
         Some(group) => group_response(name, group).await,
-        None => Ok(respond::not_modified(revision)),
+        None => Ok(respond::not_modified(revision).into()),
     }
 }
 
-async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) -> HandlerResult {
+async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) -> ApiResult<api::Group> {
     let ObjectAtRevision { value: snapshot, revision, is_large } = group;
-    let json = move || respond::json(StatusCode::OK, revision, &group_json(&name, snapshot));
+    let json = move || Reply::read(revision, &group_json(&name, snapshot));
     // Serialize a large group off the async runtime.
     Ok(if is_large { objects::aside(values::bind(json)).await } else { json() })
 }

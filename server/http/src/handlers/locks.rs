@@ -12,7 +12,9 @@ use coracle_recipes::lock::{
 };
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::claims::{self, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams};
+use crate::handlers::shared::claims::{
+    self, ClaimBody, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams,
+};
 use crate::request::names;
 
 pub fn group() -> RouteGroup {
@@ -35,7 +37,6 @@ fn routes() -> Routes {
             .acquiring()
             .example_query("ttl=1m")
             .required_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#)
-            .responds_with::<api::Waiting>(202)
             .problems(&[LockHeld, WouldDeadlock, TooManyWaiters]),
         Endpoint::get("/v1/locks/{name}", show, Object(Verb::Read))
             .summary("Get a lock with its holders and wait queue.")
@@ -58,7 +59,6 @@ fn routes() -> Routes {
             )
             .acquiring()
             .example_query("ttl=1m")
-            .responds_with::<api::Waiting>(202)
             .problems(&[LockHeld, NotHolder, WouldDeadlock, TooManyWaiters]),
         Endpoint::post("/v1/locks/{name}/release", release, Object(Verb::Write))
             .summary("Release a lock, or leave its wait queue.")
@@ -111,7 +111,7 @@ async fn acquire(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<AcquireParams>,
     Write(call, mut caller, ()): Write,
-) -> ApiResult<api::Acquired> {
+) -> ApiResult<ClaimBody<api::Acquired>> {
     let AcquireParams { mode, reentrant, convert, owner, note, within, .. } = params;
     call.guard_spelling(&mut caller, &name)?;
     params.claim.only_if(!convert && !reentrant)?;
@@ -144,7 +144,7 @@ params! { struct AcquireManyParams {
 async fn acquire_many(
     QueryParams(params): QueryParams<AcquireManyParams>,
     Write(call, mut caller, JsonPayload(body)): Write<JsonPayload<api::AcquireMany>>,
-) -> ApiResult<api::AcquiredMany> {
+) -> ApiResult<ClaimBody<api::AcquiredMany>> {
     let AcquireManyParams { owner, within, .. } = params;
     let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;
     let count = body.items.len();

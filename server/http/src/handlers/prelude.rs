@@ -28,5 +28,5 @@ pub use crate::request::param::{
 pub use crate::request::read::{Format, JSON, JSON_OR_RAW, ReadOptions, WAIT};
 pub use crate::request::write::{ClaimName, Comment};
 pub use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query};
-pub use crate::response::reply::{ApiResult, Reply};
+pub use crate::response::reply::{ApiResult, Reply, UntypedReply};
 pub use crate::response::respond;

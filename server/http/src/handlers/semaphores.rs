@@ -11,7 +11,9 @@ use coracle_app::resources::semaphore::{self as app, SEMAPHORES};
 use coracle_recipes::semaphore::{Acquire, MAX_PERMITS, PermitClaimRef, SemaphoreDetails};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::claims::{self, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams};
+use crate::handlers::shared::claims::{
+    self, ClaimBody, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams,
+};
 use crate::response::wire;
 
 pub fn group() -> RouteGroup {
@@ -51,7 +53,6 @@ fn routes() -> Routes {
             )
             .acquiring()
             .example_query("ttl=1m")
-            .responds_with::<api::Waiting>(202)
             .problems(&[PermitsExhausted, LimitMismatch, SemaphoreNotFound, WouldDeadlock, TooManyWaiters]),
         Endpoint::post("/v1/semaphores/{name}/release", release, Object(Verb::Write))
             .summary("Release the permits, or leave the wait queue.")
@@ -94,7 +95,7 @@ async fn acquire(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<AcquireParams>,
     Write(call, mut caller, ()): Write,
-) -> ApiResult<api::PermitsAcquired> {
+) -> ApiResult<ClaimBody<api::PermitsAcquired>> {
     let AcquireParams { permits, limit, owner, note, .. } = params;
     call.guard_spelling(&mut caller, &name)?;
     let options = ClaimOptions::new(&params.waiting, params.lifetime, params.claim)?;

@@ -116,7 +116,7 @@ pub async fn hold_written(
     call: &Context,
     prepared: PreparedHold,
     done: AppReply<SessionId>,
-) -> HandlerResult {
+) -> HandlerResult<UntypedReply> {
     let kept = HeldSession::written(&call.state, done.outcome, done.revision);
     // Boxed, so that it does not enlarge the future of a plain put.
     Box::pin(open_hold_stream(call, prepared, done, kept)).await
@@ -127,7 +127,7 @@ async fn open_hold_stream(
     prepared: PreparedHold,
     done: AppReply<SessionId>,
     kept: HeldSession,
-) -> HandlerResult {
+) -> HandlerResult<UntypedReply> {
     let PreparedHold { hold, client, slot } = prepared;
     let opened = HoldSession { session: done.outcome, replayed: done.replayed, wait: None };
     let stream = HoldStream::open(&call.state, &call.plain_caller(), hold, opened, slot, kept).await?;
@@ -179,7 +179,7 @@ async fn renew(
 ) -> ApiResult<api::SessionRenewed> {
     let update = update(id, &body)?;
     let renewed = app::renew(&call.state, caller, update, params.after).await?;
-    Ok(body::renewed(renewed, call.is_legacy_client.then_some(&call.state.aliases)).into())
+    Ok(body::renewed(renewed, call.is_legacy_client.then_some(&call.state.aliases)))
 }
 
 /// Validates the progress and metadata that a renewal can carry.
@@ -206,7 +206,7 @@ async fn hold(
     PathParams(id): PathParams<SessionId>,
     QueryParams(params): QueryParams<HoldSessionParams>,
     call: Call,
-) -> HandlerResult {
+) -> HandlerResult<UntypedReply> {
     let expire_at_once = params.on_disconnect == Some("expire");
     if expire_at_once {
         call.auth.authorize(&call.state, AuthRequirement::Session(id, SessionAccess::Close)).await?;

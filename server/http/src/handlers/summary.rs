@@ -46,7 +46,7 @@ async fn show(QueryParams(params): QueryParams<SummaryParams>, call: Call) -> Ap
     Ok(Reply::read(Revision(summary.revision), &summary))
 }
 
-fn stream(call: &Context, params: &StreamParams) -> HandlerResult {
+fn stream(call: &Context, params: &StreamParams) -> HandlerResult<UntypedReply> {
     let (heartbeat, left, sse) = (params.heartbeat(), params.limit, params.format.is_sse());
     let summaries = SummaryStream::open(&call.state, call.auth.clone(), heartbeat)?;
     let feed = SummaryFeed { summaries, frames: FrameBuffer::new(sse), left };

@@ -113,7 +113,7 @@ async fn run(
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
     let response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
-    Ok(Reply::from(response).header(WARNING, warning))
+    Ok(response.header(WARNING, warning))
 }
 
 /// Describes the range deletes for the audit log. All other operations of a transaction are ordinary writes.

@@ -185,7 +185,7 @@ async fn list(
     let page = Page::prepare(&call, params.page, &scope, b"versions").await?;
     let (newest, key) = page.start.clone().unwrap_or_else(|| (newest, scope.first().clone()));
     let found = app::list(&call.state, &scope, (Reverse(newest), key), page.limit).await?;
-    Ok(body::versions(&found, with_values, |revision, key| page.cursor(revision, key)).into())
+    Ok(body::versions(&found, with_values, |revision, key| page.cursor(revision, key)))
 }
 
 params! { struct DiffParams {
@@ -204,7 +204,7 @@ async fn diff(QueryParams(params): QueryParams<DiffParams>, mut call: Call) -> A
     let revision = call.state.revision();
     let (to, start) = page.start.clone().unwrap_or_else(|| (to.unwrap_or(revision), scope.first().clone()));
     let found = app::diff(&call.state, &scope, [from, to], start, page.limit).await?;
-    Ok(body::diff(&found, [from, to], revision, |key| page.cursor(to, key)).into())
+    Ok(body::diff(&found, [from, to], revision, |key| page.cursor(to, key)))
 }
 
 params! { struct RollbackParams {

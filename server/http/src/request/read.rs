@@ -1,7 +1,6 @@
 //! Parses the parameters that all reads share (consistency, long polling and response format), and waits as they
 //! specify.
 
-use axum::response::Response;
 use coracle_api::{ErrorCode, Span};
 use coracle_app::request::read::{Freshness, LongPoll};
 use coracle_store::{Revision, Selection};
@@ -13,6 +12,7 @@ use crate::request::field::{FromParams, Input, Parsed, QueryField, params};
 use crate::request::headers::preferred_wait;
 use crate::request::param::{Kind, Param, duration, one_of};
 use crate::response::problem::{HandlerResult, bad_query};
+use crate::response::reply::{ApiResult, Reply, UntypedReply};
 use crate::response::respond;
 use crate::state::HttpState;
 
@@ -134,7 +134,7 @@ impl Context {
         &mut self,
         selection: Selection,
         read: ReadOptions,
-    ) -> HandlerResult<Option<Response>> {
+    ) -> HandlerResult<Option<UntypedReply>> {
         match read.poll {
             None => self.await_freshness(&selection, read.freshness).await.map(|()| None),
             Some(poll) => Box::pin(self.wait_for_change(poll, selection, read.freshness)).await,
@@ -146,7 +146,7 @@ impl Context {
         poll: LongPoll,
         selection: Selection,
         freshness: Freshness,
-    ) -> HandlerResult<Option<Response>> {
+    ) -> HandlerResult<Option<UntypedReply>> {
         let Some(quiet) =
             self.state.start_long_poll(&self.plain_caller(), poll, selection, freshness).await?
         else {
@@ -160,20 +160,20 @@ impl Context {
 
     /// Runs a long poll as a deferred response, so that only the response closure stays in
     /// memory. The closure gets `Some(revision)` if nothing changed up to that revision.
-    pub async fn respond_on_change(
+    pub async fn respond_on_change<T: 'static>(
         &self,
         poll: LongPoll,
         selection: Selection,
         freshness: Freshness,
-        answer: impl FnOnce(&HttpState, Option<Revision>) -> HandlerResult + Send + 'static,
-    ) -> HandlerResult {
+        answer: impl FnOnce(&HttpState, Option<Revision>) -> ApiResult<T> + Send + 'static,
+    ) -> ApiResult<T> {
         let Some(quiet) =
             self.state.start_long_poll(&self.plain_caller(), poll, selection, freshness).await?
         else {
             return answer(&self.state, None);
         };
         let state = self.state.clone();
-        Ok(respond::defer(async move {
+        Ok(Reply::later(async move {
             let (changed, revision) = quiet.wait().await?;
             answer(&state, (!changed).then_some(revision))
         }))

@@ -13,6 +13,7 @@ use futures::{Stream, StreamExt};
 use http::{HeaderValue, header};
 
 pub use crate::response::event::{any_event, kv_event, named_event};
+use crate::response::reply::UntypedReply;
 use crate::response::{json, respond};
 
 /// A buffer of finished frames in either of the two formats.
@@ -187,7 +188,7 @@ pub fn response(
     sse: bool,
     revision: Revision,
     frames: impl Stream<Item = Bytes> + Send + 'static,
-) -> Response {
+) -> UntypedReply {
     interruptible(sse, revision, frames.map(Ok))
 }
 
@@ -196,14 +197,14 @@ pub fn interruptible(
     sse: bool,
     revision: Revision,
     frames: impl Stream<Item = Result<Bytes, TooSlow>> + Send + 'static,
-) -> Response {
+) -> UntypedReply {
     let mut response = Response::new(Body::from_stream(frames));
     let headers = response.headers_mut();
     let kind = if sse { "text/event-stream" } else { "application/x-ndjson" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(respond::ACCEL_BUFFERING, HeaderValue::from_static("no"));
     headers.insert(respond::REVISION, respond::number(revision.0));
-    response
+    UntypedReply(response)
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! Defines [`Reply`], the typed response of a handler.
+//! Defines [`Reply`], the typed response of a handler, and [`UntypedReply`] for what is not JSON.
+//!
+//! Only `response` can turn an arbitrary `Response` into either, so a handler cannot send JSON of a type other than the
+//! one that it declares.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -6,18 +9,25 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use coracle_api::Deleted;
 use coracle_app::AppReply;
+use coracle_app::request::body_budget::Packer;
 use coracle_app::wait::deferred::Deferred;
 use coracle_store::Revision;
-use http::{HeaderName, HeaderValue, StatusCode};
+use futures::TryFutureExt;
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
-use crate::response::problem::HandlerResult;
+use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::{AuditNote, respond};
 
 /// A response whose JSON body is a `T`, which is also its schema in the OpenAPI document.
 ///
-/// What a handler sends instead converts with `into`: a stream, a raw value, a 304, or JSON that is written by hand.
-pub struct Reply<T>(pub Response, PhantomData<fn() -> T>);
+/// A handler with bodies of several types declares an enum of them, and uses [`Reply::widen`].
+pub struct Reply<T>(Response, PhantomData<fn() -> T>);
+
+/// A response that no JSON type describes: a stream, a stored value, text, or one without a body.
+///
+/// It converts into any [`Reply`] with `into`. The route documents it with `responds` or `streams`.
+pub struct UntypedReply(pub(super) Response);
 
 /// The result of a handler.
 pub type ApiResult<T> = HandlerResult<Reply<T>>;
@@ -25,12 +35,12 @@ pub type ApiResult<T> = HandlerResult<Reply<T>>;
 impl<T: Serialize> Reply<T> {
     /// Builds the response to a read.
     pub fn read(revision: Revision, body: &T) -> Self {
-        respond::json(StatusCode::OK, revision, body).into()
+        Self::new(respond::json(revision, body))
     }
 
     /// Builds the response to a write.
     pub fn written<O>(done: &AppReply<O>, body: &T) -> Self {
-        respond::write_result(done, StatusCode::OK, body).into()
+        Self::read(done.revision, body).replayed(done.replayed)
     }
 }
 
@@ -42,6 +52,41 @@ impl Reply<Deleted> {
 }
 
 impl<T> Reply<T> {
+    fn new(response: Response) -> Self {
+        Self(response, PhantomData)
+    }
+
+    /// Builds a response from a `T` that was serialized by hand.
+    ///
+    /// Call it only in the function that writes the bytes, and name `T` in that function's result. The HTTP tests
+    /// validate the bytes against the schema of `T`.
+    pub fn hand_written(revision: Revision, json: Vec<u8>) -> Self {
+        Self::new(respond::json_body(revision, json.into()))
+    }
+
+    /// Like [`Self::hand_written`], for JSON whose escapes may be large.
+    pub fn hand_packed(revision: Revision, json: Packer) -> Self {
+        Self::new(respond::json_packed(revision, json))
+    }
+
+    /// Like [`Self::hand_written`], for a stand-in that serializes as a `T` without holding all its items in memory.
+    pub fn from_stand_in(revision: Revision, stand_in: &impl Serialize) -> Self {
+        Self::new(respond::json(revision, stand_in))
+    }
+
+    /// Builds the response to an error, where a `Result` cannot be returned.
+    pub fn failed(error: HttpError) -> Self {
+        Self::new(error.into_response())
+    }
+
+    /// Builds a [deferred response](respond::defer).
+    pub fn later(reply: impl Future<Output = ApiResult<T>> + Send + 'static) -> Self
+    where
+        T: 'static,
+    {
+        Self::new(respond::defer(reply.map_ok(IntoResponse::into_response)))
+    }
+
     /// Renders a result at once, or as a [deferred response](respond::defer).
     pub fn deferred<O: Send + 'static>(
         deferred: Deferred<O>,
@@ -49,8 +94,15 @@ impl<T> Reply<T> {
     ) -> Self {
         match deferred {
             Deferred::Ready(outcome) => render(outcome),
-            Deferred::Pending(outcome) => respond::defer(async move { Ok(render(outcome.await?).0) }).into(),
+            Deferred::Pending(outcome) => {
+                Self::new(respond::defer(async move { Ok(render(outcome.await?).0) }))
+            }
         }
+    }
+
+    /// Makes this the reply of an untagged enum. The variant is not called: it proves that the enum includes `T`.
+    pub fn widen<E>(self, _variant: fn(T) -> E) -> Reply<E> {
+        Reply::new(self.0)
     }
 
     pub fn status(mut self, status: StatusCode) -> Self {
@@ -70,6 +122,19 @@ impl<T> Reply<T> {
         self
     }
 
+    pub fn headers_mut(&mut self) -> &mut HeaderMap {
+        self.0.headers_mut()
+    }
+
+    pub fn extensions_mut(&mut self) -> &mut Extensions {
+        self.0.extensions_mut()
+    }
+
+    /// Sets `Idempotency-Replayed` if the response is that of an earlier request.
+    pub fn replayed(self, replayed: bool) -> Self {
+        Self::new(respond::replayed(self.0, replayed))
+    }
+
     /// Sets `Coracle-Waited` if the request has waited, so that the client knows when the response's durations started.
     pub fn waited(self, waited: Duration) -> Self {
         self.header(respond::WAITED, (!waited.is_zero()).then(|| coracle_api::Span::from(waited).to_string()))
@@ -82,13 +147,25 @@ impl<T> Reply<T> {
     }
 }
 
-impl<T> From<Response> for Reply<T> {
-    fn from(response: Response) -> Self {
-        Self(response, PhantomData)
+impl<T> From<UntypedReply> for Reply<T> {
+    fn from(reply: UntypedReply) -> Self {
+        Self::new(reply.0)
     }
 }
 
 impl<T> IntoResponse for Reply<T> {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
+impl UntypedReply {
+    pub fn headers_mut(&mut self) -> &mut HeaderMap {
+        self.0.headers_mut()
+    }
+}
+
+impl IntoResponse for UntypedReply {
     fn into_response(self) -> Response {
         self.0
     }

@@ -7,15 +7,16 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use coracle_api::{OCTET_STREAM, TEXT};
-use coracle_app::AppReply;
+
 use coracle_app::request::body_budget::{Packed, Packer};
-use coracle_store::{ContentType, Key, Record, Revision};
+use coracle_store::{ContentType, Record, Revision};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
 
 use crate::message::IsPacked;
 use crate::response::json;
 use crate::response::problem::HandlerResult;
+use crate::response::reply::UntypedReply;
 
 pub const REVISION: HeaderName = HeaderName::from_static("coracle-revision");
 pub const MEMBER: HeaderName = HeaderName::from_static("coracle-member");
@@ -60,14 +61,9 @@ pub fn take_deferred(response: &mut Response) -> Option<DeferredFuture> {
     answer.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-/// Builds a JSON response from serialized bytes.
-pub fn json_bytes(status: StatusCode, revision: Revision, body: Vec<u8>) -> Response {
-    json_body(status, revision, Body::from(body))
-}
-
 /// A JSON response whose escapes may be large.
-pub fn json_packed(status: StatusCode, revision: Revision, json: Packer) -> Response {
-    let mut response = json_body(status, revision, Body::empty());
+pub(super) fn json_packed(revision: Revision, json: Packer) -> Response {
+    let mut response = json_body(revision, Body::empty());
     set_packed(&mut response, json.finish());
     response
 }
@@ -81,39 +77,44 @@ pub fn set_packed(response: &mut Response, json: Packed) {
     *response.body_mut() = json.bytes.into();
 }
 
-fn json_body(status: StatusCode, revision: Revision, body: Body) -> Response {
+pub(super) fn json_body(revision: Revision, body: Body) -> Response {
+    with_content_type(revision, HeaderValue::from_static("application/json"), body)
+}
+
+fn with_content_type(revision: Revision, content_type: HeaderValue, body: Body) -> Response {
     let mut response = Response::new(body);
-    *response.status_mut() = status;
     let headers = response.headers_mut();
     // Reserve space for the headers that every response gets, so that the map does not have to grow.
     headers.reserve(8);
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CONTENT_TYPE, content_type);
     headers.insert(REVISION, number(revision.0));
     response
 }
 
 /// Builds a JSON response.
-pub fn json(status: StatusCode, revision: Revision, body: &impl Serialize) -> Response {
+pub(super) fn json(revision: Revision, body: &impl Serialize) -> Response {
     let mut out = Packer::with_capacity(256);
     json::to_json(&mut out, body);
-    json_packed(status, revision, out)
+    json_packed(revision, out)
 }
 
 /// Builds a plain-text response with a revision.
-pub fn text(revision: Revision, text: String) -> Response {
-    let mut response = json_bytes(StatusCode::OK, revision, text.into());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
-    response
+pub fn text(revision: Revision, text: String) -> UntypedReply {
+    UntypedReply(with_content_type(revision, HeaderValue::from_static(TEXT), text.into()))
 }
 
 /// Builds a 304 response.
-pub fn not_modified(revision: Revision) -> Response {
-    (StatusCode::NOT_MODIFIED, [(REVISION, number(revision.0))]).into_response()
+pub fn not_modified(revision: Revision) -> UntypedReply {
+    without_body(StatusCode::NOT_MODIFIED, revision)
 }
 
-/// Builds the JSON response to a write.
-pub fn write_result<T>(done: &AppReply<T>, status: StatusCode, body: &impl Serialize) -> Response {
-    replayed(json(status, done.revision, body), done.replayed)
+/// Builds a 204 response.
+pub fn no_content(revision: Revision) -> UntypedReply {
+    without_body(StatusCode::NO_CONTENT, revision)
+}
+
+fn without_body(status: StatusCode, revision: Revision) -> UntypedReply {
+    UntypedReply((status, [(REVISION, number(revision.0))]).into_response())
 }
 
 /// Builds an HTML response.
@@ -129,7 +130,7 @@ pub fn plain(text: String) -> Response {
 }
 
 /// Sets `Idempotency-Replayed` if the response is that of an earlier request.
-pub fn replayed(mut response: Response, replayed: bool) -> Response {
+pub(super) fn replayed(mut response: Response, replayed: bool) -> Response {
     if replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
@@ -173,7 +174,7 @@ fn content_type(kind: &ContentType) -> HeaderValue {
 }
 
 /// Builds a response with a raw value, its stored content type, and headers that stop a browser from running it.
-pub fn raw(revision: Revision, record: &Record) -> Response {
+pub fn raw(revision: Revision, record: &Record) -> UntypedReply {
     let body = if record.value.len() > COPY_BYTES {
         Bytes::from_owner(record.value.clone())
     } else {
@@ -186,20 +187,18 @@ pub fn raw(revision: Revision, record: &Record) -> Response {
     add_sandbox_headers(headers);
     headers.insert(REVISION, number(revision.0));
     item_headers(headers, record);
-    response
+    UntypedReply(response)
+}
+
+/// Like [`raw`], for a value that is not a key's and so has no revisions or version.
+pub fn raw_value(revision: Revision, kind: &ContentType, value: &[u8]) -> UntypedReply {
+    let mut response = with_content_type(revision, content_type(kind), value.to_vec().into());
+    add_sandbox_headers(response.headers_mut());
+    UntypedReply(response)
 }
 
 /// Sets headers that stop a browser from running the body as active content.
 pub fn add_sandbox_headers(headers: &mut HeaderMap) {
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
-}
-
-/// Builds the JSON response for one key.
-pub fn entry(revision: Revision, key: &Key, record: &Record) -> Response {
-    let mut body = Vec::with_capacity(record.value.len() + 160);
-    json::entry(&mut body, key, record, true);
-    let mut response = json_bytes(StatusCode::OK, revision, body);
-    item_headers(response.headers_mut(), record);
-    response
 }

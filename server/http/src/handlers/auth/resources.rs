@@ -147,7 +147,7 @@ async fn list<T: AuthResourceJson>(
         .await?;
     let items = std::mem::take(&mut page.items).into_iter();
     let items = items.map(|(name, (it, revision), _)| it.into_json(&call, &name, revision)).collect();
-    Ok(page.with_items::<T::Shown>(items).into_response().into())
+    Ok(page.with_items::<T::Shown>(items).unfiltered_reply())
 }
 
 async fn show<T: AuthResourceJson>(

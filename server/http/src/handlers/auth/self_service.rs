@@ -1,7 +1,6 @@
 //! Self-service handlers: a client looks up its identity, logs in and out, changes its password, and manages its own
 //! tokens.
 
-use axum::response::IntoResponse;
 use coracle_api::ErrorCode::{AlreadyExists, NotImplemented, TokenNotFound};
 use coracle_api::{Deleted, Page, auth as api};
 use coracle_app::auth::self_service;
@@ -15,7 +14,6 @@ use crate::handlers::prelude::*;
 use crate::request::extract::WithBody;
 use crate::request::json::SecretBody;
 use crate::response::AuditNote;
-use crate::response::problem::PendingProblem;
 
 pub fn routes() -> Routes {
     vec![
@@ -112,21 +110,20 @@ async fn password(WithBody(call, body): WithBody<api::PasswordChange>) -> ApiRes
 
 /// Attributes the request to `user` in the audit log, if that user exists.
 fn attribute_to_user<T>(call: &Context, user: &str, answer: ApiResult<T>) -> Reply<T> {
-    let mut response = answer.into_response();
     // An error that is not an auth failure says nothing about the user, so it is not attributed to one.
-    let is_of_user =
-        response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.error_code()).is_some());
+    let is_of_user = answer.as_ref().err().is_none_or(|error| denial_index(error.0.error_code()).is_some());
     let who = is_of_user.then(|| {
         call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, ""))
     });
-    response.extensions_mut().insert(AuditNote(String::new(), who));
-    response.into()
+    let mut reply = answer.unwrap_or_else(Reply::failed);
+    reply.extensions_mut().insert(AuditNote(String::new(), who));
+    reply
 }
 
 async fn logout(Write(call, caller, ()): Write) -> ApiResult<Deleted> {
     let done = admin::logout(&call.state, &call.auth, caller).await?;
     let mut response = Reply::deleted(&done.map(u64::from));
-    response.0.extensions_mut().insert(AuditNote(String::new(), None));
+    response.extensions_mut().insert(AuditNote(String::new(), None));
     Ok(response)
 }
 

@@ -1,6 +1,5 @@
 //! Serializes barriers and the results of entering one.
 
-use axum::response::IntoResponse;
 use coracle_api::{BarrierKind, HoldFrame};
 use coracle_app::App;
 use coracle_app::calendar::instant;
@@ -11,7 +10,7 @@ use coracle_app::resources::barrier::{
 use coracle_recipes::barrier::{BarrierPassage, Config, Kind, Party};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::claims::ClaimResponse;
+use crate::handlers::shared::claims::{ClaimResponse, QueuedBody};
 use crate::response::wire;
 
 pub fn barrier(name: &str, snapshot: BarrierSnapshot) -> api::Barrier {
@@ -50,11 +49,12 @@ fn party(party: Party) -> api::Party {
 
 impl ClaimResponse for BarrierClaim {
     type Granted = api::Entered;
+    type Queued = api::Entering;
 
-    fn granted(revision: Revision, entered: &BarrierEntered, valid_for: Span) -> Response {
+    fn granted(revision: Revision, entered: &BarrierEntered, valid_for: Span) -> Reply<Self::Granted> {
         let BarrierPassage { id, generation, index, .. } = match &entered.passed {
             Ok(passed) => passed,
-            Err(error) => return HttpError::from(error.clone().at_revision(revision)).into_response(),
+            Err(error) => return Reply::failed(error.clone().at_revision(revision).into()),
         };
         let is_inside = !valid_for.is_zero();
         let body = api::Entered {
@@ -64,28 +64,7 @@ impl ClaimResponse for BarrierClaim {
             session: is_inside.then(|| wire::session(entered.session)),
             valid_for: is_inside.then_some(valid_for),
         };
-        respond::json(StatusCode::OK, revision, &body)
-    }
-
-    fn queued(
-        app: &App,
-        revision: Revision,
-        at: &BarrierWaiter,
-        _: WaitPosition,
-        valid_for: Span,
-    ) -> Response {
-        let BarrierWaiter { barrier, place } = at;
-        let body = api::Entering {
-            id: place.id.to_string(),
-            session: place.session.map(wire::session),
-            valid_for: place.session.map(|_| valid_for),
-            generation: place.generation,
-            position: place.position,
-            waiting: place.waiting,
-            parties: place.parties,
-            missing: missing(app, barrier),
-        };
-        respond::json(StatusCode::ACCEPTED, revision, &body)
+        Reply::read(revision, &body)
     }
 
     fn grant_frame(entered: &BarrierEntered, valid_for: Span) -> HoldFrame {
@@ -96,6 +75,22 @@ impl ClaimResponse for BarrierClaim {
                 HoldFrame::Acquired(api::Granted { id, index, ..granted })
             }
             Err(error) => HoldFrame::Lost { reason: "broken".to_owned(), detail: Some(error.detail.clone()) },
+        }
+    }
+}
+
+impl QueuedBody<BarrierClaim> for api::Entering {
+    fn new(app: &App, waiter: &BarrierWaiter, _: WaitPosition, valid_for: Span) -> Self {
+        let BarrierWaiter { barrier, place } = waiter;
+        Self {
+            id: place.id.to_string(),
+            session: place.session.map(wire::session),
+            valid_for: place.session.map(|_| valid_for),
+            generation: place.generation,
+            position: place.position,
+            waiting: place.waiting,
+            parties: place.parties,
+            missing: missing(app, barrier),
         }
     }
 }

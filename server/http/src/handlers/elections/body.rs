@@ -4,7 +4,6 @@ use coracle_api::{Granted, HoldFrame};
 use coracle_app::calendar::instant;
 use coracle_app::resources::election::ElectionClaim;
 use coracle_recipes::election::{Candidacy, CandidatePosition, ElectionDetails, Leader};
-use http::HeaderValue;
 
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::ClaimResponse;
@@ -51,24 +50,21 @@ pub fn leader_session(election: &mut api::Election) -> Vec<SessionValidityField<
 }
 
 /// Returns the leader's value as a raw body, with headers that stop a browser from running it.
-pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> Response {
+pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> UntypedReply {
     let (Candidacy { value, content_type, .. }, at) = &done.outcome;
-    let mut response = respond::json_bytes(StatusCode::OK, done.revision, value.as_bytes().to_vec());
-    let given = HeaderValue::from_str(json::content_type(content_type));
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, given.unwrap_or(HeaderValue::from_static(api::OCTET_STREAM)));
-    headers.insert(header::ETAG, respond::etag(*at));
-    respond::add_sandbox_headers(headers);
-    response
+    let mut reply = respond::raw_value(done.revision, content_type, value.as_bytes());
+    reply.headers_mut().insert(header::ETAG, respond::etag(*at));
+    reply
 }
 
 impl ClaimResponse for ElectionClaim {
     type Granted = api::Elected;
+    type Queued = api::Waiting;
 
-    fn granted(revision: Revision, leader: &Leader, valid_for: Span) -> Response {
+    fn granted(revision: Revision, leader: &Leader, valid_for: Span) -> Reply<Self::Granted> {
         let (leader, token) = (wire::session(leader.session), leader.token.0);
         let body = api::Elected { leader, session: Some(leader), token, valid_for };
-        respond::json(StatusCode::OK, revision, &body)
+        Reply::read(revision, &body)
     }
 
     fn grant_frame(leader: &Leader, valid_for: Span) -> HoldFrame {

@@ -37,7 +37,10 @@ params! {
     }
 }
 
-async fn stream(QueryParams(params): QueryParams<ChangesParams>, mut call: Call) -> HandlerResult {
+async fn stream(
+    QueryParams(params): QueryParams<ChangesParams>,
+    mut call: Call,
+) -> HandlerResult<UntypedReply> {
     let ChangesParams { filter, interval, after, stream, .. } = params;
     let (interval, after) = (interval.unwrap_or(INTERVAL_DEFAULT), after.map(|after| after.revision));
     let (heartbeat, sse, StreamParams { limit, freshness, .. }) =

@@ -71,7 +71,7 @@ async fn list(QueryParams(params): QueryParams<HistoryParams>, mut call: Call) -
 
     let query = HistoryQuery { filter, item, ops, author, before, until, limit };
     let page = app::list(&call.state, &call.plain_caller().principal, &query).await?;
-    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&page, list)).into())
+    Ok(reply(&page, list))
 }
 
 fn encode_cursor(EventPosition { revision, index }: EventPosition, list: u64) -> String {
@@ -85,8 +85,7 @@ fn decode_cursor(text: &str, list: u64) -> HandlerResult<EventPosition> {
     Ok(EventPosition { revision, index: usize::try_from(u64::from_be_bytes(index)).unwrap_or(usize::MAX) })
 }
 
-/// Serializes a page as a [`coracle_api::History`].
-fn body(page: &HistoryPage, list: u64) -> Packer {
+fn reply(page: &HistoryPage, list: u64) -> Reply<api::History> {
     let mut body = Packer::with_capacity(128 + 192 * page.events.len());
     body.buffer().extend_from_slice(b"{\"items\":[");
     for (number, (change, index)) in page.events.iter().enumerate() {
@@ -117,5 +116,5 @@ fn body(page: &HistoryPage, list: u64) -> Packer {
     }
     json::number_field(out, "scanned", page.scanned as u64);
     out.push(b'}');
-    body
+    Reply::hand_packed(page.revision, body)
 }

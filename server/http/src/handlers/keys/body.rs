@@ -6,15 +6,22 @@ use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::{Key, Record};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{PAGE_BYTES, Pagination};
+use crate::handlers::shared::list::{ListCount, PAGE_BYTES, Pagination};
 use crate::response::json;
 
+pub fn entry(revision: Revision, key: &Key, record: &Record) -> Reply<api::Entry> {
+    let mut out = Vec::with_capacity(record.value.len() + 160);
+    json::entry(&mut out, key, record, true);
+    let mut reply = Reply::hand_written(revision, out);
+    respond::item_headers(reply.headers_mut(), record);
+    reply
+}
+
 pub fn written(
-    status: StatusCode,
     done: &AppReply<PutOutcome>,
     valid_for: Option<Span>,
     return_previous: bool,
-) -> Response {
+) -> Reply<api::Put> {
     let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, .. } } = done;
     let mut out = Vec::with_capacity(96 + key.name().len());
     out.push(b'{');
@@ -28,7 +35,7 @@ pub fn written(
     }
     write_previous(&mut out, key, previous.as_ref(), return_previous && *version > 1);
     out.push(b'}');
-    respond::replayed(respond::json_bytes(status, *revision, out), *replayed)
+    Reply::hand_written(*revision, out).replayed(*replayed)
 }
 
 /// Appends the `previous` field. It is `null` if the key existed but its value is no longer retained for a retry.
@@ -43,7 +50,7 @@ fn write_previous(out: &mut Vec<u8>, key: &Key, previous: Option<&Record>, was_t
     }
 }
 
-pub fn deleted(key: &Key, done: &AppReply<DeleteOutcome>, return_previous: bool) -> Response {
+pub fn deleted(key: &Key, done: &AppReply<DeleteOutcome>, return_previous: bool) -> Reply<api::Deleted> {
     let AppReply { revision, replayed, outcome: DeleteOutcome { deleted, previous, .. } } = done;
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(b"{\"deleted\":");
@@ -51,7 +58,7 @@ pub fn deleted(key: &Key, done: &AppReply<DeleteOutcome>, return_previous: bool)
     json::number_field(&mut out, "revision", revision.0);
     write_previous(&mut out, key, previous.as_ref(), return_previous && *deleted > 0);
     out.push(b'}');
-    respond::replayed(respond::json_bytes(StatusCode::OK, *revision, out), *replayed)
+    Reply::hand_written(*revision, out).replayed(*replayed)
 }
 
 fn comma(out: &mut Vec<u8>) {
@@ -60,13 +67,23 @@ fn comma(out: &mut Vec<u8>) {
     }
 }
 
+/// Builds the response to `count_only=true`.
+pub fn counted(ListCount { count, scanned, next_cursor, revision }: ListCount) -> Reply<api::KvPage> {
+    let mut page = api::KvPage::default();
+    page.count = Some(count);
+    page.scanned = Some(scanned);
+    page.next_cursor = next_cursor;
+    page.revision = revision.0;
+    Reply::read(revision, &page)
+}
+
 /// Builds a page of keys and folders, which ends early once it exceeds [`PAGE_BYTES`].
 pub fn listed(
     pagination: &Pagination,
     listed: &KeyListPage,
     keys_only: bool,
     scanned: Option<u64>,
-) -> Response {
+) -> Reply<api::KvPage> {
     let (mut resume_after, revision) = (listed.last_examined().filter(|_| listed.more), listed.revision);
     let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
     for row in &listed.rows {
@@ -111,12 +128,16 @@ pub fn listed(
     json::to_json(&mut out, &cursor);
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
-    respond::json_bytes(StatusCode::OK, revision, out)
+    Reply::hand_written(revision, out)
 }
 
 /// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the
 /// next page, whose cursor `before` builds.
-pub fn history(key: &Key, history: &KeyHistory, before: impl FnOnce(Revision) -> String) -> Response {
+pub fn history(
+    key: &Key,
+    history: &KeyHistory,
+    before: impl FnOnce(Revision) -> String,
+) -> Reply<api::KvHistory> {
     let (mut items, mut bytes, mut oldest, mut more) = (Vec::new(), 0, None, history.more);
     for version in &history.versions {
         // A cursor names a revision, so a page cannot end within one.
@@ -146,5 +167,5 @@ pub fn history(key: &Key, history: &KeyHistory, before: impl FnOnce(Revision) ->
     json::number_field(&mut out, "compact_revision", history.compacted.0);
     json::number_field(&mut out, "revision", history.revision.0);
     out.push(b'}');
-    respond::json_bytes(StatusCode::OK, history.revision, out)
+    Reply::hand_written(history.revision, out)
 }

@@ -6,7 +6,7 @@ use coracle_store::{Key, Order, Selection, limits};
 
 use super::{ANY_EXACT, WITH_KEY, WITHOUT_KEY, body, read, write};
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{CURSOR, LIMIT, PageParams, Pagination, counted};
+use crate::handlers::shared::list::{CURSOR, LIMIT, ListCount, PageParams, Pagination};
 use crate::handlers::shared::{filter, watch};
 use crate::response::cursor::{self, ListCursor};
 
@@ -39,6 +39,15 @@ pub enum Listed {
     List(api::KvPage),
     History(api::KvHistory),
     Entry(api::Entry),
+}
+
+impl From<read::One> for Listed {
+    fn from(one: read::One) -> Self {
+        match one {
+            read::One::Entry(entry) => Self::Entry(entry),
+            read::One::History(history) => Self::History(history),
+        }
+    }
 }
 
 params! { struct RangeParams {
@@ -95,7 +104,7 @@ words!(Order { "asc" => Ascending, "desc" => Descending });
 async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) -> ApiResult<Listed> {
     let ListKeysParams { listing, key, one, page, mode } = params;
     if let (Some(key), Some(one)) = (key, one) {
-        return Ok(read::get(PathParams(key), QueryParams(one), call).await?.0.into());
+        return Ok(read::get(PathParams(key), QueryParams(one), call).await?.widen(Listed::from));
     }
     let Listing { range, keys_only, contains, count_only, delimiter, order } = listing;
     let keys = selector(range)?.unwrap_or(KeySelector::Prefix(Vec::new()));
@@ -124,7 +133,8 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
     if count_only && contains.is_none() {
         let found = app::count(&call.state, &keys, pagination.pinned_revision()).await;
         let (count, revision) = found.map_err(|error| pagination.history_error(error))?;
-        return Ok(counted(count, count, None, revision).into());
+        let count = ListCount { count, scanned: count, next_cursor: None, revision };
+        return Ok(body::counted(count).widen(Listed::List));
     }
     let mut after = None;
     if let Some(mark) = pagination.after() {
@@ -145,10 +155,16 @@ async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) 
     let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
     if count_only {
         let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
-        let cursor = pagination.next_cursor(listed.revision, resume_after);
-        return Ok(counted(listed.rows.len() as u64, listed.scanned, cursor, listed.revision).into());
+        let count = ListCount {
+            count: listed.rows.len() as u64,
+            scanned: listed.scanned,
+            next_cursor: pagination.next_cursor(listed.revision, resume_after),
+            revision: listed.revision,
+        };
+        return Ok(body::counted(count).widen(Listed::List));
     }
-    Ok(body::listed(&pagination, &listed, keys_only, contains.is_some().then_some(listed.scanned)).into())
+    let scanned = contains.is_some().then_some(listed.scanned);
+    Ok(body::listed(&pagination, &listed, keys_only, scanned).widen(Listed::List))
 }
 
 params! { struct DeleteRangeParams {
@@ -193,7 +209,7 @@ params! { struct HistoryParams {
 }}
 
 /// `GET /v1/kv?key=K&history=true`: the retained versions of one key, newest last. Each further page goes back in time.
-pub async fn history(call: Call, key: Key, params: HistoryParams) -> HandlerResult {
+pub async fn history(call: Call, key: Key, params: HistoryParams) -> ApiResult<api::KvHistory> {
     let HistoryParams { mut freshness, limit, cursor, .. } = params;
     let list = cursor::list_hash(&[b"history", key.name()]);
     let cursor = cursor.map(|text| ListCursor::decode(&text, list)).transpose()?;

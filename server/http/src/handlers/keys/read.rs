@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use axum::response::IntoResponse;
 use coracle_api::ErrorCode::{Compacted, KeyNotFound, RevisionMismatch};
 use coracle_app::error::rejection::{key_not_found, rejection_to_error};
 use coracle_app::resources::kv as app;
 use coracle_store::auth::NameSet;
 use coracle_store::{Key, Record, Rejection};
 
+use super::body;
 use super::conditions::ReadConditions;
 use super::list::{self, HistoryParams};
 use crate::handlers::prelude::*;
@@ -85,7 +87,7 @@ async fn head(
     QueryParams(params): QueryParams<HeadParams>,
     call: Call,
 ) -> HandlerResult {
-    Ok(get(key, QueryParams(params.read), call).await?.0)
+    Ok(get(key, QueryParams(params.read), call).await?.into_response())
 }
 
 pub(super) async fn get(
@@ -100,18 +102,18 @@ pub(super) async fn get(
         return Box::pin(watch::open(call, watch, scope)).await.map(Reply::from);
     }
     if let Some(history) = params.history {
-        return Box::pin(list::history(call, key, history)).await.map(Reply::from);
+        return Ok(Box::pin(list::history(call, key, history)).await?.widen(One::History));
     }
     let KeyRead { revision: at, conditions, format, read: ReadOptions { freshness, poll }, .. } = params;
     let wanted = KeyReadParams { key, format, conditions };
-    let response = match poll {
+    let reply = match poll {
         Some(_) if at.is_some() => {
             Err(bad_query("wait", "cannot be combined with revision, because a past revision never changes"))
         }
         Some(poll) => {
             let selection = Selection::Key(wanted.key.clone());
             let answer = move |state: &HttpState, quiet: Option<Revision>| match quiet {
-                Some(revision) => Ok(respond::not_modified(revision)),
+                Some(revision) => Ok(respond::not_modified(revision).into()),
                 None => wanted.response(app::read_current(state, &wanted.key)),
             };
             Box::pin(call.respond_on_change(poll, selection, freshness, answer)).await
@@ -124,7 +126,7 @@ pub(super) async fn get(
             })
         }
     };
-    response.map(Reply::from)
+    Ok(reply?.widen(One::Entry))
 }
 
 /// The parameters of a single-key read, which is performed once this node is fresh enough.
@@ -135,7 +137,7 @@ struct KeyReadParams {
 }
 
 impl KeyReadParams {
-    fn response(&self, (found, revision): (Option<Arc<Record>>, Revision)) -> HandlerResult {
+    fn response(&self, (found, revision): (Option<Arc<Record>>, Revision)) -> ApiResult<api::Entry> {
         let key = &self.key;
         let Some(record) = found else { return Err(key_not_found(key, revision).into()) };
         if self.conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
@@ -146,11 +148,11 @@ impl KeyReadParams {
         if self.conditions.if_none_match.as_ref().is_some_and(|tags| tags.matches(record.mod_revision)) {
             let mut response = respond::not_modified(revision);
             respond::item_headers(response.headers_mut(), &record);
-            return Ok(response);
+            return Ok(response.into());
         }
         Ok(match self.format {
-            Format("json") => respond::entry(revision, key, &record),
-            _ => respond::raw(revision, &record),
+            Format("json") => body::entry(revision, key, &record),
+            _ => respond::raw(revision, &record).into(),
         })
     }
 }

@@ -109,9 +109,8 @@ async fn put(
     if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);
     }
-    let status = if done.outcome.version == 1 { StatusCode::CREATED } else { StatusCode::OK };
     let valid_for = valid_for(&call, private, done.outcome.session).await;
-    Ok(body::written(status, &done, valid_for, return_previous).into())
+    Ok(body::written(&done, valid_for, return_previous).created_if(done.outcome.version == 1))
 }
 
 /// Returns the validity of the private session opened for a key. A client that passed its own session already knows it.
@@ -144,7 +143,7 @@ pub(super) async fn delete(
     // The checks may have loaded a newer policy, which decides what the response must hide.
     caller.write_only_rights = call.plain_caller().write_only_rights;
     let delete = Delete { key: key.clone(), precondition, return_previous };
-    Ok(body::deleted(&key, &app::delete(&call.state, caller, delete).await?, return_previous).into())
+    Ok(body::deleted(&key, &app::delete(&call.state, caller, delete).await?, return_previous))
 }
 
 params! {
@@ -181,6 +180,7 @@ async fn append(
     }
     let valid_for = valid_for(&call, private, done.outcome.session).await;
     let location = format!("/v1/kv/{}", escape_key(done.outcome.key.name()));
-    Ok(Reply::from(body::written(StatusCode::CREATED, &done, valid_for, false))
+    Ok(body::written(&done, valid_for, false)
+        .status(StatusCode::CREATED)
         .header(header::LOCATION, Some(location)))
 }

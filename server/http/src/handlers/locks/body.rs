@@ -84,8 +84,9 @@ pub fn released(done: &AppReply<LockReleased>) -> api::Released {
 
 impl ClaimResponse for LockClaim {
     type Granted = api::Acquired;
+    type Queued = api::Waiting;
 
-    fn granted(revision: Revision, hold: &Hold, valid_for: Span) -> Response {
+    fn granted(revision: Revision, hold: &Hold, valid_for: Span) -> Reply<Self::Granted> {
         let mut out = Vec::with_capacity(128);
         out.extend_from_slice(b"{\"session\":\"");
         out.extend_from_slice(hold.session.to_string().as_bytes());
@@ -101,7 +102,7 @@ impl ClaimResponse for LockClaim {
         }
         out.push(b'}');
         debug_assert!(serde_json::from_slice::<Acquired>(&out).is_ok());
-        respond::json_bytes(StatusCode::OK, revision, out)
+        Reply::hand_written(revision, out)
     }
 
     fn grant_frame(hold: &Hold, valid_for: Span) -> HoldFrame {
@@ -113,15 +114,16 @@ impl ClaimResponse for LockClaim {
 
 impl ClaimResponse for MultiLockClaim {
     type Granted = api::AcquiredMany;
+    type Queued = api::Waiting;
 
-    fn granted(revision: Revision, holds: &Self::Grant, valid_for: Span) -> Response {
+    fn granted(revision: Revision, holds: &Self::Grant, valid_for: Span) -> Reply<Self::Granted> {
         let one = |(name, hold): &(Box<str>, Hold)| api::AcquiredOne {
             name: name.to_string(),
             token: hold.token.0,
             mode: wire::mode(hold.terms),
         };
         let (session, items) = (wire::session(holder_of(holds)), holds.iter().map(one).collect());
-        respond::json(StatusCode::OK, revision, &api::AcquiredMany { session, valid_for, items })
+        Reply::read(revision, &api::AcquiredMany { session, valid_for, items })
     }
 
     /// All locks of one claim have the same fencing token.

@@ -12,6 +12,7 @@ use coracle_store::{Event, Selection, View};
 use serde::{Serialize, Serializer};
 
 use super::{body, receipt};
+use crate::endpoint::operation::documented_as;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::{ListPage, PAGE_BYTES, PageParams, Pagination};
 use crate::handlers::shared::{filter, watch};
@@ -78,7 +79,7 @@ async fn messages(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<MessagesParams>,
     mut call: Call,
-) -> ApiResult<api::ResultPage<api::queue::Message>> {
+) -> ApiResult<api::ResultPage<LazyMessage>> {
     let MessagesParams { state: requested, generation, id, group, contains, preview, page, mode } = params;
     if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
@@ -121,7 +122,7 @@ async fn messages(
     } else {
         search(&call, &pagination, &wanted, &filter, preview).await?
     };
-    Ok(page.into_response().into())
+    Ok(page.reply())
 }
 
 /// Parses the value of an `id` query parameter.
@@ -171,11 +172,18 @@ params! { struct MessageParams {
     mode: ReadOrWatch,
 }}
 
+/// The schema of the released type also has the fields that its successor has added.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct BrowsedMessage(api::queue::MessageInfo);
+
+documented_as!(BrowsedMessage, api::queue::Message);
+
 async fn message(
     PathParams((name, id)): PathParams<(String, MessageId)>,
     QueryParams(MessageParams { with_receipt, mode }): QueryParams<MessageParams>,
     mut call: Call,
-) -> ApiResult<api::queue::Message> {
+) -> ApiResult<BrowsedMessage> {
     let selection = QUEUES.selection(&name)?;
     if let Some(watch) = mode.watch {
         return watch::open(call, watch, message_scope(selection, name, id)).await.map(Reply::from);
@@ -187,8 +195,7 @@ async fn message(
     let MessageRead { item, receipt, revision } = app::read_message(&call.state, &name, id, with_receipt)?;
     let mut body = body::browsed(&item, false);
     body.message.receipt = receipt.as_ref().map(receipt::encode);
-    // The schema of the released type also has the fields that were added later.
-    Ok(respond::json(StatusCode::OK, revision, &body).into())
+    Ok(Reply::read(revision, &BrowsedMessage(body)))
 }
 
 async fn remove(
@@ -225,9 +232,11 @@ impl LazyMessage {
 impl Serialize for LazyMessage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let details = self.handle.preview(self.preview.unwrap_or(usize::MAX));
-        body::browsed(&details, self.preview.is_some()).serialize(serializer)
+        BrowsedMessage(body::browsed(&details, self.preview.is_some())).serialize(serializer)
     }
 }
+
+documented_as!(LazyMessage, BrowsedMessage);
 
 /// Appends an event of the dead-letter queue. `sent` is followed by `entered` and `removed` by `left`, as in watches of
 /// other states.

@@ -1,6 +1,5 @@
 //! Handler for receiving from a queue: as one response, as a stream, or by reading a broadcast generation.
 
-use axum::body::Body;
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived, ReceiveRequest};
 use coracle_recipes::queue::{MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOptions, Receipt};
@@ -12,7 +11,6 @@ use crate::handlers::prelude::*;
 use crate::handlers::shared::messages::{ACK, META};
 use crate::handlers::shared::{claims, holds};
 use crate::response::frame::FrameBuffer;
-use crate::response::json;
 
 pub fn routes() -> Routes {
     vec![
@@ -103,7 +101,7 @@ async fn receive(
     };
     Ok(Reply::deferred(deferred, move |done| {
         let response = if is_raw {
-            respond::replayed(raw(&done, at_most_once), done.replayed).into()
+            Reply::from(raw(&done, at_most_once)).replayed(done.replayed)
         } else {
             Reply::written(&done, &body::received(&done, at_most_once, &acks))
         };
@@ -120,19 +118,12 @@ async fn generation(call: Call, name: &str, after: u64, wait: Span) -> ApiResult
 }
 
 /// Returns the delivered message as a raw body, or 204 if there is none.
-fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> Response {
+fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
     let Some(message) = done.outcome.delivered.messages.first() else {
-        let mut response = respond::not_modified(done.revision);
-        *response.status_mut() = StatusCode::NO_CONTENT;
-        return response;
+        return respond::no_content(done.revision);
     };
-    let mut response = Response::new(Body::from(message.value.as_bytes().to_vec()));
+    let mut response = respond::raw_value(done.revision, &message.content_type, message.value.as_bytes());
     let headers = response.headers_mut();
-    let content_type = HeaderValue::from_str(json::content_type(&message.content_type));
-    let unknown = HeaderValue::from_static("application/octet-stream");
-    headers.insert(header::CONTENT_TYPE, content_type.unwrap_or(unknown));
-    respond::add_sandbox_headers(headers);
-    headers.insert(respond::REVISION, respond::number(done.revision.0));
     let mut add = |name: &str, value: &str| {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) {
             headers.insert(name, value);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coracle_api::ErrorCode::{MessageNotFound, QueueFull, QueueKindMismatch, SessionExpired};
+use coracle_api::queue::SentOneOrMany;
 use coracle_api::{HoldFrame, queue as wire};
 use coracle_app::auth::UsageKind;
 use coracle_app::resources::queue::{self as app, AwaitedItem, HoldItemResult, ReleasedItem, SentMessage};
@@ -33,8 +34,9 @@ pub fn routes() -> Routes {
                  but its turn has not come.",
             )
             .example_body(r#"{"items":[{"value":"hello"}]}"#)
-            .responds_with::<api::queue::SentOneOrMany>(201)
-            .statuses(&[200, 202])
+            .statuses(&[201])
+            .responds_with::<wire::Sent>(200)
+            .responds_with::<wire::Sent>(202)
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound]),
     ]
 }
@@ -73,10 +75,13 @@ async fn send(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<SendParams>,
     Write(call, caller, body): Write<Messages<wire::SendMany>>,
-) -> ApiResult<wire::Sent> {
+) -> ApiResult<SentOneOrMany> {
     let (RawValue(value, content_type), headers) = match body {
         Messages::One(value, headers) => (value, check_headers(headers)?),
-        Messages::Batch(many) => return Box::pin(send_many(&call, caller, name, params.session, many)).await,
+        Messages::Batch(many) => {
+            let sent = Box::pin(send_many(&call, caller, name, params.session, many)).await?;
+            return Ok(sent.widen(SentOneOrMany::Many));
+        }
     };
     let MessageParams { priority, group, delay, ttl, dedup_id, id: item } = params.message;
     let ttl = match ttl {
@@ -103,7 +108,7 @@ async fn send(
                     .into()
             }
             HoldItemResult::NotHeld(outcome) => {
-                sent_response(&name, &AppReply { revision, replayed, outcome })
+                sent_response(&name, &AppReply { revision, replayed, outcome }).widen(SentOneOrMany::One)
             }
         });
     }
@@ -111,9 +116,12 @@ async fn send(
         // Check the wait limit first, because the item would stay in the queue if this failed after the send.
         call.auth.count_usage(&call.state, UsageKind::Wait)?;
         let deferred = Box::pin(app::send_and_wait(&call.state, caller, wait, wanted)).await?;
-        return Ok(Reply::deferred(deferred, move |done| awaited_response(&name, &done)));
+        return Ok(
+            Reply::deferred(deferred, move |done| awaited_response(&name, &done)).widen(SentOneOrMany::One)
+        );
     }
-    Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?))
+    Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?)
+        .widen(SentOneOrMany::One))
 }
 
 /// Builds the response to a send: 201, or 200 for a duplicate.
@@ -179,7 +187,7 @@ async fn send_many(
     name: String,
     session: Option<SessionId>,
     many: wire::SendMany,
-) -> ApiResult<wire::Sent> {
+) -> ApiResult<wire::SentMany> {
     // In a barrier queue, the items are withdrawn if this session ends.
     let attach = session.map_or(Attach::None, Attach::Session);
     if many.items.is_empty() {
@@ -196,7 +204,7 @@ async fn send_many(
         generation: sent.generation,
     };
     let body = wire::SentMany { items: sent.outcome.iter().map(item).collect(), revision: sent.revision.0 };
-    Ok(respond::write_result(&sent, StatusCode::CREATED, &body).into())
+    Ok(Reply::written(&sent, &body).status(StatusCode::CREATED))
 }
 
 fn parse_item(item: wire::Send, most: u64) -> HandlerResult<Message> {

@@ -1,6 +1,5 @@
 //! Serializes semaphores and the results of semaphore operations.
 
-use axum::response::IntoResponse;
 use coracle_api::{Granted, HoldFrame};
 use coracle_app::calendar::instant;
 use coracle_app::resources::semaphore::SemaphoreClaim;
@@ -54,14 +53,15 @@ pub fn holder_sessions(semaphore: &mut api::Semaphore) -> Vec<SessionValidityFie
 
 impl ClaimResponse for SemaphoreClaim {
     type Granted = api::PermitsAcquired;
+    type Queued = api::Waiting;
 
-    fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response {
+    fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Reply<Self::Granted> {
         let hold = match grant {
             Ok(hold) => hold,
-            Err(away) => return HttpError::from(away.error().at_revision(revision)).into_response(),
+            Err(away) => return Reply::failed(away.error().at_revision(revision).into()),
         };
         let (session, token, permits) = (wire::session(hold.session), hold.token.0, hold.terms.0);
-        respond::json(StatusCode::OK, revision, &api::PermitsAcquired { session, token, valid_for, permits })
+        Reply::read(revision, &api::PermitsAcquired { session, token, valid_for, permits })
     }
 
     fn grant_frame(grant: &Self::Grant, valid_for: Span) -> HoldFrame {

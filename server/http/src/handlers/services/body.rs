@@ -10,6 +10,7 @@ use coracle_recipes::service::{
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
 
+use crate::response::reply::Reply;
 use crate::response::{frame, json, wire};
 
 const PERMANENT_WARNING: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies; to have it \
@@ -50,8 +51,8 @@ pub fn instances(
     dns_name: Option<String>,
     found: &MatchingInstances,
     revision: Revision,
-) -> impl Serialize {
-    ServiceInstances {
+) -> Reply<api::InstanceList> {
+    let body = ServiceInstances {
         name,
         dns_name,
         config: found.settings.as_ref().map(wire::service_config),
@@ -61,7 +62,8 @@ pub fn instances(
         items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
         warning: found.has_permanent.then_some(PERMANENT_WARNING),
         revision: revision.0,
-    }
+    };
+    Reply::from_stand_in(revision, &body)
 }
 
 pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::InstanceInfo {

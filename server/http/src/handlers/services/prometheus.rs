@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 
 use coracle_api::{InstanceInfo, PrometheusGroup};
 use coracle_app::resources::service::MatchingInstances;
-use serde::Serialize;
+use coracle_store::Revision;
 
 use super::body;
 use crate::response::json::LazyList;
+use crate::response::reply::Reply;
 
 /// Returns one target group per instance.
-pub fn groups(services: &[(String, MatchingInstances)]) -> impl Serialize {
-    LazyList(move || {
+pub fn groups(revision: Revision, services: &[(String, MatchingInstances)]) -> Reply<Vec<PrometheusGroup>> {
+    let groups = LazyList(move || {
         services.iter().flat_map(|(service, found)| {
             found.items().map(|(id, it)| group(service, &body::instance(&id, &it)))
         })
-    })
+    });
+    Reply::from_stand_in(revision, &groups)
 }
 
 fn group(service: &str, it: &InstanceInfo) -> PrometheusGroup {

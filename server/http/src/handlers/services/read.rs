@@ -101,18 +101,15 @@ params! {
 async fn list(QueryParams(params): QueryParams<ListServicesParams>, mut call: Call) -> ApiResult<Listed> {
     let ListServicesParams { prefix, filter, targets, page, mode, read } = params;
     let Some(targets) = targets else {
-        return Ok(OBJECTS
-            .list(QueryParams(ListParams { prefix, filter, page, mode }), call)
-            .await?
-            .0
-            .into());
+        let listed = OBJECTS.list(QueryParams(ListParams { prefix, filter, page, mode }), call).await?;
+        return Ok(listed.widen(Listed::Services));
     };
     let (prefix, filter) = (call.name_prefix(&prefix), targets.filter.in_zone(targets.zone));
     if let Some(unchanged) = call.prepare_read(SERVICES.selection_under(&prefix)?, read).await? {
         return Ok(unchanged.into());
     }
     let (services, revision) = app::all(&call.state, &prefix, &filter).await;
-    Ok(run_blocking(move || Reply::read(revision, &prometheus::groups(&services)).0).await.into())
+    Ok(run_blocking(move || prometheus::groups(revision, &services)).await.widen(Listed::Prometheus))
 }
 
 /// The parameters of a read of one service.
@@ -146,7 +143,7 @@ async fn show(
     let Some(min) = min else {
         return match call.prepare_read(selection, mode.read).await? {
             Some(unchanged) => Ok(unchanged.into()),
-            None => service_response(&call.state, params).await.map(Reply::from),
+            None => service_response(&call.state, params).await,
         };
     };
     let wait = wait.ok_or_else(|| bad_query("min", "requires wait"))?;
@@ -156,20 +153,19 @@ async fn show(
     let answer = move |(found, revision): (Option<()>, Revision)| async move {
         match found {
             Some(()) => service_response(&app, params).await,
-            None => Ok(respond::not_modified(revision)),
+            None => Ok(respond::not_modified(revision).into()),
         }
     };
     match deferred {
-        Deferred::Ready(found) => answer(found).await.map(Reply::from),
-        Deferred::Pending(found) => Ok(respond::defer(async move {
+        Deferred::Ready(found) => answer(found).await,
+        Deferred::Pending(found) => Ok(Reply::later(async move {
             let found = found.await?;
             answer(found).await
-        })
-        .into()),
+        })),
     }
 }
 
-async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult {
+async fn service_response(app: &App, params: ServiceReadParams) -> ApiResult<One> {
     let ServiceReadParams { name, filter, for_prometheus } = params;
     let ObjectAtRevision { value: snapshot, revision, is_large } = app::read(app, &name, filter).await;
     let dns_name = coracle_app::dns::service_name(app, &name);
@@ -177,9 +173,9 @@ async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         _ if for_prometheus => {
             let service = snapshot.map(|instances| (name, instances));
-            Ok(Reply::read(revision, &prometheus::groups(service.as_slice())).0)
+            Ok(prometheus::groups(revision, service.as_slice()).widen(One::Prometheus))
         }
-        Some(found) => Ok(Reply::read(revision, &body::instances(name, dns_name, &found, revision)).0),
+        Some(found) => Ok(body::instances(name, dns_name, &found, revision).widen(One::Instances)),
         None => Err(app::not_found(&name).at_revision(revision).into()),
     };
     if is_large { run_blocking(json).await } else { json() }
@@ -206,7 +202,7 @@ async fn instances(
         return Ok(unchanged.into());
     }
     let instances = app::instances(name, None, |_| true, body::instance);
-    Ok(pagination.page(&call, &instances).await?.into_response().into())
+    Ok(pagination.page(&call, &instances).await?.unfiltered_reply())
 }
 
 async fn instance(

@@ -95,7 +95,7 @@ pub fn taken(frames: &mut FrameBuffer, taken: SessionLoss) {
     frames.object("taken", &HoldFrame::Taken(lost(taken)));
 }
 
-pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Response {
+pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Reply<api::SessionRenewed> {
     let RenewedSession { valid_for, holds, is_stalled, lost: SessionLosses { after, revision, items } } =
         renewed;
     let mut out = Vec::with_capacity(128);
@@ -112,5 +112,5 @@ pub fn renewed(renewed: RenewedSession, aliases: Option<&LegacyAliases>) -> Resp
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
     debug_assert!(serde_json::from_slice::<api::SessionRenewed>(&out).is_ok());
-    respond::json_bytes(StatusCode::OK, revision, out)
+    Reply::hand_written(revision, out)
 }

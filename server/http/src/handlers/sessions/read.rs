@@ -106,7 +106,7 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
         return Ok(unchanged.into());
     }
     if let Some(count) = filter.count(&call, &pagination).await? {
-        return Ok(count.into());
+        return Ok(count.reply().widen(Listed::Full));
     }
     let names =
         |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &prefix, after, limit);
@@ -117,13 +117,13 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
         app::fill_in(&call.state, &mut snapshots, page.revision).await?;
         let brief = |(snapshot, counts)| api::SessionBrief::new(body::session(snapshot), counts);
         let items = snapshots.into_iter().zip(counts).map(brief).collect();
-        return Ok(page.with_items(items).into_response().into());
+        return Ok(page.with_items(items).reply().widen(Listed::Brief));
     }
     let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
     let mut page = filter.page(&call, pagination, all, body::size).await?;
     app::fill_in(&call.state, &mut page.items, page.revision).await?;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
-    Ok(page.with_items::<api::Session>(sessions).into_response().into())
+    Ok(page.with_items(sessions).reply().widen(Listed::Full))
 }
 
 /// Returns the function that renders a session in a watch snapshot, which is sent a few sessions at a time.

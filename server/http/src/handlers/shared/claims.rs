@@ -9,37 +9,53 @@ use coracle_app::claim::{Claim, ClaimResult, WaitOptions, WaitPosition};
 use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
 use coracle_store::auth::SessionAccess;
 use coracle_store::{Attach, limits};
+use schemars::JsonSchema;
+use serde::Serialize;
 
+use crate::endpoint::operation::{Describe, Operation, schema_of};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::holds;
 use crate::request::lifetime::Hold;
 use crate::response::frame::FrameBuffer;
 use crate::response::wire;
 
-/// Builds the HTTP responses for one kind of claim.
-pub trait ClaimResponse: Claim {
-    /// The JSON body of [`Self::granted`].
-    type Granted;
+/// The JSON body of the response to a claim.
+pub enum ClaimBody<G, Q = api::Waiting> {
+    Granted(G),
+    /// The claim keeps its position in the wait queue. The status is 202.
+    Queued(Q),
+}
 
-    /// Builds the response for a claim that was granted, as of `revision`.
-    fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response;
+impl<G: JsonSchema, Q: JsonSchema> Describe for ApiResult<ClaimBody<G, Q>> {
+    fn describe(operation: &mut Operation) {
+        operation.reply = Some(schema_of::<G>());
+        operation.other_responses.push((202, Content::Json(schema_of::<Q>())));
+    }
+}
+
+/// Builds the HTTP responses for one kind of claim.
+pub trait ClaimResponse: Claim + Sized {
+    type Granted: 'static;
+    type Queued: QueuedBody<Self>;
+
+    /// Builds the response for a claim whose wait has ended, as of `revision`.
+    fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Reply<Self::Granted>;
 
     /// Returns the stream frame that ends the wait: `Acquired`, or `Lost` if the claim has failed.
     fn grant_frame(grant: &Self::Grant, valid_for: Span) -> HoldFrame;
+}
 
-    /// Builds the 202 response for a claim that keeps its position in the wait queue.
-    fn queued(
-        _: &App,
-        revision: Revision,
-        _: &Self::Position,
-        wait_position: WaitPosition,
-        valid_for: Span,
-    ) -> Response {
+/// The JSON body for a claim `C` that keeps its position in the wait queue.
+pub trait QueuedBody<C: Claim>: Serialize + 'static {
+    fn new(app: &App, place: &C::Position, wait_position: WaitPosition, valid_for: Span) -> Self;
+}
+
+impl<C: Claim> QueuedBody<C> for api::Waiting {
+    fn new(_: &App, _: &C::Position, wait_position: WaitPosition, valid_for: Span) -> Self {
         let WaitPosition { session, position, blockers, closed_until } = wait_position;
         let blockers = blockers.iter().map(wire::blocker).collect();
-        let (session, closed_until) = (wire::session(session), closed_until.map(instant));
-        let body = api::Waiting { session, position, valid_for, blockers, closed_until };
-        respond::json(StatusCode::ACCEPTED, revision, &body)
+        let closed_until = closed_until.map(instant);
+        Self { session: wire::session(session), position, valid_for, blockers, closed_until }
     }
 }
 
@@ -125,7 +141,7 @@ pub async fn make_claim<C: ClaimResponse>(
     caller: Caller,
     options: ClaimOptions,
     claim: C,
-) -> ApiResult<C::Granted> {
+) -> ApiResult<ClaimBody<C::Granted, C::Queued>> {
     let ClaimOptions { wait_options, hold, name } = options;
     let (caller, name, prepared) = (name.add_to(caller), name.recorded(&call), holds::prepare(&call, hold)?);
     let app = call.state.app.clone();
@@ -140,13 +156,16 @@ pub async fn make_claim<C: ClaimResponse>(
     let deferred = app.claim(caller, wait_options, claim).await?;
     Ok(Reply::deferred(deferred, move |done: AppReply<ClaimResult<C>>| {
         let AppReply { revision, replayed, outcome } = done;
-        let (response, valid) = match outcome {
-            ClaimResult::Granted(grant, valid) => (C::granted(revision, &grant, valid.valid_for), valid),
+        let (reply, valid) = match outcome {
+            ClaimResult::Granted(grant, valid) => {
+                (C::granted(revision, &grant, valid.valid_for).widen(ClaimBody::Granted), valid)
+            }
             ClaimResult::Queued(place, wait_position, valid) => {
-                (C::queued(&app, revision, &place, wait_position, valid.valid_for), valid)
+                let body = C::Queued::new(&app, &place, wait_position, valid.valid_for);
+                (Reply::read(revision, &body).status(StatusCode::ACCEPTED).widen(ClaimBody::Queued), valid)
             }
         };
-        Reply::from(respond::replayed(response, replayed)).waited(valid.waited).header(respond::CLAIM, name)
+        reply.replayed(replayed).waited(valid.waited).header(respond::CLAIM, name)
     }))
 }
 

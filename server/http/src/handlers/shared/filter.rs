@@ -6,7 +6,7 @@ use coracle_app::request::text_filter::TextFilter;
 use coracle_store::{View, limits};
 
 use crate::handlers::prelude::*;
-use crate::handlers::shared::list::{ListPage, PageParams, Pagination, counted};
+use crate::handlers::shared::list::{ListCount, ListPage, PageParams, Pagination};
 
 pub const CONTAINS: Param =
     text(0, limits::NAME_BYTES).example("deploy").not_for_watch().check(|text| match text.len() {
@@ -68,15 +68,20 @@ impl ListFilter {
         self.count_only || self.filter.attention || self.filter.contains.is_some()
     }
 
-    /// Returns the response to `count_only=true`, or `None` if the request is for a page. The node must already be
+    /// Returns the result of `count_only=true`, or `None` if the request is for a page. The node must already be
     /// fresh enough for the read.
-    pub async fn count(&self, call: &Context, pagination: &Pagination) -> HandlerResult<Option<Response>> {
+    pub async fn count(&self, call: &Context, pagination: &Pagination) -> HandlerResult<Option<ListCount>> {
         if !self.count_only {
             return Ok(None);
         }
         let found = self.scan(call, pagination, usize::MAX).await?;
         let next_cursor = pagination.next_cursor(found.revision, found.resume_after.map(String::into_bytes));
-        Ok(Some(counted(found.names.len() as u64, found.scanned, next_cursor, found.revision)))
+        Ok(Some(ListCount {
+            count: found.names.len() as u64,
+            scanned: found.scanned,
+            next_cursor,
+            revision: found.revision,
+        }))
     }
 
     /// Reads a page of the objects of `all` that pass the filter. `size` estimates an item's bytes.

@@ -70,7 +70,7 @@ pub fn response<H: HoldTarget>(
     revision: Revision,
     mut stream: HoldStream<H>,
     own: impl Fn(&mut FrameBuffer, H::Update) + Send + Copy + 'static,
-) -> Response {
+) -> UntypedReply {
     let HoldClient { sse, socket, auth, idle_timeout } = client;
     stream.set_client_probe(ClientPresence::holding(socket, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();

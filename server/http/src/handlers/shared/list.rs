@@ -67,7 +67,7 @@ impl Pagination {
         call: &mut Context,
         selection: Selection,
         read: ReadOptions,
-    ) -> HandlerResult<Option<Response>> {
+    ) -> HandlerResult<Option<UntypedReply>> {
         if self.cursor.is_none() && self.at.is_none() {
             return call.prepare_read(selection, read).await;
         }
@@ -172,16 +172,32 @@ impl<T> ListPage<T> {
 }
 
 impl<T: Serialize> ListPage<T> {
-    pub fn into_response(self) -> Response {
+    pub fn reply(self) -> Reply<api::ResultPage<T>> {
         let mut page = api::ResultPage::new(self.items, self.next_cursor, self.revision.0);
         page.scanned = self.scanned;
-        respond::json(StatusCode::OK, self.revision, &page)
+        Reply::read(self.revision, &page)
+    }
+
+    /// Builds the response of a list that has no filters.
+    pub fn unfiltered_reply(self) -> Reply<api::Page<T>> {
+        let Self { items, next_cursor, revision, .. } = self;
+        Reply::read(revision, &api::Page { items, next_cursor, revision: revision.0 })
     }
 }
 
-/// Builds the response to `count_only=true`.
-pub fn counted(count: u64, scanned: u64, next_cursor: Option<String>, revision: Revision) -> Response {
-    let mut page = api::ResultPage::<()>::new(Vec::new(), next_cursor, revision.0);
-    (page.count, page.scanned) = (Some(count), Some(scanned));
-    respond::json(StatusCode::OK, revision, &page)
+/// The result of a list with `count_only=true`.
+pub struct ListCount {
+    pub count: u64,
+    pub scanned: u64,
+    pub next_cursor: Option<String>,
+    pub revision: Revision,
+}
+
+impl ListCount {
+    pub fn reply<T: Serialize>(self) -> Reply<api::ResultPage<T>> {
+        let mut page = api::ResultPage::new(Vec::new(), self.next_cursor, self.revision.0);
+        page.count = Some(self.count);
+        page.scanned = Some(self.scanned);
+        Reply::read(self.revision, &page)
+    }
 }

@@ -65,7 +65,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     ) -> ApiResult<B> {
         let selection = self.resource.selection(&name)?;
         if let Some(watch) = mode.watch {
-            return self.watch(call, watch, Some(name), String::new()).await;
+            return self.watch(call, watch, Some(name), String::new()).await.map(Reply::from);
         }
         if let Some(unchanged) = call.prepare_read(selection, mode.read).await? {
             return Ok(unchanged.into());
@@ -99,7 +99,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         let ListParams { prefix, filter, page, mode } = params;
         let prefix = call.name_prefix(&prefix);
         if let Some(watch) = mode.watch {
-            return Ok(self.watch(call, watch, None, prefix).await?.0.into());
+            return self.watch(call, watch, None, prefix).await.map(Reply::from);
         }
         let (filter, pagination) = ListFilter::new(self.resource.recipe, &prefix, filter, page)?;
         if let Some(unchanged) =
@@ -108,7 +108,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
             return Ok(unchanged.into());
         }
         if let Some(count) = filter.count(&call, &pagination).await? {
-            return Ok(count.into());
+            return Ok(count.reply());
         }
         // The items have no type while they are read, so that this is compiled once and not for each resource type.
         let ObjectLister { names, read, scanned_recipe } = self.resource.lister(None, prefix, self.to_json);
@@ -119,7 +119,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         let mut items: Vec<B> =
             page.items.drain(..).filter_map(|item| Some(*item.downcast().ok()?)).collect();
         self.fill_in_validity(&call, &mut items).await;
-        Ok(page.with_items(items).into_response().into())
+        Ok(page.with_items(items).reply())
     }
 
     /// Watches one object, or all objects whose names start with `prefix`.
@@ -129,12 +129,12 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         params: watch::WatchParams,
         name: Option<String>,
         prefix: String,
-    ) -> ApiResult<B> {
+    ) -> HandlerResult<UntypedReply> {
         let selection = self.resource.selection(name.as_deref().unwrap_or_default())?;
         let write_event = watch::object_event_writer(name.clone(), prefix.clone());
         let objects = self.resource.lister(name, prefix, self.to_json);
         let scope = watch::HttpWatchScope::objects(selection, objects, write_event);
-        watch::open(call, params, scope).await.map(Reply::from)
+        watch::open(call, params, scope).await
     }
 
     /// Fills in the `valid_for` of every session in the bodies.

@@ -181,7 +181,7 @@ pub fn object_event_writer(name: Option<String>, prefix: String) -> EventWriter 
 }
 
 /// Opens the watch. Any error that prevents it from starting is returned before the first byte of the stream.
-pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> HandlerResult {
+pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> HandlerResult<UntypedReply> {
     let (begin, params) = (watch.start(), watch.stream);
     let HttpWatchScope { keys, write_event, service } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.

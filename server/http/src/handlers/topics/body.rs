@@ -1,6 +1,5 @@
 //! Serializes topics, messages and subscriptions as JSON, and single messages as raw bodies.
 
-use axum::response::Response;
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
@@ -9,10 +8,10 @@ use coracle_recipes::topic::{
     self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
 };
 use coracle_store::{Record, Revision};
-use http::{HeaderName, StatusCode};
+use http::HeaderName;
 
 use super::receipts;
-use crate::response::reply::Reply;
+use crate::response::reply::{Reply, UntypedReply};
 use crate::response::{json, respond, wire};
 
 const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
@@ -91,7 +90,7 @@ pub fn gap(gap: Option<(u64, u64)>) -> Option<api::Gap> {
 }
 
 /// Returns a message as a raw body with its stored content type.
-pub fn raw_message(revision: Revision, found: &LocatedMessage) -> Response {
+pub fn raw_message(revision: Revision, found: &LocatedMessage) -> UntypedReply {
     let record = Record {
         value: found.message.body.clone(),
         content_type: found.content_type.clone(),
@@ -174,7 +173,7 @@ pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api
 pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Reply<api::TopicBatch> {
     let SubscriptionReceived { received, visibility_left, session, .. } = &done.outcome;
     let Some(got) = received.deliveries.first() else {
-        return Reply::from(respond::not_modified(done.revision)).status(StatusCode::NO_CONTENT);
+        return respond::no_content(done.revision).into();
     };
     // A topic name may contain characters that are invalid in a header.
     let topic = percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER);

@@ -81,7 +81,7 @@ async fn receive(
     let deferred = app::receive(&call.state, caller, receive, wait.unwrap_or_default()).await?;
     Ok(Reply::deferred(deferred, move |done: AppReply<SubscriptionReceived>| {
         let response = if raw {
-            respond::replayed(body::raw_delivery(&done).0, done.replayed).into()
+            body::raw_delivery(&done).replayed(done.replayed)
         } else {
             Reply::written(&done, &body::received(&done, acks))
         };

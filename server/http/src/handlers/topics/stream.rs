@@ -24,7 +24,7 @@ pub async fn open(
     subject: String,
     begin: Option<TopicStart>,
     params: StreamParams,
-) -> HandlerResult {
+) -> HandlerResult<UntypedReply> {
     let (heartbeat, sse, StreamParams { limit, freshness, .. }) =
         (params.heartbeat(), params.format.is_sse(), params);
     let (revision, stream) =

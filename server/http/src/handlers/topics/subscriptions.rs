@@ -84,7 +84,7 @@ async fn list(
         app::count_lag(&call.state, &subject, page.revision, pagination.pinned_revision(), listed).await;
     let items: Vec<_> =
         read.map_err(|error| pagination.history_error(error))?.iter().map(body::subscription).collect();
-    Ok(page.with_items(items).into_response().into())
+    Ok(page.with_items(items).unfiltered_reply())
 }
 
 async fn show(

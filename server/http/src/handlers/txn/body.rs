@@ -1,19 +1,19 @@
 //! Serializes the results of a transaction.
 
-use axum::response::Response;
+use coracle_api::TxnResult;
 use coracle_app::AppReply;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::txn::recipe_outcome;
 use coracle_recipes::{self as recipes, counter, queue, topic};
 use coracle_store::Outcome;
 use coracle_store::command::reply::TransactionOutcome;
-use http::StatusCode;
 
 use crate::handlers::versions::body::entry_field;
-use crate::response::{json, respond};
+use crate::response::json;
+use crate::response::reply::Reply;
 
 /// Builds the response. `words` holds the `op` name for each result.
-pub fn done(done: &AppReply<TransactionOutcome>, words: &[&str]) -> Response {
+pub fn done(done: &AppReply<TransactionOutcome>, words: &[&str]) -> Reply<TxnResult> {
     let AppReply { revision, replayed, outcome: TransactionOutcome { succeeded, results } } = done;
     let mut body = Packer::with_capacity(128 + value_bytes(&done.outcome));
     let out = body.buffer();
@@ -30,7 +30,7 @@ pub fn done(done: &AppReply<TransactionOutcome>, words: &[&str]) -> Response {
         write_result(out, word, result);
     }
     body.buffer().extend_from_slice(b"]}");
-    respond::replayed(respond::json_packed(StatusCode::OK, *revision, body), *replayed)
+    Reply::hand_packed(*revision, body).replayed(*replayed)
 }
 
 /// Bytes of the values that the gets returned.

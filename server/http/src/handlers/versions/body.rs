@@ -1,16 +1,15 @@
 //! Serializes versions and differences. They contain stored values, so they use the [`json`] writers.
 
-use axum::response::Response;
 use coracle_api::{self as api, Span};
 use coracle_app::AppReply;
 use coracle_app::calendar::instant;
 use coracle_app::resources::versions::{DiffPage, VersionPage};
 use coracle_store::versions::{KeyVersion, RolledBack, VersionPolicy};
 use coracle_store::{Key, Record, Revision};
-use http::StatusCode;
 
 use crate::handlers::shared::list::PAGE_BYTES;
-use crate::response::{json, respond, wire};
+use crate::response::reply::Reply;
+use crate::response::{json, wire};
 
 pub fn policy(prefix: &Key, policy: &VersionPolicy) -> api::VersionPolicy {
     let keep_deleted = Span::from_millis_saturating(policy.keep_deleted.0);
@@ -28,7 +27,7 @@ pub fn versions(
     page: &VersionPage,
     with_values: bool,
     cursor: impl Fn(Revision, &Key) -> String,
-) -> Response {
+) -> Reply<api::KeyVersions> {
     let (mut out, left_out) = items(&page.versions, |out, it| version(out, it, with_values));
     json::field(&mut out, "policy");
     json::to_json(&mut out, &policy(&page.policy.0, &page.policy.1));
@@ -42,7 +41,7 @@ pub fn diff(
     [from, to]: [Revision; 2],
     revision: Revision,
     cursor: impl Fn(&Key) -> String,
-) -> Response {
+) -> Reply<api::KeyDiff> {
     let (mut out, left_out) = items(&page.differences, |out, it| {
         json::bytes_field(out, "key", it.key.name());
         entry_field(out, "before", &it.key, it.before.as_ref(), true);
@@ -67,12 +66,12 @@ fn items<T>(all: &[T], write_fields: impl Fn(&mut Vec<u8>, &T)) -> (Vec<u8>, Opt
     (out, rest.next())
 }
 
-fn finish(mut out: Vec<u8>, next_cursor: Option<&str>, revision: Revision) -> Response {
+fn finish<T>(mut out: Vec<u8>, next_cursor: Option<&str>, revision: Revision) -> Reply<T> {
     json::field(&mut out, "next_cursor");
     json::to_json(&mut out, &next_cursor);
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
-    respond::json_bytes(StatusCode::OK, revision, out)
+    Reply::hand_written(revision, out)
 }
 
 fn version(out: &mut Vec<u8>, version: &KeyVersion, with_value: bool) {
