@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_raft::Node;
 use coracle_store::HistoryError;
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Cluster, Machine};
 use crate::history_query::HistoryQuery;
@@ -16,6 +16,9 @@ use crate::verdict::{Verdict, Violation};
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same if the last copy may have been destroyed. The leader compacts such history after a minute.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long one query may take. Simulated segments hold only a few changes, so on a slow disk a query reads for longer
+/// than a backfill may take.
+const QUERY_TIMEOUT: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of random queries per member, in addition to the read of all changes.
 const SAMPLES: usize = 3;
@@ -33,19 +36,22 @@ impl Cluster {
         let may_be_lost = self.may_lose_history.get()
             && self.machines().iter().all(|machine| machine.allowed_holes.reach_beyond(compacted));
         let deadline = Instant::now() + if may_be_lost { LOSS_TIMEOUT } else { BACKFILL_TIMEOUT };
-        let check = async |machine: &Machine| {
-            let stuck =
-                |_| self.stuck("C9", &format!("{} does not serve all retained history", machine.name));
-            timeout_at(deadline, self.serves_history(machine)).await.map_err(stuck)?
-        };
-        try_join_all(self.machines().iter().map(|machine| check(machine))).await.map(drop)
+        let machines = self.machines();
+        try_join_all(machines.iter().map(|machine| self.serves_history(machine, deadline))).await.map(drop)
     }
 
-    async fn serves_history(&self, machine: &Machine) -> Verdict {
+    /// A query that starts after `deadline` must succeed.
+    async fn serves_history(&self, machine: &Machine, deadline: Instant) -> Verdict {
         loop {
+            let is_last_attempt = Instant::now() >= deadline;
             let query = HistoryQuery::everything(&self.world.ledger.borrow());
             if self.is_served(machine, query).await? {
                 break;
+            }
+            if is_last_attempt {
+                return Err(
+                    self.stuck("C9", &format!("{} does not serve all retained history", machine.name))
+                );
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -61,7 +67,9 @@ impl Cluster {
     /// Runs and checks a query, and returns whether it succeeded.
     async fn is_served(&self, machine: &Machine, query: HistoryQuery) -> Result<bool, Violation> {
         let sent = query.clone();
-        let Ok(result) = machine.operate(async move |node: Node, _| sent.run(&node).await).await else {
+        let running = machine.operate(async move |node: Node, _| sent.run(&node).await);
+        let stuck = |_| self.stuck("C9", &format!("{} does not complete {query:?}", machine.name));
+        let Ok(result) = timeout(QUERY_TIMEOUT, running).await.map_err(stuck)? else {
             return Ok(false);
         };
         query.check(&self.world.ledger.borrow(), "", &result).inspect_err(|_| {
