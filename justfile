@@ -143,11 +143,6 @@ cost *curves:
 instructions:
     tests/bench/instructions/run
 
-# Divide a request's CPU time by stage; needs perf
-[group('Measure')]
-breakdown *args:
-    tests/bench/breakdown/run "$@"
-
 # Build the release artifacts
 [group('Release')]
 release directory *parts:
