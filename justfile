@@ -128,11 +128,6 @@ bench *args:
 bench-client client *args:
     "clients/$1/bench" "${@:2}"
 
-# Measure failover, restarts, backups and memory of CORACLE_BIN
-[group('Measure')]
-scale *args:
-    cargo run -p coracle-tests --bin scale -- "$@"
-
 # Measure each operation in the state machine
 [group('Measure')]
 cost *curves:

@@ -24,7 +24,6 @@ pub mod raw;
 pub mod replay;
 pub mod rounds;
 pub mod seed;
-pub mod sizing;
 pub mod skip;
 pub mod small_disk;
 pub mod wait;

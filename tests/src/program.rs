@@ -1,6 +1,14 @@
 //! Locates the binary under test and the binaries of earlier releases.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+static SELECTED: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes [`path`] return `program`, for a tool that takes it as an option. Only the first call has an effect.
+pub fn select(program: PathBuf) {
+    let _ = SELECTED.set(program);
+}
 
 /// `CORACLE_BIN`, or the `coracle` that `cargo build -p coracle` left beside the running test, of the same profile.
 ///
@@ -8,6 +16,9 @@ use std::path::{Path, PathBuf};
 /// If the binary does not exist.
 #[must_use]
 pub fn path() -> PathBuf {
+    if let Some(path) = SELECTED.get() {
+        return path.clone();
+    }
     if let Some(path) = std::env::var_os("CORACLE_BIN") {
         return PathBuf::from(path);
     }

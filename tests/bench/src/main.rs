@@ -1,4 +1,4 @@
-//! Coracle's load generator: one service under load, or two of them in turn.
+//! Coracle's benchmark tool: it measures Coracle alone, or in turn with other services.
 
 mod access;
 mod cluster;
@@ -12,16 +12,19 @@ mod flood;
 mod gateway;
 mod grpc;
 mod http1;
+mod instructions;
 mod load;
 mod measure;
 mod nats;
 mod observed;
 mod overload;
 mod peers;
+mod plain_http;
 mod processes;
 mod programs;
 mod protobuf;
 mod record;
+mod scale;
 mod schedules;
 mod service;
 mod steady;
@@ -82,6 +85,10 @@ enum Command {
     Dns(dns::Dns),
     /// Run a mixed load at half of peak throughput and report whether memory usage stays flat
     Steady(SteadyRun),
+    /// Measure restarts, mass expiry, backups, memory and learners with large numbers of objects
+    Scale(scale::Scale),
+    /// Repeat one operation on a node that runs under a profiler, to count its instructions
+    Instructions(instructions::Instructions),
     /// Print records (JSON lines) as a Markdown table
     Table {
         file: PathBuf,
@@ -205,8 +212,13 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let cli = Cli::parse();
-    // One thread: the generator shares the machine with the servers, and more threads would only cost more.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = if matches!(cli.command, Command::Scale(_)) {
+        // Its bulk work must not delay the background clients whose latency it reports.
+        tokio::runtime::Runtime::new()?
+    } else {
+        // One thread: the generator shares the machine with the servers, and more threads would only cost more.
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?
+    };
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
         // On a signal, dropping the work stops every process that it started, as on a normal exit.
@@ -250,6 +262,8 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Dns(options) => dns::run(options).await,
         Command::Overload(options) => overload::run(options).await,
         Command::Steady(run) => run_steadily(&run).await,
+        Command::Scale(options) => scale::run(options).await,
+        Command::Instructions(options) => instructions::run(options).await,
         Command::Table { file, into } => print_table(&file, into.as_deref()),
         Command::FetchPeers { cache } => {
             println!("{}", peers::fetch(&cache.unwrap_or_else(peers::cache), peers::go)?.display());

@@ -11,12 +11,15 @@ use crate::cluster::{Program, ServiceKind};
 use crate::peers;
 use crate::workload::Connections;
 
+/// The binary that is measured by default.
+pub const RELEASE_BUILD: &str = "target/release/coracle";
+
 #[derive(Args)]
 pub struct ProgramOptions {
     /// Default number of nodes in a started cluster
     #[arg(long, default_value_t = 3)]
     pub nodes: usize,
-    #[arg(long, default_value = "target/release/coracle")]
+    #[arg(long, default_value = RELEASE_BUILD)]
     pub coracle: PathBuf,
     /// An argument for each node of Coracle; repeat it for more
     #[arg(long = "coracle-arg", allow_hyphen_values = true)]
@@ -69,9 +72,7 @@ impl ProgramOptions {
 
     pub fn program(&self, service: ServiceName, connections: &[Connections]) -> Result<Program> {
         let path = match service {
-            ServiceName::Coracle | ServiceName::Closed | ServiceName::Tls => {
-                existing(&self.coracle).context("build Coracle with `cargo build --release`")?
-            }
+            ServiceName::Coracle | ServiceName::Closed | ServiceName::Tls => find_coracle(&self.coracle)?,
             ServiceName::Etcd => {
                 let fetched = || peers::etcd_in(&peers::cache());
                 existing(&self.etcd.clone().unwrap_or_else(fetched))
@@ -125,6 +126,10 @@ impl ServiceName {
             Self::Nats => "NATS JetStream, no fsync",
         }
     }
+}
+
+pub fn find_coracle(path: &Path) -> Result<PathBuf> {
+    existing(path).context("build Coracle with `cargo build --release`")
 }
 
 pub fn existing(path: &Path) -> Result<PathBuf> {

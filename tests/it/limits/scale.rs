@@ -1,4 +1,4 @@
-//! Runs short versions of the measurements with many keys and many sessions. The `scale` program runs the long ones.
+//! Runs short versions of the measurements with many keys and many sessions. `coracle-bench scale` runs the long ones.
 
 use std::time::Duration;
 

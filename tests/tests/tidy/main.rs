@@ -66,7 +66,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
     ("examples", &["coracle-client", "coracle-tests"]),
     // The client only times failovers. Load must cost the same on both sides of a comparison.
-    ("tests/bench", &["coracle-client"]),
+    ("tests/bench", &["coracle-client", "coracle-tests"]),
     ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
     ("tests/sim", BELOW_A_PROTOCOL),
 ];

@@ -4,12 +4,11 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::Result;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
 use futures::future::try_join_all;
 
-use super::connection::{Connection, repeat};
-use super::metric;
-use crate::cluster::Cluster;
-use crate::node::Node;
+use crate::plain_http::{Connection, repeat};
 
 /// Number of watch streams that receive each write.
 const STREAMS: u32 = 100;
@@ -48,17 +47,19 @@ async fn write_and_watch(leader: &Node, node: &Node, streams: u32, writes: u32) 
 /// If a request fails.
 pub async fn measure(count: u32) -> Result<String> {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[follower]);
-    let (value, mut lines) = ("x".repeat(256), String::new());
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let leader = &cluster.nodes[leader];
+    let follower = &cluster.nodes[follower];
+    let value = "x".repeat(256);
+    let mut lines = String::new();
     let puts = || repeat(leader, count, |n| format!("PUT /v1/kv/key-{:06}", n % 1000), &value);
 
     // Warm up, because the first operations also pay for page faults.
     puts().await?;
-    let logged = metric(leader, "coracle_wal_written_bytes_total").await?;
+    let logged = leader.metric("wal_written_bytes_total").await;
     let [at_leader, at_follower] = cpu_per_operation([leader, follower], count, puts()).await?;
-    let logged =
-        (metric(leader, "coracle_wal_written_bytes_total").await? - logged) / u64::from(count.max(1));
+    let logged = (leader.metric("wal_written_bytes_total").await - logged) / u64::from(count.max(1));
     writeln!(
         lines,
         "put without a learner: leader {at_leader:.1?}, follower {at_follower:.1?}, {logged} B of log"
@@ -71,7 +72,8 @@ pub async fn measure(count: u32) -> Result<String> {
     writeln!(lines, "put: leader {at_leader:.1?}, learner {at_learner:.1?}")?;
 
     // Measure the writes without streams as a baseline.
-    let (writes, events) = (count / FEWER, count / FEWER * STREAMS);
+    let writes = count / FEWER;
+    let events = writes * STREAMS;
     let without_watchers =
         cpu_per_operation(both, events, write_and_watch(leader, leader, 0, writes)).await?;
     for (place, node) in [("leader", leader), ("learner", &learner)] {

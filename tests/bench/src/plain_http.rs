@@ -1,11 +1,11 @@
-//! Provides a minimal HTTP client that can saturate a release build and open thousands of connections.
+//! Provides an HTTP client whose requests have the same headers on every machine and port, so that a node's instruction
+//! counts and memory are comparable between runs. It is small enough to open thousands of connections.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use coracle_tests::node::Node;
 use futures::future::try_join_all;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-
-use crate::node::Node;
 
 /// Number of concurrent requests in [`repeat`].
 const CLIENTS: u32 = 32;
@@ -15,13 +15,19 @@ pub struct Connection(BufReader<TcpStream>);
 impl Connection {
     /// Sends a request such as `GET /v1/kv/a` without waiting for the response.
     pub async fn open_with_request(node: &Node, request: &str) -> Result<Self> {
-        let mut connection = Self::open(node).await?;
+        let mut connection = Self::open(&node.address()).await?;
         connection.send(request, "").await?;
         Ok(connection)
     }
 
-    async fn open(node: &Node) -> Result<Self> {
-        Ok(Self(BufReader::with_capacity(1024, TcpStream::connect(node.address()).await?)))
+    pub async fn open(address: &str) -> Result<Self> {
+        Ok(Self(BufReader::with_capacity(1024, TcpStream::connect(address).await?)))
+    }
+
+    /// Sends a request, and returns the body of its successful response.
+    pub async fn call(&mut self, request: &str, body: &str) -> Result<String> {
+        self.send(request, body).await?;
+        self.read_response().await.with_context(|| request.to_owned())
     }
 
     async fn send(&mut self, request: &str, body: &str) -> Result<()> {
@@ -36,16 +42,18 @@ impl Connection {
         Ok(line)
     }
 
-    /// Reads a successful response that has a `Content-Length`.
-    pub async fn read_response(&mut self) -> Result<()> {
-        let (mut line, mut length) = (self.line().await?, 0);
+    /// Reads a successful response that has a `Content-Length`, and returns its body.
+    pub async fn read_response(&mut self) -> Result<String> {
+        let mut line = self.line().await?;
+        let mut length = 0;
         ensure!(line.starts_with("HTTP/1.1 2"), "{line}");
         while line != "\r\n" {
             line = self.line().await?;
             length = line.strip_prefix("content-length: ").map_or(Ok(length), |it| it.trim().parse())?;
         }
-        self.0.read_exact(&mut vec![0; length]).await?;
-        Ok(())
+        let mut body = vec![0; length];
+        self.0.read_exact(&mut body).await?;
+        Ok(String::from_utf8(body)?)
     }
 
     /// Reads a stream up to its next frame of this type.
@@ -59,10 +67,9 @@ impl Connection {
 /// Sends `count` requests from concurrent clients. `request` builds each one from its number.
 pub async fn repeat(node: &Node, count: u32, request: impl Fn(u32) -> String, body: &str) -> Result<()> {
     let client = async |first| {
-        let mut connection = Connection::open(node).await?;
+        let mut connection = Connection::open(&node.address()).await?;
         for number in (first..count).step_by(CLIENTS as usize) {
-            connection.send(&request(number), body).await?;
-            connection.read_response().await?;
+            connection.call(&request(number), body).await?;
         }
         anyhow::Ok(())
     };

@@ -6,13 +6,12 @@
 use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
+use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::connection::{Connection, repeat};
-use super::metric;
-use crate::cluster::Cluster;
-use crate::node::Node;
-use crate::wait::{self, TIMEOUT};
+use crate::plain_http::{Connection, repeat};
 
 /// The kinds of stored object: a label, the request with `#` in place of a number, and the body size in bytes.
 const STORED: [(&str, &str, usize); 5] = [
@@ -30,14 +29,15 @@ const FEWER: u32 = 10;
 struct MemoryUsage(u64, u64);
 
 impl MemoryUsage {
-    async fn by(node: &Node) -> Result<Self> {
-        Ok(Self(metric(node, "coracle_state_bytes").await?, node.resident_bytes()))
+    async fn by(node: &Node) -> Self {
+        Self(node.metric("state_bytes").await, node.resident_bytes())
     }
 
     /// Returns the growth since this sample, divided by `count`.
-    async fn since(self, node: &Node, count: u32) -> Result<Self> {
-        let (now, count) = (Self::by(node).await?, u64::from(count.max(1)));
-        Ok(Self(now.0.saturating_sub(self.0) / count, now.1.saturating_sub(self.1) / count))
+    async fn since(self, node: &Node, count: u32) -> Self {
+        let now = Self::by(node).await;
+        let count = u64::from(count.max(1));
+        Self(now.0.saturating_sub(self.0) / count, now.1.saturating_sub(self.1) / count)
     }
 }
 
@@ -52,19 +52,20 @@ pub async fn measure(count: u32) -> Result<String> {
     for (name, request, bytes) in STORED {
         let mut cluster = Cluster::start(1).await;
         let node = &mut cluster.nodes[0];
-        let empty = MemoryUsage::by(node).await?;
+        let empty = MemoryUsage::by(node).await;
         if lines.is_empty() {
             writeln!(lines, "an empty node: {} MiB resident", empty.1 >> 20)?;
         }
-        let (numbered, body) = (|n: u32| request.replace('#', &format!("{n:06}")), "x".repeat(bytes));
+        let numbered = |n: u32| request.replace('#', &format!("{n:06}"));
+        let body = "x".repeat(bytes);
         repeat(node, count, numbered, &body).await?;
-        let half = MemoryUsage::by(node).await?;
+        let half = MemoryUsage::by(node).await;
         repeat(node, count, |n| numbered(count + n), &body).await?;
-        let MemoryUsage(quota, written) = half.since(node, count).await?;
+        let MemoryUsage(quota, written) = half.since(node, count).await;
         let total = node.resident_bytes() >> 20;
         node.terminate().await;
         node.restart().await;
-        let MemoryUsage(_, restarted) = empty.since(node, 2 * count).await?;
+        let MemoryUsage(_, restarted) = empty.since(node, 2 * count).await;
         writeln!(
             lines,
             "{name}: {quota} B of quota, {written} B resident, {restarted} B after a restart, {total} MiB in total"
@@ -91,7 +92,7 @@ impl ConnectionKind {
         let cluster = Cluster::start_with(1, &["--idle-timeout=1h"]).await;
         let node = &cluster.nodes[0];
         let first = node.http().post("/v1/locks/one/acquire?ttl=1h", "").expect(200).await.revision();
-        let before = MemoryUsage::by(node).await?;
+        let before = MemoryUsage::by(node).await;
         let mut open = Vec::new();
         for number in 0..count {
             let request = match self {
@@ -101,7 +102,7 @@ impl ConnectionKind {
             };
             let mut connection = Connection::open_with_request(node, &request).await?;
             match self {
-                Self::Idle => connection.read_response().await?,
+                Self::Idle => drop(connection.read_response().await?),
                 Self::Watch => connection.frame("synced").await?,
                 Self::Waiter => {}
             }
@@ -115,6 +116,6 @@ impl ConnectionKind {
             })
             .await;
         }
-        before.since(node, count).await
+        Ok(before.since(node, count).await)
     }
 }
