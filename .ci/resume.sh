@@ -3,7 +3,7 @@
 
 # Prints a hash of the step's files as they are in the working tree, of the compiler, and of the variables that tests read.
 fingerprint() { # NAME
-	local paths index=$PWD/$logs/index
+	local paths index=$PWD/$logs/$1.index
 	read -ra paths <<<"${inputs[$1]:-.}"
 	{
 		GIT_INDEX_FILE=$index git read-tree --reset HEAD &&

@@ -3,13 +3,14 @@
 # and builds what it needs, so that it can run alone. The README's commands run as written there.
 
 # Each string is a phase, and lists its steps as NAME:TIMEOUT. A timeout is at least three times the step's usual time.
+# A `|` divides a phase into two lanes that run at the same time. They must not build in the same folder, only one may install
+# Debian packages, and neither may start a server, which a compiler beside it would make miss deadlines.
 gate=(
-	'format:10m generated:2m tidy:2m runner:5m'
-	'lint_scripts:10m lint_python:10m lint_typescript:10m lint_console:10m lint_go:10m lint_java:10m lint_etcd:15m dependencies:15m
-	client_compatibility:15m openapi_compatibility:10m'
-	'clippy:20m'
-	'build:25m'
-	'api_compatibility:10m round_trips:10m'
+	'format:10m tidy:5m | generated:5m runner:5m'
+	'clippy:40m build:60m api_compatibility:15m |
+	lint_scripts:20m lint_python:20m lint_typescript:20m lint_console:20m lint_go:30m lint_java:20m lint_etcd:30m dependencies:15m
+	client_compatibility:30m openapi_compatibility:20m'
+	'round_trips:10m'
 	'fast_tests:20m'
 )
 extended=(
@@ -33,7 +34,7 @@ declare -A inputs=(
 	[debug_crashes]="$program tests"
 	[threaded_faults]="$program tests"
 	[half_failures]="$program tests/half_failures"
-	[instructions]="$program tests/bench"
+	[instructions]="$program tests/bench tests/src"
 	[openapi_fuzzing]="$program tests/schemathesis"
 	[company]="$program clients tests/company"
 )
@@ -92,7 +93,7 @@ step_openapi_compatibility() { tests/api-compat/openapi; }
 step_clippy() {
 	cargo clippy --version || rustup component add clippy
 	cargo clippy --workspace --all-features --locked --keep-going --all-targets -- -D warnings
-	# `--all-targets` leaves out the test programs of the slow tier.
+	# `--all-targets` leaves out the test programs of the slow tier. Only those are checked here; the rest is up to date.
 	cargo clippy --workspace --all-features --locked --keep-going --test '*' -- -D warnings
 }
 
