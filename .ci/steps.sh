@@ -83,12 +83,12 @@ step_lint_scripts() {
 step_lint_python() { need_python && clients/python/lint; }
 step_lint_typescript() { clients/typescript/lint; }
 step_lint_console() { clients/console/lint; }
-step_lint_go() { clients/go/lint; }
+step_lint_go() { with_quick_go clients/go/lint; }
 step_lint_java() { need_maven && clients/java/check format lint types; }
-step_lint_etcd() { tests/etcd/go/lint && tests/etcd/programs/run lint; }
+step_lint_etcd() { with_quick_go tests/etcd/go/lint && tests/etcd/programs/run lint; }
 step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
-step_client_compatibility() { need_python && need_maven && clients/compatibility; }
-step_openapi_compatibility() { tests/api-compat/openapi; }
+step_client_compatibility() { need_python && need_maven && with_quick_go clients/compatibility; }
+step_openapi_compatibility() { with_quick_go tests/api-compat/openapi; }
 
 step_clippy() {
 	cargo clippy --version || rustup component add clippy
@@ -99,7 +99,7 @@ step_clippy() {
 
 step_build() { readme_command 'Run the tests' --no-run --locked; }
 step_api_compatibility() { tests/api-compat/run; }
-step_round_trips() { need_maven && clients/round-trips; }
+step_round_trips() { need_maven && with_quick_go clients/round-trips; }
 step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
 
 # --- The extended checks
@@ -222,6 +222,10 @@ with_tool() {
 		--override-channels --channel conda-forge "$1=$2"
 	"${@:3}"
 }
+
+# The gate compiles far more Go than it runs, so it omits inlining and debug information, and collects garbage less often.
+# All its Go steps need the same flags to share compiled packages.
+with_quick_go() { GOFLAGS="$(go env GOFLAGS) '-gcflags=all=-l -dwarf=false'" GOGC=400 GOMEMLIMIT=2GiB "$@"; }
 
 cargo_deny() { with_tool cargo-deny 0.19.0 cargo deny --locked check "$@"; }
 
