@@ -104,7 +104,11 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 
 /// Checks J1, and returns the next due time if the schedule was created.
 fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Option<u64>, Violation> {
-    let (mut next, mut fired, mut is_rewound) = (None, BTreeSet::new(), false);
+    let mut next = None;
+    let mut fired = BTreeSet::new();
+    let mut is_rewound = false;
+    // The time of the newest step, if that counted it as missed.
+    let mut just_missed = None;
     for entry in &load_context.ledger().entries {
         let (now, sent) =
             (entry.calendar_time.0, described(entry, "sent").filter(|it| it.name == QUEUE).count());
@@ -124,8 +128,12 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
             }
             Some((Operation::Step(Step { name, due, action, .. }), Outcome::Done)) if &*name == NAME => {
                 let due = due.0;
-                // After a rewind, the schedule passes over the times that it has been through.
-                let passes_over = is_rewound && next < Some(due) && fired.contains(&(due - INTERVAL));
+                // After a rewind, the schedule passes over the times that have fired. If it is redefined before its next
+                // run, it also passes over those that it had already counted as missed.
+                let previous = due - INTERVAL;
+                let passes_over = is_rewound
+                    && next < Some(due)
+                    && (fired.contains(&previous) || just_missed == Some(previous));
                 ensure!(
                     (next == Some(due) || passes_over) && due <= now,
                     "J1",
@@ -136,6 +144,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                     Action::Fire(..) => {
                         ensure!(fired.insert(due), "J1", NAME, "at {now}, {due} fires again");
                         (next, expected_sends) = (Some(due + INTERVAL), 1);
+                        just_missed = None;
                     }
                     Action::Miss { count, last: Timestamp(last), .. } => {
                         ensure!(
@@ -151,6 +160,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                             "at {now}, {last} is missed within its grace period"
                         );
                         next = Some(last + INTERVAL);
+                        just_missed = Some(last);
                     }
                     Action::Postpone(_) => {}
                 }
