@@ -3,6 +3,7 @@
 pub(crate) mod inspect;
 pub(crate) mod roles;
 pub(crate) mod tokens;
+mod txn;
 
 use std::io::{self, Read};
 
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::inspect::{CallerInfo, Check, DryRun, Rejection, RoleDeleted, RoleInfo, Rule};
 pub use self::roles::RoleSpec;
 pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenInfo};
+pub use self::txn::{AuthTxn, AuthTxnResult};
 use crate::Span;
 #[doc(hidden)]
 pub use crate::compat::auth::*;

@@ -49,6 +49,8 @@ fn access() {
     golden::<auth::RoleSpec>(r#"{"allow":[],"limits":{}}"#);
     golden::<auth::RoleSpec>(r#"{"allow":["read kv/a"],"limits":{"rate":5},"write_rate":1024}"#);
     golden::<auth::RoleDeleted>(r#"{"deleted":1,"revision":7,"removed_from":["token:ci"]}"#);
+    golden::<auth::AuthTxn>(r#"{"users":{"ann":{"roles":["web"]}}}"#);
+    golden::<auth::AuthTxnResult>(r#"{"roles":[],"users":[],"tokens":[],"revision":7}"#);
     golden::<auth::Rotation>(r#"{"overlap":"10m","token":"cor_a"}"#);
     golden::<auth::OwnTokenConfig>(r#"{"ttl":"10m","token":"cor_a"}"#);
     golden::<auth::Check>(r#"{"allowed":false,"missing":["read kv/a"],"expired":false}"#);

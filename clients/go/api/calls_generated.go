@@ -215,6 +215,16 @@ func (c *Client) AuthTokensPut(ctx context.Context, name string, body TokenConfi
 	return call[Token](ctx, c, wire.Keyed("PUT", "/v1/auth/tokens/{name}", name).JSON(body).Params(params))
 }
 
+// AuthTxnParams are the query parameters of [Client.AuthTxn].
+type AuthTxnParams struct {
+	IfHeld []string `query:"if_held"`
+}
+
+// AuthTxn sends POST /v1/auth/txn. Create or update several roles, users and tokens atomically.
+func (c *Client) AuthTxn(ctx context.Context, body *AuthTxn, params *AuthTxnParams) (*AuthTxnResult, error) {
+	return call[AuthTxnResult](ctx, c, wire.Keyed("POST", "/v1/auth/txn").JSON(body).Params(params))
+}
+
 // AuthUsersDeleteParams are the query parameters of [Client.AuthUsersDelete].
 type AuthUsersDeleteParams = AuthInitParams
 

@@ -517,6 +517,29 @@ type AuthStatusRequest struct {
 	Closed bool `json:"closed"`
 }
 
+// AuthTxn: Body of POST /v1/auth/txn.
+type AuthTxn struct {
+	// The roles to create or replace, by name.
+	Roles map[string]RoleConfig `json:"roles,omitzero"`
+	// The tokens to create or replace, by name. Each needs its secret in token. An identical token that has not
+	// expired keeps its expiry.
+	Tokens map[string]TokenConfig `json:"tokens,omitzero"`
+	// The users to create or update, by name.
+	Users map[string]UserConfig `json:"users,omitzero"`
+}
+
+// AuthTxnResult: Response of POST /v1/auth/txn: the objects that were created or changed.
+type AuthTxnResult struct {
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+	// The roles that were created or changed.
+	Roles []AuthRole `json:"roles"`
+	// The tokens that were created or replaced, without their secrets.
+	Tokens []Token `json:"tokens"`
+	// The users that were created or changed.
+	Users []User `json:"users"`
+}
+
 // Barrier: The current state of a barrier.
 type Barrier struct {
 	// The generation that is gathering or has entered. Generations count up from the revision at which the barrier

@@ -1,8 +1,11 @@
 //! Manages roles, users and access tokens, and enables or disables authentication.
 
+use std::time::Duration;
+
 use coracle_api::auth::{
-    CallerInfo, Check, DryRun, Init, LoggedIn, Login, LoginInfo, OwnTokenConfig, PasswordChange, RoleDeleted,
-    RoleInfo, RoleSpec, Rotation, Secret, Status, TokenConfig, TokenInfo, User, UserConfig,
+    AuthTxn, AuthTxnResult, CallerInfo, Check, DryRun, Init, LoggedIn, Login, LoginInfo, OwnTokenConfig,
+    PasswordChange, RoleDeleted, RoleInfo, RoleSpec, Rotation, Secret, Status, TokenConfig, TokenInfo, User,
+    UserConfig,
 };
 use coracle_api::{Deleted, ErrorCode};
 use reqwest::Method;
@@ -12,6 +15,9 @@ use crate::call::ApiCall;
 use crate::escape::escape;
 use crate::session::all_pages;
 use crate::{Coracle, Error};
+
+/// The time that a busy server may need to check and hash one password.
+const PASSWORD_TIME: Duration = Duration::from_millis(500);
 
 /// The authentication and authorization API. All methods can fail with an [`Error`].
 ///
@@ -237,6 +243,21 @@ impl Auth {
 
     pub async fn revoke_token(&self, name: &str) -> Result<Deleted, Error> {
         self.client.request_json(ApiCall::write(Method::DELETE, path("tokens", name))).await
+    }
+
+    /// Creates or updates roles, users and tokens atomically. Servers before 0.1.5 fail with `route_not_found`.
+    pub async fn txn(&self, txn: &AuthTxn) -> Result<AuthTxnResult, Error> {
+        let mut txn = txn.clone();
+        let mut time = Duration::ZERO;
+        for password in txn.users.values_mut().filter_map(|user| user.password.as_mut()) {
+            *password = self.secret_or_placeholder(password, "NEW_PASSWORD");
+            time += PASSWORD_TIME;
+        }
+        for secret in txn.tokens.values_mut().filter_map(|token| token.token.as_mut()) {
+            *secret = self.secret_or_placeholder(secret, "TOKEN");
+        }
+        let call = ApiCall::new(Method::POST, "/v1/auth/txn").json(&txn)?;
+        self.client.request_json(call.repeatable().taking(time)).await
     }
 
     pub(crate) async fn put_token<T: DeserializeOwned>(

@@ -30,7 +30,7 @@ pub(crate) struct ApiCall {
     pub(crate) path: String,
     pub(crate) headers: Vec<(Cow<'static, str>, String)>,
     pub(crate) body: Option<Bytes>,
-    /// How long the server is asked to wait. It is added to the timeouts.
+    /// How long the server is asked to wait, or may need beyond the usual. It is added to the timeouts.
     pub(crate) wait: Duration,
     /// Whether the call is safe to retry even without an idempotency key.
     pub(crate) is_repeatable: bool,
@@ -122,6 +122,12 @@ impl ApiCall {
         self.wait = if wait >= MAX_DURATION { MAX_WAIT } else { wait };
         let wait = Span::from(self.wait).to_string();
         self.query("wait", wait)
+    }
+
+    /// Extends the timeouts for work that takes the server up to `time`.
+    pub(crate) fn taking(mut self, time: Duration) -> Self {
+        self.wait = time;
+        self
     }
 
     /// Reduces the wait to `left`, but never to zero, which would make it a non-waiting call.

@@ -118,6 +118,11 @@ export class Api extends ApiBase {
     return this.call('PUT /v1/auth/tokens/{name}', params, options, { body: 'json' });
   }
 
+  /** Create or update several roles, users and tokens atomically. */
+  authTxn(params: { body?: api.AuthTxn } = {}, options?: WriteOptions): Promise<api.AuthTxnResult> {
+    return this.call('POST /v1/auth/txn', params, options, { body: 'json' });
+  }
+
   /** Delete a user and its tokens. */
   authUsersDelete(params: { name: string }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/auth/users/{name}', params, options);

@@ -259,6 +259,31 @@ export interface AuthStatusRequest {
   closed: boolean;
 }
 
+/** Body of `POST /v1/auth/txn`. */
+export interface AuthTxn {
+  /** The roles to create or replace, by name. */
+  roles?: Record<string, RoleConfig> | undefined;
+  /**
+   * The tokens to create or replace, by name. Each needs its secret in `token`. An identical token that has not
+   * expired keeps its expiry.
+   */
+  tokens?: Record<string, TokenConfig> | undefined;
+  /** The users to create or update, by name. */
+  users?: Record<string, UserConfig> | undefined;
+}
+
+/** Response of `POST /v1/auth/txn`: the objects that were created or changed. */
+export interface AuthTxnResult {
+  /** The revision at which the request was applied or read. */
+  revision: number;
+  /** The roles that were created or changed. */
+  roles: AuthRole[];
+  /** The tokens that were created or replaced, without their secrets. */
+  tokens: Token[];
+  /** The users that were created or changed. */
+  users: User[];
+}
+
 /** The current state of a barrier. */
 export interface Barrier {
   /**

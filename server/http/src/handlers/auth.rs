@@ -3,6 +3,7 @@
 pub mod inspect;
 pub mod resources;
 pub mod self_service;
+mod txn;
 
 use coracle_api::ErrorCode::{AlreadyExists, LastAdmin, NotImplemented};
 use coracle_api::auth::{self as api, Secret};
@@ -17,7 +18,7 @@ use crate::response::AuditNote;
 
 pub fn group() -> RouteGroup {
     let description = "Authentication and permissions: roles, users and tokens.";
-    let parts = [routes, self_service::routes, inspect::routes, resources::routes];
+    let parts = [routes, self_service::routes, inspect::routes, resources::routes, txn::routes];
     let mut group = RouteGroup::new("Access", description, &parts);
     for endpoint in &mut group.endpoints {
         endpoint.is_auth_setup = true;

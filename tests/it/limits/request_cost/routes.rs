@@ -40,6 +40,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/auth/rotate", Small),
     ("GET", "/v1/auth/users/{name}/logins", Small),
     ("POST", "/v1/auth/init", Small),
+    ("POST", "/v1/auth/txn", Object),
     ("POST", "/v1/auth/login", Small),
     ("POST", "/v1/auth/logout", Small),
     ("GET", "/v1/auth/me", Small),

@@ -26,6 +26,13 @@ class AuthStatusRequest(TypedDict, total=False):
     closed: Required[bool]
 
 
+class AuthTxn(TypedDict, total=False):
+    """Body of `POST /v1/auth/txn`."""
+    roles: Mapping[str, RoleConfig]
+    tokens: Mapping[str, TokenConfig]
+    users: Mapping[str, UserConfig]
+
+
 Compare = TypedDict("Compare", {
     "counter": 'str',
     "create_revision": 'int',

@@ -217,6 +217,14 @@ class AsyncApi(PlainCalls):
             json=body, needs_key=True,
         )
 
+    async def auth_txn(
+        self, body: bodies.AuthTxn | None = None, *, if_held: Sequence[str] | None = None,
+    ) -> models.AuthTxnResult:
+        """Create or update several roles, users and tokens atomically."""
+        return await self._call(
+            "POST", "/v1/auth/txn", models.AuthTxnResult, {"if_held": if_held}, json=body, needs_key=True,
+        )
+
     async def auth_users_delete(
         self, name: str, *, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
@@ -1931,6 +1939,7 @@ class Api(PlainCalls):
     auth_tokens_get = blocking(AsyncApi.auth_tokens_get)
     auth_tokens_list = blocking(AsyncApi.auth_tokens_list)
     auth_tokens_put = blocking(AsyncApi.auth_tokens_put)
+    auth_txn = blocking(AsyncApi.auth_txn)
     auth_users_delete = blocking(AsyncApi.auth_users_delete)
     auth_users_get = blocking(AsyncApi.auth_users_get)
     auth_users_list = blocking(AsyncApi.auth_users_list)

@@ -136,6 +136,14 @@ class AuthStatus(Model):
     closed: bool
 
 
+class AuthTxnResult(Model):
+    """Response of `POST /v1/auth/txn`: the objects that were created or changed."""
+    revision: int
+    roles: list[AuthRole]
+    tokens: list[Token]
+    users: list[User]
+
+
 class Barrier(Model):
     """The current state of a barrier."""
     generation: int

@@ -173,6 +173,13 @@ public final class Api {
         return Blocking.await(() -> async.authTokensPut(name, body, query));
     }
 
+    /** Create or update several roles, users and tokens atomically. <code>POST /v1/auth/txn</code>. */
+    public Model.AuthTxnResult authTxn(Requests.AuthTxn body) { return authTxn(body, new Query()); }
+    /** Accepts if_held. */
+    public Model.AuthTxnResult authTxn(Requests.AuthTxn body, Query query) {
+        return Blocking.await(() -> async.authTxn(body, query));
+    }
+
     /** Delete a user and its tokens. <code>DELETE /v1/auth/users/{name}</code>. */
     public Model.Deleted authUsersDelete(String name) { return authUsersDelete(name, new Query()); }
     /** Accepts if_held. */
@@ -1561,6 +1568,12 @@ public final class Api {
                 Query query) {
             return context.call(Call.put("/v1/auth/tokens/" + Text.segment(name)).queries(query.parameters)
                     .json(body), Model.Token::fromJson);
+        }
+
+        public CompletableFuture<Model.AuthTxnResult> authTxn(Requests.AuthTxn body) { return authTxn(body, new Query()); }
+        public CompletableFuture<Model.AuthTxnResult> authTxn(Requests.AuthTxn body, Query query) {
+            return context.call(Call.post("/v1/auth/txn").queries(query.parameters).json(body)
+                    , Model.AuthTxnResult::fromJson);
         }
 
         public CompletableFuture<Model.Deleted> authUsersDelete(String name) { return authUsersDelete(name, new Query()); }

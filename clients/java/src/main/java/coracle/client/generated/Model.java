@@ -386,6 +386,55 @@ public final class Model {
         }
     }
 
+    /** Response of <code>POST /v1/auth/txn</code>: the objects that were created or changed. */
+    public static final class AuthTxnResult implements JsonResponse {
+        private final long revision;
+        private final List<AuthRole> roles;
+        private final List<Token> tokens;
+        private final List<User> users;
+
+        private AuthTxnResult(Fields in) {
+            this.revision = in.required("revision", Fields.LONG);
+            this.roles = in.list("roles", Fields.struct(AuthRole::fromJson));
+            this.tokens = in.list("tokens", Fields.struct(Token::fromJson));
+            this.users = in.list("users", Fields.struct(User::fromJson));
+        }
+
+        public static AuthTxnResult fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AuthTxnResult(in);
+        }
+
+        /** The revision at which the request was applied or read. */
+        public long revision() { return revision; }
+
+        /** The roles that were created or changed. */
+        public List<AuthRole> roles() { return roles; }
+
+        /** The tokens that were created or replaced, without their secrets. */
+        public List<Token> tokens() { return tokens; }
+
+        /** The users that were created or changed. */
+        public List<User> users() { return users; }
+
+        @Override public Map<String, Object> toJson() {
+            return Trees.object("revision", revision(), "roles", roles(), "tokens", tokens(), "users", users());
+        }
+
+        @Override public String toString() {
+            return "AuthTxnResult[" + String.join(", ", "revision=" + revision(), "roles=" + roles(),
+                    "tokens=" + tokens(), "users=" + users()) + "]";
+        }
+
+        @Override public boolean equals(@Nullable Object o) {
+            return contentEquals(o);
+        }
+
+        @Override public int hashCode() {
+            return toJson().hashCode();
+        }
+    }
+
     /**
      * The current state of a barrier.
      * @param generation The generation that is gathering or has entered. Generations count up from the

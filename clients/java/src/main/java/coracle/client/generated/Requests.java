@@ -39,6 +39,20 @@ public final class Requests {
         public AuthStatus closed(boolean closed) { set("closed", closed); return this; }
     }
 
+    /** Body of <code>POST /v1/auth/txn</code>. */
+    public static final class AuthTxn extends RequestBody {
+        public AuthTxn() {}
+        /** The roles to create or replace, by name. */
+        public AuthTxn roles(@Nullable Map<String, Requests.RoleConfig> roles) { set("roles", roles); return this; }
+        /**
+         * The tokens to create or replace, by name. Each needs its secret in <code>token</code>. An identical
+         * token that has not expired keeps its expiry.
+         */
+        public AuthTxn tokens(@Nullable Map<String, Requests.TokenConfig> tokens) { set("tokens", tokens); return this; }
+        /** The users to create or update, by name. */
+        public AuthTxn users(@Nullable Map<String, Requests.UserConfig> users) { set("users", users); return this; }
+    }
+
     /**
      * One comparison in a transaction. It checks a <code>key</code>, a <code>held</code> claim, a
      * <code>session</code> or a <code>counter</code>.
