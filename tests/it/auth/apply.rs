@@ -1,7 +1,9 @@
 //! Provisioning that can be repeated: `coracle apply`, and the commands that scripts use.
 
+mod access;
+
 use super::{closed, prints, run};
-use crate::supervisor::fixture::Scene;
+use crate::supervisor::fixture::{Scene, eventually};
 
 /// Settings that the server stores in another form than they are written in.
 const UNNORMALIZED: &str = r#"
@@ -131,7 +133,6 @@ async fn a_mistake_names_its_line_and_prevents_every_change() {
         ("[schedules.a]\nevery='1m'\njitter='1h'", 3, "jitter"),
         ("[schedules.a]\nevery='1m'\nqueue='b'\n[queues.b]\nkind='barrier'", 3, "barrier queue"),
         ("[services.a]\nprotect=nan", 2, "out of range"),
-        ("[schedules.a]\nat=2001-01-01T00:00:00Z", 1, "never be due"),
         ("[roles.a]\nlimits=[5]", 2, "expected a table"),
         ("[roles.a]\nallow\u{a0}=[]", 2, "non-ASCII space"),
         ("[versioning.'a/*']", 1, "without *"),
@@ -216,4 +217,35 @@ async fn a_provisioning_script_can_run_twice() {
         ],
     );
     assert_eq!(fixture.read("d/ci.token"), secret);
+}
+
+#[tokio::test]
+async fn a_past_schedule_is_skipped_unless_it_would_replace_another() {
+    let fixture = closed().await;
+    std::fs::write(fixture.path("past"), "schedules.a.at=2001-01-01T00:00:00Z\n[queues.b]").unwrap();
+    std::fs::write(fixture.path("hourly"), "schedules.a.every='1h'").unwrap();
+    prints(
+        &fixture,
+        &[
+            (
+                "admin apply -f past -o raw 2>err; cat err",
+                "created\nskipped\n…past:1: schedules.a: at: the time has passed…",
+            ),
+            ("quiet admin apply -f hourly; fails admin apply -f past", "2\n…never be due…"),
+        ],
+    );
+}
+
+#[tokio::test]
+async fn a_star_in_a_users_name_and_a_token_near_its_expiry_cause_warnings() {
+    let fixture = example().await;
+    assert!(
+        errors(&fixture, "[users.'shop:*']")
+            .contains("warning: d/g:1: users.\"shop:*\": * is not a wildcard")
+    );
+    let token = "tokens.a={roles=['admin'], ttl='24s', secret_file='ci.token'}";
+    assert_eq!([errors(&fixture, token), errors(&fixture, token)], ["", ""]);
+    let warns =
+        || run(&fixture, "sleep 1; fails admin apply -f d/g --dry-run").contains("the token expires at");
+    eventually("the token nears its expiry", warns).await;
 }

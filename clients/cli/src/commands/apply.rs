@@ -1,16 +1,19 @@
 //! The `apply` command, which makes the objects that a TOML file declares match it.
 //!
-//! It plans every entry, which only reads, before it writes the first one.
+//! It plans every entry, which only reads, before it writes the first one. Roles, users and tokens are then written
+//! together, and the other objects one at a time.
 
 mod access;
 mod file;
 mod objects;
 mod step;
+mod txn;
 
 use std::io::Write;
 use std::path::PathBuf;
 
 use coracle_client::Coracle;
+use coracle_client::api::auth::AuthTxn;
 use serde_json::json;
 
 use self::file::{Entry, Section};
@@ -52,14 +55,27 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
     let output = connection.output();
     let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
     let mut results = Vec::new();
-    for (entry, mut step) in entries.iter().zip(plan_all(&client, &entries).await?) {
+    let (steps, mut access) = plan_all(&client, &entries).await?;
+    let mut committed = None;
+    for (entry, mut step) in entries.iter().zip(steps) {
+        if !args.dry_run
+            && entry.section.is_access()
+            && let Some(access) = access.take()
+        {
+            committed = txn::commit(&client, &access, &entries).await?;
+        }
         let outcome = if args.dry_run {
             step.planned()
+        } else if let Some(committed) = &committed {
+            step.outcome(txn::has_changed(committed, entry))
         } else {
             step.run().await.inspect_err(|_| {
                 report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
             })?
         };
+        if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
+            report!("coracle: warning: {}", entry.locate(warning));
+        }
         if is_text {
             let note = match (args.dry_run, step.has_secret && outcome != Outcome::Created) {
                 (true, true) => " (dry run, secret not compared)",
@@ -79,14 +95,20 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
     output.list(&results, &["RESULT"], |it| vec![it["result"].as_str().unwrap_or_default().to_owned()])
 }
 
-/// Plans all entries, and reports the first mistake in each.
-async fn plan_all<'a>(client: &'a Coracle, entries: &'a [Entry]) -> Result<Vec<Step<'a>>, Failure> {
-    let (mut steps, mut secrets) = (Vec::new(), Vec::new());
+/// Plans all entries, and reports the first mistake in each. Also returns the request that writes the roles, users and
+/// tokens, if one is needed.
+async fn plan_all<'a>(
+    client: &'a Coracle,
+    entries: &'a [Entry],
+) -> Result<(Vec<Step<'a>>, Option<AuthTxn>), Failure> {
+    let mut steps = Vec::new();
+    let mut secrets = Vec::new();
+    let mut txn = AuthTxn::default();
     for entry in entries {
         let planned = match entry.section {
-            Section::Roles => access::role(client, entry).await,
-            Section::Users => access::user(client, entry, entries).await,
-            Section::Tokens => access::token(client, entry, entries, &mut secrets).await,
+            Section::Roles => access::role(client, entry, &mut txn).await,
+            Section::Users => access::user(client, entry, entries, &mut txn).await,
+            Section::Tokens => access::token(client, entry, entries, &mut secrets, &mut txn).await,
             Section::Queues => objects::queue(client, entry).await,
             Section::Topics => objects::topic(client, entry).await,
             Section::Schedules => objects::schedule(client, entry, entries).await,
@@ -103,7 +125,7 @@ async fn plan_all<'a>(client: &'a Coracle, entries: &'a [Entry]) -> Result<Vec<S
         }
     }
     if steps.len() == entries.len() {
-        Ok(steps)
+        Ok((steps, (txn != AuthTxn::default()).then_some(txn)))
     } else {
         Err(Failure::Coded(USAGE, "nothing was changed".into()))
     }

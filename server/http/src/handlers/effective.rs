@@ -86,6 +86,14 @@ pub fn schedule(
     Ok(config)
 }
 
+/// Whether a valid schedule has only one time, which is too long ago to fire.
+#[must_use]
+pub fn is_past_schedule(name: &str, wanted: api::ScheduleConfig) -> bool {
+    wanted.at.is_some()
+        && schedules::config::from_json(None, name, wanted)
+            .is_ok_and(|definition| coracle_app::resources::schedule::check_timing(&definition).is_err())
+}
+
 pub fn service(wanted: &api::ServiceSpec) -> Result<api::ServiceSpec, String> {
     let settings =
         services::parse::settings(wanted, &recipes::service::Settings::default()).map_err(detail)?;

@@ -1,8 +1,11 @@
 //! Plans the roles, users and tokens of `apply`.
+//!
+//! Each function adds its object to `txn` if it must be written. The step's own request is for a cluster that cannot take
+//! `txn`.
 
 use std::collections::BTreeSet;
 
-use coracle_client::api::auth::{RoleSpec, Secret, TokenConfig, UserConfig};
+use coracle_client::api::auth::{AuthTxn, RoleSpec, Secret, TokenConfig, TokenInfo, UserConfig};
 use coracle_client::api::{ErrorCode, Span};
 use coracle_client::{Coracle, Expect};
 use coracle_server::effective;
@@ -15,7 +18,7 @@ use crate::commands::auth::token_file::TokenFile;
 use crate::support::exit::Failure::{self, Usage};
 use crate::support::password;
 
-pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
+pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry, txn: &mut AuthTxn) -> Planned<'a> {
     let mut wanted: RoleSpec = entry.parse()?;
     let (after, warnings) = effective::role(wanted.clone()).map_err(|why| {
         let at = wanted.allow.iter().position(|rule| why.ends_with(&format!("rule={rule:?}")));
@@ -31,16 +34,31 @@ pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     });
     // The server keeps a write rate that is omitted.
     wanted.write_rate.get_or_insert(0);
-    Step::new(before, after, async move {
+    let role = wanted.clone();
+    let step = Step::new(before, after, async move {
         client.auth().set_role_config(&entry.name, &wanted, Expect::Anything).await.map(|_| true)
-    })
+    })?;
+    txn.roles.extend(step.is_needed().then(|| (entry.name.clone(), role)));
+    Ok(step)
 }
 
-pub async fn user<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
+pub async fn user<'a>(
+    client: &'a Coracle,
+    entry: &'a Entry,
+    entries: &[Entry],
+    txn: &mut AuthTxn,
+) -> Planned<'a> {
     let (mut wanted, file): (UserConfig, _) = entry.parse_with_file("password", "password_file")?;
     let password = file.as_deref().map(password::read).transpose();
     wanted.password = password.map_err(|why| Usage(format!("password_file: {why}")))?;
     let roles = known_roles(client, wanted.roles.get_or_insert_default(), entries).await?;
+    if entry.name.contains('*') {
+        report!(
+            "coracle: warning: {}",
+            entry.locate("* is not a wildcard in a user's name; declare a user for each JWT subject")
+        );
+    }
+    let user = wanted.clone();
     let stored = found(client.auth().user(&entry.name).await)?;
     let has_password = file.is_some() || stored.as_ref().is_some_and(|it| it.has_password);
     let before = stored.as_ref().map(|it| json!({"roles": it.roles, "has_password": it.has_password}));
@@ -49,7 +67,9 @@ pub async fn user<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) 
         Ok(stored.is_none_or(|it| it.revision != user.revision))
     };
     let after = json!({"roles": roles, "has_password": has_password});
-    Ok(Step::new(before, after, write)?.with_secret(file.is_some()))
+    let step = Step::new(before, after, write)?.with_secret(file.is_some());
+    txn.users.extend(step.is_needed().then(|| (entry.name.clone(), user)));
+    Ok(step)
 }
 
 /// `secrets` collects those of the file's tokens.
@@ -58,6 +78,7 @@ pub async fn token<'a>(
     entry: &'a Entry,
     entries: &[Entry],
     secrets: &mut Vec<Secret>,
+    txn: &mut AuthTxn,
 ) -> Planned<'a> {
     let (mut wanted, file): (TokenConfig, _) = entry.parse_with_file("token", "secret_file")?;
     let file = file
@@ -90,6 +111,8 @@ pub async fn token<'a>(
         json!({"roles": it.roles, "user": it.user, "ttl": ttl, "expired": expired})
     });
     let after = json!({"roles": roles, "user": user, "ttl": wanted.ttl, "expired": null});
+    let warning = stored.as_ref().and_then(expiry_warning);
+    txn.tokens.insert(entry.name.clone(), wanted.clone());
     let write = async move {
         // Creating an identical token changes nothing, whereas replacing it would restart its lifetime.
         match auth.create_token(&entry.name, &wanted).await {
@@ -99,7 +122,20 @@ pub async fn token<'a>(
             created => created.map(|_| stored.is_none()),
         }
     };
-    Ok(Step::new(before, after, write)?.with_secret(true))
+    let mut step = Step::new(before, after, write)?.with_secret(true);
+    step.warning_if_unchanged = warning;
+    Ok(step)
+}
+
+/// Warns when the server starts to warn the token's clients: in its last week, but only in the last third of its lifetime.
+fn expiry_warning(token: &TokenInfo) -> Option<String> {
+    const WEEK_MS: u64 = 7 * 86_400_000;
+    let end = token.expires?;
+    let lifetime = end.unix_ms().saturating_sub(token.made.unix_ms());
+    let left = lifetime.saturating_sub(age(token.made).as_millis());
+    (left <= WEEK_MS.min(lifetime / 3)).then(|| {
+        format!("the token expires at {end}, and apply renews it only after that; to renew it now, change its ttl or its secret")
+    })
 }
 
 /// Normalizes role names, each of which must be in the file or the cluster.

@@ -16,7 +16,8 @@ use crate::support::exit::Failure;
 use crate::support::input;
 use crate::support::output::json_name;
 
-/// The sections in the order in which they are applied. Tokens are last, because one may be the command's own.
+/// The sections in the order in which they are applied. Roles, users and tokens are last, because they may change
+/// the command's own access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Section {
@@ -28,6 +29,12 @@ pub enum Section {
     Roles,
     Users,
     Tokens,
+}
+
+impl Section {
+    pub fn is_access(self) -> bool {
+        matches!(self, Self::Roles | Self::Users | Self::Tokens)
+    }
 }
 
 /// One declared object.

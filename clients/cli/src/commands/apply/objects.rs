@@ -78,6 +78,14 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
     let (wanted, schedule): (ScheduleConfig, _) = (entry.parse()?, client.schedule(&entry.name));
     let before = found(schedule.show().await)?.map(|it| it.config);
+    // A file that was applied before this time must still work on a new cluster.
+    if before.is_none() && effective::is_past_schedule(&entry.name, wanted.clone()) {
+        report!(
+            "coracle: warning: {}",
+            entry.locate("at: the time has passed, so the schedule is not created")
+        );
+        return Step::new(None, (), async { Ok(false) });
+    }
     let after = effective::schedule(&entry.name, wanted.clone(), before.as_ref()).map_err(Usage)?;
     let target = after.queue.as_ref().and_then(|queue| declared(entries, Section::Queues, queue));
     let kind = target.and_then(|it| it.parse().ok()).map(|it: QueueSpec| it.kind);

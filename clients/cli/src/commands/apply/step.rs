@@ -19,6 +19,7 @@ pub struct Step<'a> {
     pub after: Value,
     /// Only the cluster can compare a secret, so the request is sent even if the settings are equal.
     pub has_secret: bool,
+    pub warning_if_unchanged: Option<String>,
     /// Returns whether the object has changed.
     write: LocalBoxFuture<'a, Result<bool, Error>>,
 }
@@ -29,6 +30,8 @@ pub enum Outcome {
     Created,
     Changed,
     Unchanged,
+    /// The object does not exist, and cannot be created any more.
+    Skipped,
 }
 
 impl<'a> Step<'a> {
@@ -38,7 +41,7 @@ impl<'a> Step<'a> {
         write: impl Future<Output = Result<bool, Error>> + 'a,
     ) -> Planned<'a> {
         let (before, after) = (serde_json::to_value(before)?, serde_json::to_value(after)?);
-        Ok(Self { before, after, has_secret: false, write: Box::pin(write) })
+        Ok(Self { before, after, has_secret: false, warning_if_unchanged: None, write: Box::pin(write) })
     }
 
     pub fn with_secret(self, has_secret: bool) -> Self {
@@ -47,6 +50,7 @@ impl<'a> Step<'a> {
 
     pub fn planned(&self) -> Outcome {
         match &self.before {
+            Value::Null if self.after.is_null() => Outcome::Skipped,
             Value::Null => Outcome::Created,
             before if *before == self.after => Outcome::Unchanged,
             _ => Outcome::Changed,
@@ -55,12 +59,20 @@ impl<'a> Step<'a> {
 
     /// Sends the request if it is needed. Call it at most once.
     pub async fn run(&mut self) -> Result<Outcome, Error> {
-        let is_needed = self.has_secret || self.planned() != Outcome::Unchanged;
-        Ok(match (is_needed && self.write.as_mut().await?, self.before.is_null()) {
-            (false, _) => Outcome::Unchanged,
-            (true, true) => Outcome::Created,
-            (true, false) => Outcome::Changed,
-        })
+        let has_changed = self.is_needed() && self.write.as_mut().await?;
+        Ok(self.outcome(has_changed))
+    }
+
+    pub fn is_needed(&self) -> bool {
+        self.has_secret || self.before != self.after
+    }
+
+    pub fn outcome(&self, has_changed: bool) -> Outcome {
+        match self.planned() {
+            Outcome::Unchanged if has_changed => Outcome::Changed,
+            // A request that was repeated after a lost response reports no change, so the plan decides otherwise.
+            planned => planned,
+        }
     }
 
     /// The settings that differ, one on each line.
