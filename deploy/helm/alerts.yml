@@ -303,6 +303,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} is a revocation list that is overdue for replacement"
+      - alert: CoracleJwtKeysFailing
+        expr: coracle_jwt_keys_failing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the keys of its JWT issuer"
       - alert: CoracleOpen
         expr: coracle_open == 1
         for: 1h

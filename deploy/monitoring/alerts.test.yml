@@ -653,6 +653,19 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a, setting: peer_tls_crl}
             exp_annotations: {summary: "peer_tls_crl of a is a revocation list that is overdue for replacement"}
 
+  - name: "CoracleJwtKeysFailing: not for a short outage of the issuer"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_jwt_keys_failing{job="coracle", instance="a"}', values: 1x15}
+      - {series: 'coracle_jwt_keys_failing{job="coracle", instance="b"}', values: 1x5 0x10}
+    alert_rule_test:
+      - {alertname: CoracleJwtKeysFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: CoracleJwtKeysFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a cannot load the keys of its JWT issuer"}
+
   - name: "CoracleOpen: not during a rolling change"
     interval: 1m
     input_series:

@@ -221,6 +221,7 @@ impl HttpMetrics {
             process::rejections(page, &app)?;
             process::unauthenticated_ports(page, &app)?;
             process::access(page, &app)?;
+            process::jwt_keys(page, &app)?;
             dns::listener(page, &app)?;
             process::backups(page, &app)
         })

@@ -1,6 +1,7 @@
 //! JWT authentication against a mock issuer. The conformance suite covers RS256, and each client library.
 
 mod issuer;
+mod rotation;
 
 use coracle_tests::certificates::TestCa;
 use coracle_tests::http::TestRequest;
@@ -182,7 +183,7 @@ async fn keys_follow_the_issuer_and_are_kept_while_it_fails() {
     issuer.state().is_down = true;
     restart(&mut fixture).await;
     me(&fixture, &new.token()).expect(200).await;
-    me(&fixture, &old_token).expect(503).await;
+    me(&fixture, &Key::new("third").token()).expect(503).await;
     fixture.cluster.nodes[0].set_variable("CORACLE_JWT_KEYS", &format!("{}/other", issuer.url));
     restart(&mut fixture).await;
     me(&fixture, &new.token()).expect(503).await;

@@ -17,6 +17,18 @@ pub trait JwtVerifier: Send + Sync {
     fn cached(&self, token: &Secret) -> Option<JwtClaims>;
     /// Verifies a token. If its key is unknown, this waits briefly for the issuer's current keys.
     fn verify<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Result<JwtClaims, ApiError>>;
+    fn key_status(&self) -> JwtKeyStatus;
+}
+
+/// How loading the issuer's keys has gone since this process started.
+#[derive(Debug, Clone, Default)]
+pub struct JwtKeyStatus {
+    /// When the last successful load ended, by the wall clock.
+    pub loaded: Option<Timestamp>,
+    /// Why the last load failed, if it did.
+    pub failure: Option<String>,
+    /// The number of loads that have failed.
+    pub failures: u64,
 }
 
 /// What a verified JWT states.
@@ -46,6 +58,12 @@ impl JwtClaims {
 }
 
 impl App {
+    /// `None` without `--jwt-issuer`.
+    #[must_use]
+    pub fn jwt_key_status(&self) -> Option<JwtKeyStatus> {
+        self.auth.jwt.get().map(|verifier| verifier.key_status())
+    }
+
     pub(super) async fn authenticate_jwt(&self, token: &Secret) -> Result<AuthContext, ApiError> {
         let unsupported = "unsupported Authorization header; this node accepts a JWT only with --jwt-issuer";
         let verifier = self.auth.jwt.get().ok_or_else(|| unauthenticated_error(unsupported))?;

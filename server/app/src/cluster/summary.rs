@@ -67,6 +67,7 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
             .map(|port| AttentionItem::new("exposed_port", Severity::Warning, port.to_string())),
     );
     summary.attention.extend(dns_problem(app));
+    summary.attention.extend(jwt_problem(app));
     shared.tokens.add_to(&mut summary, app, &filter);
     counts.add_to(&mut summary, app, &filter);
     summary.attention.sort_by_key(rank);
@@ -84,6 +85,14 @@ fn dns_problem(app: &App) -> Option<AttentionItem> {
     let cause = app.config.dns_listen.and_then(|_| dns::role_problem(app))?;
     let message = format!("This node's DNS server refuses every lookup: {cause}.");
     Some(AttentionItem::new("dns_role_missing", Severity::Critical, message))
+}
+
+fn jwt_problem(app: &App) -> Option<AttentionItem> {
+    let cause = app.jwt_key_status()?.failure?;
+    let message = format!(
+        "This node cannot load the JWT issuer's keys, so it cannot verify tokens with a new key: {cause}."
+    );
+    Some(AttentionItem::new("jwt_keys", Severity::Warning, message))
 }
 
 /// A stream of summaries. Unlike a watch, it continues while this node is cut off from its cluster.

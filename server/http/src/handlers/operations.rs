@@ -155,6 +155,10 @@ async fn livez(QueryParams(params): QueryParams<CheckParams>, call: Call) -> Han
 const QUOTA_FULL: &str =
     "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
 
+/// A node stays ready with the keys that it has. `coracle cluster health` looks for the first two words.
+const JWT_KEYS_FAILING: &str =
+    "JWT keys cannot be loaded: tokens with a new key are not accepted; see the node's log";
+
 /// Succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
 async fn readyz(QueryParams(params): QueryParams<CheckParams>, call: Call) -> HandlerResult {
     ready(&call.state, &params, call.deadline).await
@@ -165,8 +169,12 @@ pub async fn ready(state: &HttpState, params: &CheckParams, deadline: Instant) -
     let checks = health::readiness(state, deadline.min(Instant::now() + timeout)).await;
     let exposed_ports = exposure::ports(state).into_iter().filter(|port| port.is_exposed);
     let quota = health::is_quota_full(state).then(|| QUOTA_FULL.to_owned());
-    let warnings: Vec<_> =
-        exposed_ports.map(|port| format!("{} open: {port}", port.name)).chain(quota).collect();
+    let jwt_keys = state.jwt_key_status().and_then(|it| it.failure).map(|_| JWT_KEYS_FAILING.to_owned());
+    let warnings: Vec<_> = exposed_ports
+        .map(|port| format!("{} open: {port}", port.name))
+        .chain(quota)
+        .chain(jwt_keys)
+        .collect();
     Ok(params.report(checks, &warnings))
 }
 

@@ -124,3 +124,19 @@ pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len())?;
     page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped())
 }
+
+pub fn jwt_keys(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    let status = app.jwt_key_status().unwrap_or_default();
+    let loaded = status.loaded.map_or(0, |time| time.0 / 1000);
+    page.gauge(
+        "jwt_keys_last_success_timestamp_seconds",
+        "When the JWT issuer's keys were last loaded, 0 if never",
+        loaded,
+    )?;
+    page.flag(
+        "jwt_keys_failing",
+        "Whether the last load of the JWT issuer's keys failed",
+        status.failure.is_some(),
+    )?;
+    page.counter("jwt_keys_failures", "Failed loads of the JWT issuer's keys", status.failures)
+}

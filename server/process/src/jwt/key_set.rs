@@ -12,14 +12,20 @@ use ring::signature::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// The number of keys that are remembered after the issuer has removed them.
+const MAX_RETIRED: usize = 16;
+
 /// The keys of an issuer that can verify RS256 or ES256.
-#[derive(Default, PartialEq, Serialize)]
+#[derive(Clone, Default, PartialEq, Serialize)]
 pub struct KeySet(Vec<Jwk>);
 
 /// Why a JWT is rejected, as a message for its sender and for the log.
 pub enum JwtRejection {
-    /// Newer keys may verify it.
-    UnknownKey(String),
+    /// Newer keys may verify it, even if they have the same IDs. Its expiry is not verified.
+    UnknownKey {
+        why: String,
+        expires: Timestamp,
+    },
     Invalid(String),
 }
 
@@ -49,6 +55,12 @@ impl KeySet {
         } else {
             Ok(Self(keys))
         }
+    }
+
+    /// Returns the most recently removed keys once `current` has replaced `previous`, where `self` has the earlier ones.
+    pub fn retiring(&self, previous: &Self, current: &Self) -> Self {
+        let removed = previous.0.iter().chain(&self.0).filter(|key| !current.0.contains(key));
+        Self(removed.take(MAX_RETIRED).cloned().collect())
     }
 
     pub fn ids(&self) -> Vec<&str> {
@@ -96,11 +108,12 @@ impl KeySet {
             return Err(invalid(why));
         }
         let id = format!("{:.100}", header.kid.as_deref().unwrap_or_default());
-        Err(if self.0.iter().any(|key| is_named(&key)) {
-            invalid(format!("has an invalid signature kid={id:?}"))
+        let why = if self.0.iter().any(|key| is_named(&key)) {
+            format!("the JWT has an invalid signature kid={id:?}")
         } else {
-            JwtRejection::UnknownKey(format!("the JWT's signature is from no key in --jwt-keys kid={id:?}"))
-        })
+            format!("the JWT's signature is from no key in --jwt-keys kid={id:?}")
+        };
+        Err(JwtRejection::UnknownKey { why, expires: JwtClaims::from(unverified).expires })
     }
 }
 

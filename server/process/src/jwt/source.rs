@@ -24,6 +24,20 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 type LoadResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
+/// What a node knows of the issuer's keys.
+#[derive(Clone, Default, PartialEq)]
+pub struct IssuerKeys {
+    pub current: KeySet,
+    /// Keys that the issuer has removed. They accept nothing, but tell an outdated token from one with a newer key.
+    pub retired: KeySet,
+}
+
+impl IssuerKeys {
+    fn replaced_by(&self, current: KeySet) -> Self {
+        Self { retired: self.retired.retiring(&self.current, &current), current }
+    }
+}
+
 #[derive(Clone)]
 pub struct KeySource {
     pub location: JwksSource,
@@ -46,22 +60,24 @@ impl KeySource {
     }
 
     /// Returns the keys that are available without the network, which may be none.
-    pub async fn initial_keys(&self) -> Result<KeySet, String> {
-        let JwksSource::Url(url) = &self.location else { return self.load().await };
+    pub async fn initial_keys(&self) -> Result<IssuerKeys, String> {
+        let JwksSource::Url(url) = &self.location else { return self.load(IssuerKeys::default()).await };
         drop(self.request(url).map_err(|error| causes(&*error))?);
         Ok(self.saved().unwrap_or_default())
     }
 
-    pub async fn load(&self) -> Result<KeySet, String> {
+    /// Returns the keys that follow `known`.
+    pub async fn load(&self, known: IssuerKeys) -> Result<IssuerKeys, String> {
         match &self.location {
             JwksSource::File(path) => {
-                KeySet::parse(&tokio::fs::read(path).await.map_err(|it| it.to_string())?)
+                let bytes = tokio::fs::read(path).await.map_err(|it| it.to_string())?;
+                Ok(known.replaced_by(KeySet::parse(&bytes)?))
             }
-            JwksSource::Url(url) => self.fetch(url.clone()).await.map_err(|error| causes(&*error)),
+            JwksSource::Url(url) => self.fetch(url.clone(), known).await.map_err(|error| causes(&*error)),
         }
     }
 
-    async fn fetch(&self, url: String) -> LoadResult<KeySet> {
+    async fn fetch(&self, url: String, known: IssuerKeys) -> LoadResult<IssuerKeys> {
         let source = self.clone();
         let mut response = spawn_blocking(move || source.request(&url)).await??.send().await?;
         if !response.status().is_success() {
@@ -74,10 +90,11 @@ impl KeySource {
                 return Err("the response is larger than 1 MiB".into());
             }
         }
-        let (source, set) = (self.clone(), KeySet::parse(&body)?);
+        let source = self.clone();
+        let keys = known.replaced_by(KeySet::parse(&body)?);
         Ok(spawn_blocking(move || {
-            source.save(&set);
-            set
+            source.save(&keys);
+            keys
         })
         .await?)
     }
@@ -111,15 +128,18 @@ impl KeySource {
         Ok(request.bearer_auth(token.0))
     }
 
-    fn saved(&self) -> Option<KeySet> {
+    fn saved(&self) -> Option<IssuerKeys> {
         let bytes = std::fs::read(self.data.join(JWT_KEYS)).ok()?;
         let saved: Value = serde_json::from_slice(&bytes).ok()?;
-        KeySet::parse(&bytes).ok().filter(|_| saved["origin"] == self.origin)
+        let current = KeySet::parse(&bytes).ok().filter(|_| saved["origin"] == self.origin)?;
+        let retired = KeySet::parse(saved["retired"].to_string().as_bytes()).unwrap_or_default();
+        Some(IssuerKeys { current, retired })
     }
 
-    fn save(&self, set: &KeySet) {
-        let text = json!({"origin": self.origin, "keys": set}).to_string();
-        if self.saved().as_ref() != Some(set)
+    fn save(&self, keys: &IssuerKeys) {
+        let text = json!({"origin": self.origin, "keys": keys.current, "retired": {"keys": keys.retired}})
+            .to_string();
+        if self.saved().as_ref() != Some(keys)
             && let Err(error) = write_atomically(&self.data, JWT_KEYS, text.as_bytes())
         {
             tracing::warn!(%error, "cannot save the JWT issuer's keys for the next start");

@@ -158,9 +158,12 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
         }
     };
     let checks = client.ready().await.map_err(|error| error.to_string());
-    let mut warnings =
-        checks.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("[!]"));
-    let quota = warnings.find(|it| it.starts_with("quota full")).map(str::to_owned);
+    let warnings = checks.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("[!]"));
+    // The exit code ignores this, so that an outage of the issuer does not stop a deployment.
+    if let Some(warning) = warnings.clone().find(|it| it.starts_with("JWT keys")) {
+        report!("coracle: warning: {url}: {warning}");
+    }
+    let quota = warnings.clone().find(|it| it.starts_with("quota full")).map(str::to_owned);
     let unready = checks.err();
     let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     let status = client.cluster().info().await.map_err(|error| error.to_string());

@@ -30,7 +30,7 @@ fn verify(trusted: &EcdsaKeyPair, signer: &EcdsaKeyPair, name: &str, value: Valu
             assert_eq!((claims.user, claims.expires), (Principal::user("ann"), Timestamp(5000)));
             Ok(())
         }
-        Err(JwtRejection::Invalid(why) | JwtRejection::UnknownKey(why)) => Err(why),
+        Err(JwtRejection::Invalid(why) | JwtRejection::UnknownKey { why, .. }) => Err(why),
     }
 }
 
