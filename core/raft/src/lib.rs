@@ -18,6 +18,8 @@ pub mod backup;
 mod bootstrap;
 pub mod codec;
 mod errors;
+#[cfg(test)]
+mod fixture;
 mod leader;
 mod maintenance;
 mod membership;

@@ -380,3 +380,6 @@ impl Node {
         self.0.shutdown().await;
     }
 }
+
+#[cfg(test)]
+mod tests;

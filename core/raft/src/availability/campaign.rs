@@ -59,3 +59,6 @@ impl CampaignGate {
 pub fn election_time(timing: Timing, delay: Duration) -> Duration {
     (4 * DELAYS_PER_COMMIT * delay).min(6 * timing.election_timeout + DELAYS_PER_COMMIT * delay)
 }
+
+#[cfg(test)]
+mod tests;

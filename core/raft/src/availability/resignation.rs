@@ -149,3 +149,6 @@ async fn resign(node: &NodeInner, sample: &Sample, term: u64, cause: Stall, succ
         sleep(node.timing.scale(RESIGNATION_MEMORY)).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

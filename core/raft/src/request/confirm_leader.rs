@@ -49,20 +49,21 @@ impl Leadership {
     /// Returns `None` if this node is not the leader.
     fn from_state(state: &RaftState<RaftTypes>) -> Option<Self> {
         let vote = *state.vote_ref();
-        let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
-        // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
-        // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays
-        // reads.
-        let committed = state
-            .cluster_committed()
-            .filter(|id| of_this_term(id) || InjectedBug::ReadAtOldTermCommit.is_on());
-        let index = match committed {
-            Some(committed) => committed.index,
-            // It is not yet known which entries of earlier terms are committed, so assume that all are.
-            None => state.log_ids.last().filter(of_this_term)?.index,
-        };
+        let index = read_index(vote.leader_id.term, state.cluster_committed(), state.log_ids.last())?;
         let leads = state.server_state == ServerState::Leader && vote.committed;
         leads.then(|| Self { vote, index, membership: state.membership_state.effective().clone() })
+    }
+}
+
+/// Returns the log index that reads must wait for, on the leader of `term` whose log ends with `last`.
+fn read_index(term: u64, committed: Option<&LogId>, last: Option<&LogId>) -> Option<u64> {
+    let of_this_term = |id: &&LogId| id.leader_id.term == term;
+    // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
+    // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays reads.
+    match committed.filter(|id| of_this_term(id) || InjectedBug::ReadAtOldTermCommit.is_on()) {
+        Some(committed) => Some(committed.index),
+        // It is not yet known which entries of earlier terms are committed, so assume that all are.
+        None => Some(last.filter(of_this_term)?.index),
     }
 }
 
@@ -188,22 +189,4 @@ pub fn is_quorum(voters: &[BTreeSet<NodeId>], these: &BTreeSet<NodeId>) -> bool 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn joint_config_needs_a_majority_of_each_set() {
-        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5, 6]));
-        let is_quorum = |voters: &[&BTreeSet<NodeId>], these: &[NodeId]| {
-            let voters: Vec<_> = voters.iter().map(|set| (*set).clone()).collect();
-            super::is_quorum(&voters, &these.iter().copied().collect())
-        };
-        assert!(is_quorum(&[&old], &[1, 3]));
-        assert!(!is_quorum(&[&old], &[1, 4, 5]), "non-voters do not count");
-        assert!(!is_quorum(&[&new], &[3, 4]), "half is not a majority");
-        assert!(!is_quorum(&[&old, &new], &[1, 2, 3]));
-        assert!(!is_quorum(&[&old, &new], &[3, 4, 5]));
-        assert!(is_quorum(&[&old, &new], &[1, 3, 4, 5]));
-        assert!(is_quorum(&[&BTreeSet::from([1])], &[1]));
-    }
-}
+mod tests;

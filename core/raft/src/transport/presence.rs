@@ -113,3 +113,6 @@ impl PeerClient {
             || Socket::connect(address).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,11 +1,13 @@
 //! All integration tests of the replication crate, in one binary.
 
 mod archive;
+mod bootstrap;
 mod checkpoint;
 #[path = "../../../../tests/src/clock.rs"]
 mod clock;
 mod faulty_disk;
 mod files;
+mod leader;
 mod log_retention;
 mod members;
 mod network;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{Cluster, addresses, options, program, put, soon, value};
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = soon();
     while !holds() {
         assert!(Instant::now() < deadline, "not so in time: {what}");
@@ -19,14 +19,14 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-async fn write(node: &Node, names: &str) {
+pub async fn write(node: &Node, names: &str) {
     for n in 0..30 {
         node.propose(&put(&format!("{names}{n}"), "v"), soon()).await.unwrap();
     }
 }
 
 /// Waits until `node` has recorded the announced addresses of these members.
-async fn told(node: &Node, ids: &[u64]) {
+pub async fn told(node: &Node, ids: &[u64]) {
     let reported = || {
         let members = node.members();
         ids.iter().all(|id| members.iter().any(|member| member.id == *id && member.member.key.is_some()))
@@ -34,7 +34,7 @@ async fn told(node: &Node, ids: &[u64]) {
     until("members have told where they are", reported).await;
 }
 
-async fn stopped(node: &Node) -> String {
+pub async fn stopped(node: &Node) -> String {
     timeout(Duration::from_mins(1), node.stopped()).await.expect("it stops").to_string()
 }
 

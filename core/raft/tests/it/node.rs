@@ -243,7 +243,7 @@ async fn without_a_majority_nothing_is_acknowledged() {
     cluster.stop_all().await;
 }
 
-fn open(id: u64, ttl_ms: u64) -> Command {
+pub fn open(id: u64, ttl_ms: u64) -> Command {
     command(Operation::OpenSession(OpenSession::new(SessionId(id), Millis(ttl_ms))))
 }
 

@@ -24,10 +24,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::network::fixture::{FakeIncoming, Myself, listen};
-use crate::node::{addresses, program, put, soon};
+use crate::node::{addresses, open, program, put, soon};
 
 /// The response of a version that does not know a query: `Failed(Unknown)` in CBOR.
 const NO_IDEA: [u8; 4] = [0x82, 8, 0x81, 3];
+
+/// `VotedTerm(23)` in CBOR.
+const LATER_TERM: [u8; 4] = [0x82, 10, 0x81, 23];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mood {
@@ -38,6 +41,8 @@ enum Mood {
     Keeps,
     /// Has responded to that entry.
     Silent,
+    /// Still accepts entries, but reports a vote in a later term.
+    HasVotedAgain,
 }
 
 /// A follower of an older build that grants every vote.
@@ -62,7 +67,7 @@ impl RaftService for Follower {
             if before == Mood::Listens && written {
                 mood.send_replace(Mood::Keeps);
                 let _ = mood.subscribe().wait_for(|mood| *mood == Mood::Silent).await;
-            } else if before != Mood::Talks {
+            } else if !matches!(before, Mood::Talks | Mood::HasVotedAgain) {
                 ignored.fetch_add(1, Ordering::SeqCst);
                 std::future::pending::<()>().await;
             }
@@ -117,6 +122,8 @@ impl PeerService for Follower {
     fn forward(&self, _: NodeId, _: Bytes, reply: ReplySender) {
         if *self.mood.borrow() == Mood::Talks {
             reply.send(&NO_IDEA);
+        } else if *self.mood.borrow() == Mood::HasVotedAgain {
+            reply.send(&LATER_TERM);
         } else {
             self.ignored.fetch_add(1, Ordering::SeqCst);
             self.unanswered.lock().unwrap().push(reply);
@@ -193,5 +200,18 @@ async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
         timeout(time_limit, node.renew(SessionId(1), deadline))
     );
     assert!(matches!(answers, (Ok(Err(Unavailable::NoLeader)), Ok(Err(_)))), "{answers:?}");
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_follower_has_voted_in_a_later_term_neither_reads_nor_renews() {
+    let Pair { node, mood, .. } = &pair().await;
+    node.propose(&open(7, 600_000), soon()).await.unwrap();
+    node.renew(SessionId(7), soon()).await.unwrap();
+    mood.send_replace(Mood::HasVotedAgain);
+    let deadline = Instant::now() + Duration::from_secs(1);
+    let (read, renewal) = tokio::join!(node.read_barrier(deadline), node.renew(SessionId(7), deadline));
+    assert_eq!(read, Err(Unavailable::NoLeader));
+    assert!(renewal.is_err(), "{renewal:?}");
     node.shutdown().await;
 }

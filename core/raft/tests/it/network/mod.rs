@@ -1,6 +1,7 @@
 //! Tests the peer transport over loopback sockets: handshakes, requests, Raft's RPCs, snapshots, TLS and network
 //! faults.
 
+mod admission;
 mod calls;
 mod certificates;
 pub mod fixture;

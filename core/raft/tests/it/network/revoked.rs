@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationList, CertificateRevocationListParams,
-    CertifiedIssuer, DnType, IsCa, KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+    CertifiedIssuer, DnType, IsCa, KeyIdMethod, KeyPair, RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use rustls_pki_types::CertificateDer;
 use tempfile::NamedTempFile;
@@ -36,8 +36,12 @@ fn leaf(serial: u64, by: &Issuer) -> CertificateDer<'static> {
 }
 
 fn list(serials: &[u64], by: &Issuer) -> CertificateRevocationList {
-    let entry = |serial: &u64| RevokedCertParams {
-        serial_number: (*serial).into(),
+    list_of(serials.iter().map(|serial| (*serial).into()), by)
+}
+
+pub fn list_of(serials: impl Iterator<Item = SerialNumber>, by: &Issuer) -> CertificateRevocationList {
+    let entry = |serial_number| RevokedCertParams {
+        serial_number,
         revocation_time: date_time_ymd(2000, 1, 1),
         reason_code: Some(rcgen::RevocationReason::KeyCompromise),
         invalidity_date: None,
@@ -47,7 +51,7 @@ fn list(serials: &[u64], by: &Issuer) -> CertificateRevocationList {
         next_update: date_time_ymd(2001, 1, 1),
         crl_number: 1.into(),
         issuing_distribution_point: None,
-        revoked_certs: serials.iter().map(entry).collect(),
+        revoked_certs: serials.map(entry).collect(),
         key_identifier_method: KeyIdMethod::Sha256,
     };
     params.signed_by(by).unwrap()

@@ -18,6 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::fixture::{Myself, listen, pair_of};
+use super::revoked::list_of;
 
 pub struct Authority {
     dir: TempDir,
@@ -43,6 +44,7 @@ impl Authority {
         let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::OrganizationName, "coracle");
         params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(name.as_bytes().to_vec().into());
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let tls = PeerTls {
@@ -54,6 +56,13 @@ impl Authority {
         fs::write(&tls.certificate, certificate.pem()).unwrap();
         fs::write(&tls.key, key.serialize_pem()).unwrap();
         tls
+    }
+
+    /// Writes a revocation list with the certificates of these names, and returns its path.
+    pub fn revoke(&self, names: &[&str]) -> PathBuf {
+        let serials = names.iter().map(|name| name.as_bytes().to_vec().into());
+        fs::write(self.path("ca.crl"), list_of(serials, &self.issuer).pem().unwrap()).unwrap();
+        self.path("ca.crl")
     }
 }
 

@@ -49,6 +49,17 @@ fn a_failed_sync_stops_the_log_for_good() {
 }
 
 #[test]
+fn a_vote_is_acknowledged_only_after_its_sync() {
+    let disk = SimDisk::new(1);
+    let (wal, _) = open_with(&disk, unmarked()).expect("opens");
+    run(async {
+        wal.clone().save_vote(&vote(1)).await.expect("durable");
+        disk.fail(Operation::Sync, 0, ErrorKind::Other);
+        assert!(wal.clone().save_vote(&vote(2)).await.is_err());
+    });
+}
+
+#[test]
 fn pages_that_a_failed_sync_left_behind_are_written_again() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, unmarked()).expect("opens");

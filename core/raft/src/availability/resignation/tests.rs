@@ -1,0 +1,53 @@
+use tokio::time::advance;
+
+use super::*;
+use crate::fixture::{Cluster, until};
+
+#[tokio::test]
+async fn a_rehearsal_counts_only_for_its_term_its_rate_and_its_lifetime() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let term = own_term(node).unwrap();
+    let stalls = Stalls::default();
+    let round = Round::new(node, term, stalls);
+    assert!(round.applies_to(node, stalls));
+    assert!(!Round::new(node, term + 1, stalls).applies_to(node, stalls));
+    assert!(!round.applies_to(node, Stalls { rate: 1 << 20, ..stalls }));
+    advance(REHEARSAL_LIFETIME).await;
+    assert!(!round.applies_to(node, stalls));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_stalled_leader_resigns_after_a_rehearsal() {
+    let cluster = Cluster::start(3).await;
+    let leader = &cluster.nodes[0];
+    assert_eq!(own_term(&cluster.nodes[1]), None, "a follower must not resign in the leader's name");
+    until("the leader resigns", || {
+        // The monitor replaces this at each of its ticks.
+        leader
+            .availability
+            .stalls
+            .send_replace(Some(Stalls { disk: Duration::from_hours(1), ..Stalls::default() }));
+        leader.availability.resigned_within(RESIGNATION_MEMORY) == Some(Stall::Disk)
+    })
+    .await;
+    until("another node leads", || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
+    cluster.stop().await;
+}
+
+/// The leader keeps sending heartbeats to the third node, so an election timeout cannot cause this change.
+#[tokio::test]
+async fn a_successor_takes_over_only_from_the_leader_that_it_follows() {
+    let cluster = Cluster::start(3).await;
+    let term = own_term(&cluster.nodes[0]).unwrap();
+    let follower = &cluster.nodes[1];
+    let rehearse = |term| follower.rehearse(RehearsalRequest { term, bytes: 0 });
+    assert!(rehearse(term).await.is_some());
+    assert!(rehearse(term - 1).await.is_none());
+
+    let successors: Vec<_> = cluster.nodes[1..].iter().map(|node| node.id).collect();
+    follower.on_resignation(Resignation { term, successors }).await;
+    until("a successor leads", || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
+    cluster.stop().await;
+}
