@@ -68,3 +68,6 @@ fn refusal(config: &Config, evidence: &str) -> String {
         "{evidence}, but {missing}. Provide the cluster's peer secret or certificates. To turn peer authentication off, start each member with --peer-allow-plain (CORACLE_PEER_ALLOW_PLAIN=true)"
     )
 }
+
+#[cfg(test)]
+mod tests;

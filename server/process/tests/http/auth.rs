@@ -2,10 +2,13 @@
 
 mod audit;
 mod authors;
+mod bootstrap;
 mod browsers;
 mod delegation;
 mod dry_run;
+mod etcd;
 mod identity;
+mod jwt;
 mod limits;
 mod matrix;
 mod multi_part;

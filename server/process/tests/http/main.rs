@@ -9,6 +9,8 @@ mod dns;
 mod etcd;
 mod legacy_clients;
 mod openapi;
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
 mod protocol;
 mod reads;
 mod recipes;

@@ -305,6 +305,36 @@ async fn within_a_rule_each_operation_needs_its_verb_and_no_other() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Denials cost little, so this half of the test above is in the fast tier.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_verb_replaces_the_one_that_an_operation_needs() {
+    let (_running, admin) = start_with_auth().await;
+    furnish(&admin, "a.x", "plain").await;
+    for (missing, granted) in [
+        ("read", "write"),
+        ("write", "read,break,purge,configure"),
+        ("break", "read,write,purge,configure"),
+        ("purge", "read,write,break,configure"),
+        ("configure", "read,write,break,purge"),
+    ] {
+        let who = admin.token_with_rules(&format!("no-{missing}"), &[&format!("{granted} */a.*")]).await;
+        let mut denied = 0;
+        for (method, path, operation) in operations() {
+            let id = operation["operationId"].as_str().unwrap();
+            let is_needed = verbs(&method, path, id).is_some_and(|needed| needed.contains(&missing));
+            // `configure` is enough to create a subscription.
+            if !is_needed || is_in(FOR_THE_KNOWN, id) || id == "topics.subscriptions.put" {
+                continue;
+            }
+            let request = &requests(&method, path, operation, "a.x")[0];
+            let response = ask(&who, request).await;
+            assert_eq!(response.status, 403, "without {missing}: {}: {}", request.0, response.text());
+            denied += 1;
+        }
+        assert!(denied > 0, "{missing}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn unfiltered_streams_and_list_waits_reveal_no_other_objects() {
     let (_running, admin) = start_with_auth().await;

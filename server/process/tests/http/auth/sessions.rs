@@ -160,3 +160,17 @@ async fn filters_and_counts_reveal_nothing_of_another_team() {
     assert_eq!(ann.call("GET /v1/locks?count_only=true", "").await.status, 403);
     assert_eq!(admin.expect_ok("GET /v1/sessions?count_only=true", "").await["count"], 9);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_is_transferred_only_to_a_session_whose_owner_may_hold_it() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["read,write locks/*"]).await;
+    let bob = admin.token_with_rules("bob", &["read locks/*"]).await;
+    let from = ann.session("ttl=1h").await;
+    let to = bob.session("ttl=1h").await;
+    ann.expect_ok(&format!("POST /v1/locks/x/acquire?session={from}"), "").await;
+    let transfer = format!("POST /v1/locks/x/transfer?session={from}&to={to}");
+    ann.expect_error("session_expired", &transfer, "").await;
+    admin.allow("bob", &["read,write locks/*"]).await;
+    ann.expect_ok(&transfer, "").await;
+}

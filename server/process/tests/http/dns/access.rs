@@ -58,7 +58,7 @@ async fn the_dry_run_reports_lookups_that_would_fail() {
     dns.register("web/a", json!({"address": "10.0.0.1"})).await;
     let findings = async || {
         let report = dns.anonymous.expect_ok("GET /v1/auth/dry-run", "").await;
-        let all = report["rejections"].as_array().cloned().unwrap_or_default();
+        let all = report["rejections"].as_array().cloned().unwrap();
         all.into_iter()
             .filter(|it| it["principal"] == "dns")
             .map(|it| it["missing"].clone())

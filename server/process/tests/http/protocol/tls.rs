@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::support::client::request;
+use crate::support::client::{PATIENCE, request};
 use crate::support::server::{TestServer, start};
 
 /// A CA that signs server and client certificates.
@@ -41,8 +41,28 @@ impl TestCa {
             CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(name.as_bytes().to_vec().into());
         let key = KeyPair::generate().unwrap();
         (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
+    }
+
+    /// Returns a revocation list in PEM. A certificate's serial number is its name.
+    fn revoke(&self, name: &str) -> String {
+        let entry = rcgen::RevokedCertParams {
+            serial_number: name.as_bytes().to_vec().into(),
+            revocation_time: rcgen::date_time_ymd(2000, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = rcgen::CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2000, 1, 1),
+            next_update: rcgen::date_time_ymd(4000, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![entry],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.0).unwrap().pem().unwrap()
     }
 
     fn connector(&self, client: Option<(&str, &str)>, protocols: &[&[u8]]) -> TlsConnector {
@@ -265,6 +285,32 @@ async fn required_certificates_are_required() {
     plain.send(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     assert!(plain.head().await.is_some());
     assert!(ask(running.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_loses_its_connection_and_gets_no_new_one() {
+    let authority = TestCa::new();
+    let directory = tempfile::tempdir().unwrap();
+    let list = directory.path().join("ca.crl");
+    std::fs::write(&list, authority.revoke("bob")).unwrap();
+    let with_list = |config: &mut Config| config.tls_client_crl = Some(list.clone());
+    let running = secure_with(&authority, directory.path(), ClientAuth::Required, with_list).await;
+    let (certificate, key) = authority.sign("ann");
+    // It keeps the tickets with which it could resume a TLS session without showing the certificate.
+    let ann = authority.connector(Some((&certificate, &key)), &[]);
+    assert!(ask(running.address, &ann, "GET", "/livez", b"").await.starts_with("HTTP/1.1 200"));
+    let mut watch = connect(running.address, &ann).await.unwrap();
+    assert_eq!(watch.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    watch.write_all(&request("GET", "/v1/kv/a?watch=true", &[], b"")).await.unwrap();
+    let mut status = [0; 12];
+    watch.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+
+    std::fs::write(&list, authority.revoke("ann")).unwrap();
+    let mut rest = Vec::new();
+    let closed = tokio::time::timeout(PATIENCE, watch.read_to_end(&mut rest)).await;
+    assert!(closed.is_ok(), "the connection is still open");
+    assert_eq!(ask(running.address, &ann, "GET", "/livez", b"").await, "");
 }
 
 #[tokio::test]
