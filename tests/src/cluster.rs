@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use tempfile::TempDir;
@@ -80,6 +79,20 @@ impl Cluster {
         leader_of(&mut self.nodes).await
     }
 
+    /// Waits until a node other than `old`, which is paused or down, reports that it leads.
+    pub async fn leader_replaced(&self, old: usize) {
+        wait::until("another node leads", wait::TIMEOUT, || async {
+            for (_, node) in self.nodes.iter().enumerate().filter(|(index, _)| *index != old) {
+                let status = node.status().await?;
+                if status["leader"] == status["member_id"] {
+                    return Ok(());
+                }
+            }
+            Err(anyhow!("{} has no successor", self.nodes[old].name))
+        })
+        .await;
+    }
+
     /// Returns the index of a running follower.
     ///
     /// # Panics
@@ -115,7 +128,7 @@ impl Cluster {
         let running: Vec<usize> =
             (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
         let nodes = &self.nodes;
-        wait::until("all nodes have the same state", Duration::from_secs(20), || async {
+        wait::until("all nodes have the same state", wait::TIMEOUT, || async {
             let mut states = BTreeSet::new();
             for &index in &running {
                 states.insert(nodes[index].state().await?);

@@ -56,9 +56,10 @@ impl Change {
 impl Event {
     fn parse(json: &Value) -> Self {
         let text = |member: &str| json[member].as_str().map(str::to_owned);
+        let required = |text: Option<String>| text.unwrap_or_else(|| panic!("an incomplete event: {json}"));
         Self {
-            family: text("family").unwrap_or_default(),
-            op: text("op").unwrap_or_default(),
+            family: required(text("family")),
+            op: required(text("op")),
             name: text("key").or_else(|| text("name")).unwrap_or_default(),
             value: text("value"),
             version: json["version"].as_u64().unwrap_or(0),

@@ -187,6 +187,16 @@ impl TestRequest {
         reply
     }
 
+    /// Like [`Self::expect`], for any 2xx status.
+    ///
+    /// # Panics
+    /// If there is no response, or it is an error.
+    pub async fn expect_success(self) -> TestResponse {
+        let reply = self.send().await.unwrap_or_else(|error| panic!("{error:#}"));
+        assert!((200..300).contains(&reply.status), "{reply:?}");
+        reply
+    }
+
     /// Sends the request and asserts that the response is an error with this status and code.
     ///
     /// # Panics
@@ -231,10 +241,13 @@ impl TestResponse {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// Returns the `Coracle-Revision` header, or 0 if it is missing.
+    /// Returns the `Coracle-Revision` header.
+    ///
+    /// # Panics
+    /// If it is missing.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.header("coracle-revision").parse().unwrap_or(0)
+        self.header("coracle-revision").parse().unwrap_or_else(|_| panic!("no revision in {self:?}"))
     }
 
     /// Returns a numeric field of the JSON body.
@@ -244,6 +257,18 @@ impl TestResponse {
     #[must_use]
     pub fn number(&self, member: &str) -> u64 {
         self.json()[member].as_u64().unwrap_or_else(|| panic!("no numeric field {member} in {self:?}"))
+    }
+
+    /// Returns an array field of the JSON body.
+    ///
+    /// # Panics
+    /// If the field is missing or not an array.
+    #[must_use]
+    pub fn array(&self, member: &str) -> Vec<Value> {
+        self.json()[member]
+            .as_array()
+            .cloned()
+            .unwrap_or_else(|| panic!("no array field {member} in {self:?}"))
     }
 
     /// Returns a string field of the JSON body.

@@ -35,3 +35,17 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
+
+/// Waits until `count` reaches `goal`. [`TIMEOUT`] applies to each increase, so a slow machine fails no test.
+///
+/// # Panics
+/// If the count stops rising.
+pub async fn for_count<T: Ord + Display>(what: &str, goal: T, count: impl Fn() -> T) {
+    while let before = count()
+        && before < goal
+    {
+        let has_risen =
+            || std::future::ready((count() > before).then_some(()).ok_or(format!("{before} of {goal}")));
+        until(what, TIMEOUT, has_risen).await;
+    }
+}

@@ -27,7 +27,7 @@ async fn pages_show_one_revision_during_concurrent_writes() {
             assert!(items.iter().all(|item| item["value"] == "old"), "{page}");
             revisions.insert(page["revision"].as_u64());
             http.delete(&format!("/v1/kv/page/{:02}", 39 - pages)).expect(200).await;
-            http.put(&format!("/v1/kv/page/{:02}-new", 10 + pages), "new").send().await.expect("an answer");
+            http.put(&format!("/v1/kv/page/{:02}-new", 10 + pages), "new").expect_success().await;
             pages += 1;
             let Some(next) = page["next_cursor"].as_str() else { break };
             cursor = format!("&cursor={next}");

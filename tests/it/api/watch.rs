@@ -103,8 +103,7 @@ async fn a_quiet_prefix_has_progress_also_on_followers() {
         let mut frames =
             node.http().watch("/v1/kv?prefix=quiet/&watch=true&initial=false&heartbeat=1s").await;
         frames.until("synced", SOON).await;
-        let revision =
-            cluster.nodes[0].http().put("/v1/kv/loud", "x").send().await.expect("an answer").revision();
+        let revision = cluster.nodes[0].http().put("/v1/kv/loud", "x").expect_success().await.revision();
         loop {
             let progress = frames.until("progress", SOON).await;
             if progress["revision"].as_u64() >= Some(revision) {

@@ -91,6 +91,9 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
         "1h",
         "--request-timeout",
         "1m",
+        // On a slow machine, the stalled download would be aborted before the disk is full.
+        "--idle-timeout",
+        "1h",
         // History on disk would be compacted to make space for the checkpoint.
         "--history-memory",
         "64MiB",

@@ -62,7 +62,7 @@ async fn taken_back(node: &Node) {
     let in_line = async |count: usize| {
         wait::until("the wait queue has the expected length", TIMEOUT, || async {
             let response = http.get(&lock).send().await?;
-            ensure!(response.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{response:?}");
+            ensure!(response.status == 200 && response.array("waiters").len() == count, "{response:?}");
             Ok(())
         })
         .await;

@@ -213,11 +213,17 @@ async fn a_guard_is_released_when_its_runtime_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn peek_continues_after_a_page_of_large_messages() {
-    let (cluster, client, _) = start().await;
+    // A page of this size can take a slow machine longer than the default timeouts, and each retry starts over.
+    let cluster = Cluster::start_with(1, &["--request-timeout", "1m"]).await;
+    let http = cluster.nodes[0].http();
+    let client =
+        Coracle::builder().endpoints([http.base()]).attempt_timeout(wait::TIMEOUT).deadline(wait::TIMEOUT);
     for _ in 0..12 {
-        cluster.nodes[0].http().post("/v1/queues/q/messages", vec![b'x'; 1_000_000]).expect(201).await;
+        http.post("/v1/queues/q/messages", vec![b'x'; 1_000_000]).timeout(wait::TIMEOUT).expect(201).await;
     }
-    assert_eq!(client.queue("q").peek(None, 11).await.unwrap().len(), 11);
+    let first = http.get("/v1/queues/q/messages?limit=11").timeout(wait::TIMEOUT).expect(200).await;
+    assert!(first.array("items").len() < 11, "one page has all messages");
+    assert_eq!(client.build().unwrap().queue("q").peek(None, 11).await.unwrap().len(), 11);
 }
 
 #[tokio::test(flavor = "multi_thread")]

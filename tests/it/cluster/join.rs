@@ -21,8 +21,7 @@ pub async fn wait_for_log(node: &mut Node, words: &str) {
 }
 
 async fn members(cluster: &Cluster) -> Vec<Value> {
-    let members = cluster.nodes[0].http().get("/v1/members").expect(200).await.json();
-    members["items"].as_array().cloned().unwrap_or_default()
+    cluster.nodes[0].http().get("/v1/members").expect(200).await.array("items")
 }
 
 #[tokio::test(flavor = "multi_thread")]

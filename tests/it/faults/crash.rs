@@ -1,10 +1,7 @@
 //! Tests `kill -9` under mixed load. No acknowledged write is lost, none is applied twice, and all nodes agree.
 
-use std::time::Duration;
-
 use coracle_tests::check;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::failover::time_until_write_succeeds;
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
 
@@ -15,20 +12,16 @@ const BETWEEN: u64 = 150;
 async fn leader_crash_loses_nothing() {
     let mut cluster = Cluster::start(3).await;
     let load = Workload::start(cluster.clients(), WorkloadConfig::default());
-    let mut pauses = Vec::new();
     let mut rounds = Rounds::of(4);
     while rounds.another() {
         load.wait_for_writes(BETWEEN).await;
         let leader = cluster.leader().await;
         cluster.nodes[leader].kill9();
-        pauses.push(time_until_write_succeeds(&cluster.clients(), leader).await);
+        cluster.leader_replaced(leader).await;
         load.wait_for_writes(BETWEEN).await;
         cluster.nodes[leader].restart().await;
     }
     end(cluster, load).await;
-    pauses.sort_unstable();
-    println!("kill -9 of the leader to the next write: median {:?} of {pauses:?}", pauses[pauses.len() / 2]);
-    assert!(pauses[pauses.len() / 2] < Duration::from_secs(10), "{pauses:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,7 @@ use coracle_tests::wait;
 
 const WRITERS: usize = 64;
 const SESSIONS: usize = 8;
+const MAX_BUFFERED_READS: usize = 125;
 
 /// The highest revision that any client has seen.
 type Told = Arc<AtomicU64>;
@@ -20,12 +21,15 @@ type Told = Arc<AtomicU64>;
 async fn write(nodes: Vec<HttpClient>, writer: usize, acknowledged: Told, stop: Arc<AtomicBool>) {
     let (path, mut node) = (format!("/v1/kv/w{writer}"), writer);
     while !stop.load(Ordering::Relaxed) {
-        let call = nodes[node % nodes.len()].put(&path, "x").timeout(Duration::from_millis(700));
-        match call.send().await {
+        // With a short timeout, abandoned writes would pile up on a slow machine.
+        match nodes[node % nodes.len()].put(&path, "x").send().await {
             Ok(reply) if reply.status < 300 => {
                 acknowledged.fetch_max(reply.revision(), Ordering::SeqCst);
             }
-            _ => node += 1,
+            _ => {
+                node += 1;
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
         }
     }
 }
@@ -43,7 +47,7 @@ async fn read(node: HttpClient, acknowledged: Told) -> Result<(), String> {
 
 /// Ends a session on one node, then tries to renew it on another.
 async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
-    wait::until("a session is ended without the paused leader", Duration::from_secs(20), || async {
+    wait::until("a session is ended without the paused leader", wait::TIMEOUT, || async {
         let reply = other.delete(&format!("/v1/sessions/{session}")).send().await?;
         anyhow::ensure!([200, 404, 410].contains(&reply.status), "{reply:?}");
         anyhow::Ok(())
@@ -58,7 +62,7 @@ async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> R
 
 /// Breaks a session's lock on one node, then renews the session on another, which must not report the lock as held.
 async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
-    wait::until("a lock is broken without the paused leader", Duration::from_secs(20), || async {
+    wait::until("a lock is broken without the paused leader", wait::TIMEOUT, || async {
         let reply = other.delete(&format!("/v1/locks/{session}")).send().await?;
         anyhow::ensure!([200, 404].contains(&reply.status), "{reply:?}");
         anyhow::Ok(())
@@ -100,11 +104,29 @@ async fn replaced_leader_returns_no_outdated_data() {
                 tokio::spawn(break_and_renew(other, old, session))
             });
         }
-        // Pause for slightly longer than an election takes. The delay itself is the injected fault.
-        for _ in 0..seed::next_in(75..125) {
-            answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        // Reads keep arriving until the successor has acknowledged a write that the paused leader lacks.
+        let replaced = async {
+            cluster.leader_replaced(leader).await;
+            let revision = wait::until("the successor acknowledges a write", wait::TIMEOUT, || async {
+                let reply = other.put("/v1/kv/w0", "x").send().await?;
+                anyhow::ensure!(reply.status < 300, "{reply:?}");
+                Ok(reply.revision())
+            });
+            acknowledged.fetch_max(revision.await, Ordering::SeqCst);
+        };
+        let reading = async {
+            for _ in 0..MAX_BUFFERED_READS {
+                answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = replaced => {}
+            () = reading => {}
         }
+        answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));
+        tokio::time::sleep(Duration::from_millis(seed::next_in(20..500))).await;
         cluster.nodes[leader].resume();
         for _ in 0..50 {
             answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));

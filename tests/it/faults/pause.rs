@@ -8,7 +8,7 @@ use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
 use coracle_tests::wait;
 
-/// Longer than any election.
+/// The shortest pause. It also lasts until the leader is replaced.
 const AWAY: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,7 +21,7 @@ async fn paused_leader_under_load_violates_no_guarantee() {
         let leader = cluster.leader().await;
         cluster.nodes[leader].pause();
         // The delay itself is the injected fault.
-        tokio::time::sleep(AWAY).await;
+        tokio::join!(tokio::time::sleep(AWAY), cluster.leader_replaced(leader));
         cluster.nodes[leader].resume();
         load.wait_for_writes(100).await;
     }
@@ -40,10 +40,10 @@ async fn paused_leader_serves_no_stale_read() {
         let leader = cluster.leader().await;
         let old = cluster.nodes[leader].http().clone();
         let other = cluster.nodes[(leader + 1) % 3].http().clone();
-        let before = other.put("/v1/kv/register", "before").send().await.expect("an answer").revision();
+        let before = other.put("/v1/kv/register", "before").expect_success().await.revision();
         old.get("/v1/kv/register").expect(200).await;
         cluster.nodes[leader].pause();
-        let newest = wait::until("a write without the paused leader", Duration::from_secs(20), || async {
+        let newest = wait::until("a write without the paused leader", wait::TIMEOUT, || async {
             let reply = other.put("/v1/kv/register", "after").send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");
             anyhow::Ok(reply.revision())
@@ -69,7 +69,7 @@ async fn paused_leader_serves_no_stale_read() {
                 reply.check_problem();
             }
         }
-        let seen = wait::until("the resumed node serves again", Duration::from_secs(20), || async {
+        let seen = wait::until("the resumed node serves again", wait::TIMEOUT, || async {
             let reply = old.get("/v1/kv/register").send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");
             anyhow::Ok(reply.text())

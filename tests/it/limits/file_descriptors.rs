@@ -42,7 +42,7 @@ async fn clients_cannot_exhaust_the_logs_file_descriptors() {
     assert!(refused.closed, "{}", refused.text());
     // Write several segments, over the connection that was opened earlier.
     for n in 0..60 {
-        http.put(&format!("/v1/kv/{}", n % 5), vec![b'x'; 100_000]).send().await.expect("an answer");
+        http.put(&format!("/v1/kv/{}", n % 5), vec![b'x'; 100_000]).expect_success().await;
     }
     http.get("/readyz").expect(200).await;
     assert!(running.0.try_wait().expect("the process can be polled").is_none(), "the node exited");

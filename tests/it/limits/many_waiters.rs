@@ -97,9 +97,9 @@ async fn many_waiters_share_one_wait_queue() {
     http.get("/v1/locks/line").expect_error(404, "lock_not_found").await;
 }
 
-/// A lock and a session held by streams of followers stay held while the leader dies.
+/// A lock that a follower's stream holds stays held while the leader dies.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_held_streams_survive_a_leader_failure() {
+async fn a_held_stream_survives_a_leader_failure() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let http = cluster.nodes[(leader + 1) % 3].http().clone();

@@ -107,7 +107,7 @@ async fn the_oldest_queues_are_named_and_the_others_counted() {
         send(http, queue, query).await;
     }
     http.post("/v1/queues/b/receive?visibility=1h", "").expect(200).await;
-    http.put("/v1/queues/empty", "{}").send().await.expect("an answer");
+    http.put("/v1/queues/empty", "{}").expect_success().await;
 
     let samples = Samples::of(http).await;
     let odd = r#"{queue="z\"}\\ é"}"#;

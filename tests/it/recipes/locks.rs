@@ -17,14 +17,18 @@ async fn open(http: &HttpClient) -> String {
 
 async fn lock(http: &HttpClient, name: &str) -> Value {
     let reply = http.get(&format!("/v1/locks/{name}")).send().await.expect("an answer");
-    if reply.status == 404 { json!({"holders": [], "waiters": []}) } else { reply.json() }
+    if reply.code() == "lock_not_found" {
+        return json!({"holders": [], "waiters": []});
+    }
+    assert_eq!(reply.status, 200, "{reply:?}");
+    reply.json()
 }
 
 /// Waits until the lock has this many waiters.
 async fn waiters(http: &HttpClient, name: &str, count: usize) {
     wait::until(&format!("{count} waiters for {name}"), wait::TIMEOUT, || async {
         let lock = lock(http, name).await;
-        let found = lock["waiters"].as_array().map_or(0, Vec::len);
+        let found = lock["waiters"].as_array().expect("waiters").len();
         if found == count { Ok(()) } else { Err(lock.to_string()) }
     })
     .await;
@@ -197,7 +201,7 @@ async fn kept_position_is_resumed_on_another_node() {
     two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").expect(200).await;
 }
 
-/// Twenty contenders acquire the lock fifty times each, and their holds never overlap.
+/// Each holder writes under its fencing token. That succeeds while no other client is inside, and fails after the release.
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_mutually_exclusive() {
     let cluster = Cluster::start_stable(3).await;
@@ -217,8 +221,12 @@ async fn locks_are_mutually_exclusive() {
                         "two clients hold the lock at once"
                     );
                     tokens.push(granted.number("token"));
+                    let fence = format!("locks/busy; token={}", granted.number("token"));
+                    let write = || http.put("/v1/kv/guarded", "x").header("if-held", &fence);
+                    write().expect_success().await;
                     inside.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
                     http.post(&format!("/v1/locks/busy/release?session={session}"), "").expect(200).await;
+                    write().expect_error(412, "fence_stale").await;
                 }
                 tokens
             })

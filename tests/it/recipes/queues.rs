@@ -77,15 +77,12 @@ async fn leader_crashes_lose_or_duplicate_no_message() {
     let producers: Vec<_> = (0..PRODUCERS).map(|p| tokio::spawn(produce(client.clone(), p))).collect();
     let consumers: Vec<_> = (0..3).map(|_| tokio::spawn(consume(client.clone(), seen.clone()))).collect();
     for round in 1..=3 {
-        wait::until("some are acknowledged", Duration::from_mins(1), || async {
-            let acked = seen.lock().unwrap().acked.len();
-            anyhow::ensure!(acked >= round * 15, "{acked}");
-            anyhow::Ok(())
-        })
-        .await;
+        let acked = || seen.lock().unwrap().acked.len();
+        wait::for_count("some are acknowledged", round * 15, acked).await;
         let leader = cluster.leader().await;
         cluster.nodes[leader].kill9();
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        assert!(round > 1 || acked() < PRODUCERS * MESSAGES, "the first crash came after the last message");
+        cluster.leader_replaced(leader).await;
         cluster.nodes[leader].restart().await;
     }
     for producer in producers {

@@ -36,6 +36,7 @@ async fn takes_are_exact_across_a_leader_crash() {
     let (remaining, ()) = tokio::join!(join_all((0..6).map(take_until_denied)), async {
         tokio::time::timeout(TIMEOUT, crash.notified()).await.expect("takes are allowed");
         cluster.nodes[leader].kill9();
+        assert!(allowed.load(Ordering::Relaxed) < BURST, "the crash came after the last take");
     });
     let mut remaining = remaining.concat();
     remaining.sort_unstable();

@@ -107,7 +107,9 @@ async fn times_of_a_downtime_are_caught_up_or_missed_as_configured() {
     let running = shows(node, "none", |it| it["totals"]["fired"].as_u64() > Some(0)).await;
     let once = running["next"][1].as_str().unwrap();
     let config = json!({"at": once, "grace": "1s"}).to_string();
-    let has_once = node.http().put("/v1/schedules/last", config).send().await.unwrap().status == 201;
+    let created = node.http().put("/v1/schedules/last", config).send().await.unwrap();
+    assert!(matches!(created.status, 201 | 400), "{created:?}");
+    let has_once = created.status == 201;
     node.kill9();
     let now = || u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
     let back = now() + 4000;

@@ -91,11 +91,11 @@ async fn instances_stay_listed_only_while_renewed() {
     // Kill one leader and pause the next. No instance may change its status.
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    cluster.leader_replaced(leader).await;
     cluster.nodes[leader].restart().await;
     let leader = cluster.leader().await;
     cluster.nodes[leader].pause();
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    cluster.leader_replaced(leader).await;
     cluster.nodes[leader].resume();
     cluster.ready().await;
     let seen = cluster.nodes[0].http().get("/v1/services/web?healthy=true").expect(200).await.json();
@@ -108,7 +108,7 @@ async fn instances_stay_listed_only_while_renewed() {
         last.insert(format!("i{n:02}"), keeper.await.expect("no instance was lost while it was renewed"));
     }
     let http = cluster.nodes[1].http().clone();
-    wait::until("all are gone", Duration::from_secs(30), || {
+    wait::until("all are gone", wait::TIMEOUT, || {
         let http = http.clone();
         async move {
             let seen = http.get("/v1/services/web").send().await?.json();
@@ -136,12 +136,12 @@ async fn instances_stay_listed_only_while_renewed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_watches_and_picks_agree() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_stable(3).await;
     let nodes = cluster.clients();
     let mut frames = nodes[1].watch("/v1/services/web?watch=true&healthy=true&heartbeat=1s").await;
     for n in 0..40_usize {
         let (http, id) = (&nodes[n % 3], format!("i{:02}", n % 10));
-        http.put(&path(&id), body(n)).send().await.expect("an answer");
+        http.put(&path(&id), body(n)).expect_success().await;
         match n % 4 {
             1 => drop(http.post(&(path(&id) + "/renew?status=critical"), "").expect(200).await),
             2 => drop(http.post(&(path(&id) + "/drain?deadline=1h"), "").expect(200).await),
@@ -151,14 +151,13 @@ async fn lists_watches_and_picks_agree() {
         // An immediate read on another node reflects this response.
         let other = &nodes[(n + 1) % 3];
         let picked = other.get("/v1/services/web/pick?n=20").send().await.expect("an answer");
-        let list = other.get("/v1/services/web?healthy=true").expect(200).await.json();
-        let ids = |list: &Value| {
-            let items = list["items"].as_array().cloned().unwrap_or_default();
+        let listed = other.get("/v1/services/web?healthy=true").expect(200).await.array("items");
+        let ids = |items: &[Value]| {
             let mut ids: Vec<String> = items.iter().map(|it| it["id"].to_string()).collect();
             ids.sort();
             ids
         };
-        assert_eq!(ids(&picked.json()), ids(&list), "after {n}: {}", picked.text());
+        assert_eq!(ids(&picked.array("items")), ids(&listed), "after {n}: {}", picked.text());
     }
     // Replaying the watch events must give the list at the same revision.
     let last = nodes[0].get("/v1/services/web?healthy=true").expect(200).await.json();

@@ -90,6 +90,10 @@ async fn sessions_expire_on_time_under_leader_faults() {
         } else {
             cluster.nodes[leader].pause();
             tokio::time::sleep(Duration::from_millis(seed::next_in(500..4000))).await;
+            // A later pause may end before an election.
+            if rounds.begun() == 1 {
+                cluster.leader_replaced(leader).await;
+            }
             cluster.nodes[leader].resume();
         }
         cluster.leader().await;

@@ -207,7 +207,7 @@ async fn full_btrfs_disk_is_handled() {
     let http = cluster.nodes[0].http().clone();
     // Write until log segments are reused.
     for n in 0..80 {
-        http.put("/v1/kv/a", vec![n; 100_000]).send().await.expect("an answer");
+        http.put("/v1/kv/a", vec![n; 100_000]).expect_success().await;
     }
     disk.fill();
     let written = fill(&http, "f").await;

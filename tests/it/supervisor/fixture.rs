@@ -8,7 +8,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::{program, wait};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
 /// A script whose child process runs until a file `go` exists or the directory is deleted. The process IDs are written
 /// to `job.pid` and `step.pid`.
@@ -85,11 +84,11 @@ impl Scene {
     /// Returns a statistic of the queue `q`, or 0 if the queue does not exist.
     pub async fn queue(&self, member: &str) -> u64 {
         let reply = self.cluster.nodes[0].http().get("/v1/queues/q").send().await.expect("an answer");
-        if reply.status == 404 {
+        if reply.code() == "queue_not_found" {
             return 0;
         }
         assert_eq!(reply.status, 200, "{reply:?}");
-        reply.json().get(member).and_then(Value::as_u64).unwrap_or(0)
+        reply.number(member)
     }
 
     pub async fn queue_has(&self, member: &str, expected: u64) {

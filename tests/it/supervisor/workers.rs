@@ -1,7 +1,9 @@
 //! Tests that `queue work` counts a failure against a message only if the command itself failed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coracle_tests::wait;
 use rustix::process::Signal;
 
 use super::fixture::{Scene, children, gone, is_gone, send};
@@ -145,12 +147,19 @@ async fn a_worker_outlasts_an_upgrade_on_disk() {
 #[tokio::test]
 async fn parallel_jobs_lose_no_message() {
     let fixture = fixture().await;
-    let _worker = fixture.start("coracle queue work q --parallel 4 --visibility 10m -- sleep 0.05");
+    fixture.script("record", "sleep 0.05; echo $CORACLE_MESSAGE_ID >>finished");
+    // With the default timeout, a worker exits if a slow node does not answer its first receive.
+    let mut worker =
+        fixture.start("coracle queue work q --timeout 5m --parallel 4 --visibility 10m -- ./record");
     for _ in 0..20 {
-        fixture.run("coracle queue send q y").await;
+        fixture.run("coracle queue send q y --timeout 5m").await;
     }
+    wait::for_count("another job finishes", 21, || fixture.read("finished").lines().count()).await;
     fixture.queue_has("length", 0).await;
     assert_eq!(fixture.queue("dead").await, 0);
+    assert_eq!(worker.0.try_wait().unwrap(), None, "the worker has exited");
+    let finished = fixture.read("finished");
+    assert_eq!((finished.lines().count(), finished.lines().collect::<BTreeSet<_>>().len()), (21, 21));
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ async fn peers_trust_only_their_own_ca() {
     }
     cluster.ready().await;
     for node in &cluster.nodes {
-        node.http().put("/v1/kv/a", "x").send().await.expect("an answer");
+        node.http().put("/v1/kv/a", "x").expect_success().await;
     }
     cluster.converged().await;
     // A node is rejected as a peer if its certificate is from another CA, missing, or expired.

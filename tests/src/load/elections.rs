@@ -69,11 +69,7 @@ impl ElectionLoad {
     /// Waits until the given number of additional terms have begun.
     pub async fn wait_for_terms(&self, terms: u64) {
         let begun = || self.shared.terms.load(Ordering::Relaxed);
-        let goal = begun() + terms;
-        crate::wait::until("more terms begin", Duration::from_mins(1), || async {
-            if begun() >= goal { Ok(()) } else { Err(format!("{} of {goal} terms", begun())) }
-        })
-        .await;
+        crate::wait::for_count("more terms begin", begun() + terms, begun).await;
     }
 
     /// Lets all clients finish, and returns their combined history.

@@ -80,16 +80,7 @@ impl Workload {
 
     /// Waits until the given number of additional writes are acknowledged.
     pub async fn wait_for_writes(&self, writes: u64) {
-        let goal = self.written() + writes;
-        // The deadline applies to each step, so that a slow machine fails no test.
-        while let before = self.written()
-            && before < goal
-        {
-            crate::wait::until("another write is acknowledged", Duration::from_secs(40), || async {
-                if self.written() > before { Ok(()) } else { Err(format!("{before} of {goal} writes")) }
-            })
-            .await;
-        }
+        crate::wait::for_count("writes are acknowledged", self.written() + writes, || self.written()).await;
     }
 
     /// Lets every client finish, and returns the history.

@@ -85,11 +85,7 @@ impl QueueLoad {
     /// Waits until the given number of additional messages are acknowledged.
     pub async fn wait_for_acks(&self, messages: u64) {
         let done = || self.shared.settled.load(Ordering::Relaxed);
-        let goal = done() + messages;
-        crate::wait::until("more messages are acknowledged", Duration::from_secs(40), || async {
-            if done() >= goal { Ok(()) } else { Err(format!("{} of {goal} acknowledged", done())) }
-        })
-        .await;
+        crate::wait::for_count("more messages are acknowledged", done() + messages, done).await;
     }
 
     /// Stops sending, lets the workers empty the queue, and returns the combined history.
