@@ -148,7 +148,10 @@ impl Barrier {
                 let path = format!("{}/enter?session={session}&keep=true", barrier.path);
                 drop(node.post(&path, "").send().await);
                 tokio::time::sleep(Duration::from_millis(n as u64 % 8)).await;
-                let end = || node.delete(&format!("/v1/sessions/{session}")).send();
+                // Its own node may be down until the barrier moves on, which this session would prevent.
+                let mut nodes = barrier.nodes.iter().cycle().skip(n % 3);
+                let mut end =
+                    || nodes.next().expect("a node").delete(&format!("/v1/sessions/{session}")).send();
                 while !end().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410)) {
                     assert!(called.elapsed() < PATIENCE, "a session could not be closed");
                     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -160,12 +163,8 @@ impl Barrier {
 
     /// Waits until this many more generations have completed.
     async fn goes_on(&self, more: usize) {
-        let before = self.history().generations.len();
-        wait::until(&format!("{more} more generations of {}", self.kind), PATIENCE, || async {
-            let now = self.history().generations.len();
-            if now >= before + more { Ok(()) } else { Err(format!("{now} of {before} + {more}")) }
-        })
-        .await;
+        let passed = || self.history().generations.len();
+        wait::for_count(&format!("more generations of {}", self.kind), passed() + more, passed).await;
     }
 
     /// Lets all remaining waiters pass, and stops the workers.

@@ -119,13 +119,8 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
     let consumers =
         [consumer(&client(0).await, Arc::clone(&drained)), consumer(&client(1).await, Arc::clone(&drained))];
     let goes_on = async |count: u64| {
-        let goal = published.load(Ordering::Relaxed) + count;
-        wait::until("publishing continues", Duration::from_secs(30), || async {
-            let now = published.load(Ordering::Relaxed);
-            anyhow::ensure!(now >= goal, "{now} of {goal}");
-            anyhow::Ok(())
-        })
-        .await;
+        let total = || published.load(Ordering::Relaxed);
+        wait::for_count("publishing continues", total() + count, total).await;
     };
     let mut rounds = Rounds::of(3);
     while rounds.another() {
@@ -173,7 +168,7 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
         }
     }
     // An acknowledgement whose response was lost was retried with its key, so nothing remains.
-    wait::until("all is settled", Duration::from_secs(20), || async {
+    wait::until("all is settled", wait::TIMEOUT, || async {
         let it = operator.topic("p.*").subscription("work").show().await?;
         anyhow::ensure!(it.lag + it.in_flight + it.returned == 0, "{it:?}");
         anyhow::ensure!(it.acked == messages + 2 && it.dead == 0 && it.gaps == 0, "{it:?}");
