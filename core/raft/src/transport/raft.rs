@@ -17,6 +17,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::vote::RaftLeaderId;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use tokio::time::Instant;
 
@@ -262,7 +263,10 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
         _option: RPCOption,
     ) -> Rpc<VoteResponse<RaftTypes>> {
         let call = (ConnectionClass::Control, FrameKind::Vote, RPCTypes::Vote);
-        self.call(call, VOTE_DEADLINE, &|out| m::put_vote_request(out, &request), m::vote_response).await
+        let response = self
+            .call(call, VOTE_DEADLINE, &|out| m::put_vote_request(out, &request), m::vote_response)
+            .await?;
+        Ok(without_leaders_log(response, self.target))
     }
 
     async fn pre_vote(
@@ -271,7 +275,9 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
         option: RPCOption,
     ) -> Rpc<VoteResponse<RaftTypes>> {
         let call = (FrameKind::PreVote, RPCTypes::Vote);
-        self.control(call, &option, &|out| m::put_vote_request(out, &request), m::vote_response).await
+        let response =
+            self.control(call, &option, &|out| m::put_vote_request(out, &request), m::vote_response).await?;
+        Ok(without_leaders_log(response, self.target))
     }
 
     async fn full_snapshot(
@@ -299,5 +305,29 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
     fn backoff(&self) -> Option<Backoff> {
         let growing = [20, 50, 100, 200].map(Duration::from_millis);
         Some(Backoff::new(growing.into_iter().chain(std::iter::repeat(Duration::from_millis(250)))))
+    }
+}
+
+/// A candidate that learns of a longer log waits three times as long before its next attempt, so that its owner can win.
+/// A leader that cannot reach its followers has the longest log, but waiting for it would only delay its successor.
+/// openraft uses the log ID of a response for nothing else.
+fn without_leaders_log(mut response: VoteResponse<RaftTypes>, voter: NodeId) -> VoteResponse<RaftTypes> {
+    if response.vote.committed && *response.vote.leader_id.node_id() == voter {
+        response.last_log_id = None;
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_candidate_defers_to_the_longer_log_of_any_voter_but_the_leader() {
+        let last = Some(LogId::new(CommittedLeaderId::new(7), 9));
+        let log_seen = |vote| without_leaders_log(VoteResponse::new(vote, last, false), 1).last_log_id;
+        assert_eq!(log_seen(Vote::new_committed(7, 1)), None);
+        assert_eq!(log_seen(Vote::new_committed(7, 2)), last, "a follower");
+        assert_eq!(log_seen(Vote::new(8, 1)), last, "another candidate");
     }
 }
