@@ -297,5 +297,8 @@ rules! {
         /// A leader can log the remaining TTLs of unrenewed sessions, and its successor continues from them. Below, the
         /// entry is rejected as malformed, and every new leader grants the full TTL.
         counts_down_sessions,
+        /// A timed-out claim on several locks is withdrawn if it is the last on any of them. Below, it must be the last
+        /// on all, and otherwise can leave a lock that no claim wants.
+        withdraws_whole_claims,
     }
 }

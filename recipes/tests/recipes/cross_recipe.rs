@@ -6,5 +6,6 @@ mod crashing_jobs;
 mod delivery_races;
 mod edge_cases;
 mod enum_encoding;
+mod multi_lock_races;
 mod revocation;
 mod wait_queue_properties;

@@ -185,6 +185,28 @@ impl ClaimRequest {
         Ok((reply.revision, reply.result == Ok(Outcome::None)))
     }
 
+    /// Releases what a failed request still has. If several locks were granted and one was broken before the request
+    /// noticed, its client never learns that it holds the others.
+    pub async fn release_remains<C: Claim>(
+        &self,
+        app: &App,
+        claim: &C,
+        session: SessionId,
+    ) -> Result<(), ApiError> {
+        let resources = claim.claimed_resources(session);
+        let Some(requester) = self.requester.filter(|it| it.request.is_some() && resources.len() > 1) else {
+            return Ok(());
+        };
+        for (resource, release) in resources {
+            if app.node.read(|store| store.requesters(&resource).contains(&requester)) {
+                let caller = self.caller.unconditional().with_deadline(app.deadline());
+                let step = (ClaimStep::Abandon, Some(requester));
+                app.propose_claim_step(caller, step, vec![resource], release.encode()).await?;
+            }
+        }
+        Ok(())
+    }
+
     fn claimed_resources<C: Claim>(&self, claim: &C, session: SessionId) -> Vec<ClaimedResource> {
         let resources = self.requester.map(|_| claim.claimed_resources(session)).unwrap_or_default();
         resources.into_iter().map(|(resource, _)| resource).collect()

@@ -1,6 +1,6 @@
 //! Takes a queued claim to its result: waits for the grant, and withdraws the claim on timeout or error.
 
-use coracle_api::Span;
+use coracle_api::{Effect, Span};
 use coracle_recipes::ClaimState;
 use coracle_store::{Cause, InjectedBug, Revision, Store, session};
 
@@ -254,8 +254,18 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Makes the error match the claim's state: either the claim is withdrawn, or the error's effect is `unknown`.
     async fn on_error(&mut self, error: ApiError) -> WaitResult<C> {
-        let error = leave_before_reporting(&self.app, &self.request.undo_guard, error)?;
-        self.give_up(error).await
+        let result = match leave_before_reporting(&self.app, &self.request.undo_guard, error) {
+            Ok(error) => self.give_up(error).await,
+            Err(error) => Err(error),
+        };
+        match result {
+            Err(error) if error.effect != Effect::Unknown => {
+                let ClaimWatch { claim, session, .. } = &self.claim_watch;
+                let released = self.request.release_remains(&self.app, claim, *session).await;
+                Err(if released.is_ok() { error } else { error.with_unknown_effect() })
+            }
+            result => result,
+        }
     }
 
     async fn give_up(&mut self, error: ApiError) -> WaitResult<C> {

@@ -41,6 +41,9 @@ pub(crate) fn apply_step(
     let all = |test: &dyn Fn(&[Requester]) -> bool| {
         resources.iter().all(|resource| test(state.claims.requesters(resource)))
     };
+    let is_latest_of_only_claim = |requesters: &[Requester]| {
+        requesters.last() == Some(&requester) && requesters.iter().all(|it| it.claim == requester.claim)
+    };
     let is_last = match step {
         ClaimStep::Request => return apply_request(state, program, requester, resources, has_operation, run),
         // Without a session, nothing ends the claim of a crashed process, so the latest requester decides for all.
@@ -49,9 +52,11 @@ pub(crate) fn apply_step(
         {
             all(&|requesters| requesters.last().is_some_and(is_removed))
         }
-        ClaimStep::Withdraw => all(&|requesters| {
-            requesters.last() == Some(&requester) && requesters.iter().all(|it| it.claim == requester.claim)
-        }),
+        // Only a withdrawal has several resources. Removing the last requester of one would leave it to no claim.
+        ClaimStep::Withdraw if state.level.withdraws_whole_claims() => {
+            resources.iter().any(|resource| is_latest_of_only_claim(state.claims.requesters(resource)))
+        }
+        ClaimStep::Withdraw => all(&is_latest_of_only_claim),
         _ if InjectedBug::ReleaseForOthers.is_on() => all(&|requesters| requesters.iter().any(is_removed)),
         ClaimStep::Abandon | ClaimStep::Release => {
             all(&|requesters| !requesters.is_empty() && requesters.iter().all(is_removed))

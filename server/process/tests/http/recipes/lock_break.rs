@@ -1,5 +1,10 @@
-//! Tests that a break can be limited to the holders that the operator has seen.
+//! Tests breaks that race with a grant.
 
+use coracle_recipes::lock;
+use coracle_store::{Action, Command, Principal};
+use tokio::time::Instant;
+
+use crate::support::client::PATIENCE;
 use crate::support::server::start;
 
 #[tokio::test]
@@ -15,4 +20,28 @@ async fn max_token_protects_a_reader_that_joined_later() {
     assert_eq!((rejected.code().as_str(), running.state()), ("fence_stale", before));
     let broken = running.expect(200, "DELETE", &format!("/v1/locks/data?max_token={later}"), "").await;
     assert_eq!(broken.json()["broken"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_request_for_several_locks_keeps_none_if_one_is_broken_before_it_responds() {
+    let running = start(|_| {}).await;
+    running.expect(200, "POST", "/v1/locks/b/acquire?ttl=1h", "").await;
+    let path = format!("/v1/locks?session={}&claim=both&wait=5m", running.session().await);
+    let waiting = running.expect(410, "POST", &path, r#"{"items":[{"name":"a"},{"name":"b"}]}"#);
+
+    // The first break grants both locks. The second is in the same batch, so the waiter never sees that grant whole.
+    let operation =
+        coracle_recipes::Operation::from(lock::Operation::Break { name: "b".into(), reason: "".into() });
+    let action = Action::One(operation.encode());
+    let command =
+        Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
+    let break_once = || running.server.node().propose(&command, Instant::now() + PATIENCE);
+    let break_twice = async {
+        running.until_parked(1).await;
+        let (first, second) = tokio::join!(break_once(), break_once());
+        assert!(first.unwrap().result.is_ok() && second.unwrap().result.is_ok());
+    };
+    let (rejected, ()) = tokio::join!(waiting, break_twice);
+    assert_eq!(rejected.code(), "claim_ended");
+    running.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
 }
