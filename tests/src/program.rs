@@ -1,4 +1,4 @@
-//! Locates the binary under test and the binaries of earlier releases.
+//! Locates the binary under test, the binaries of earlier releases, and other programs.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -60,4 +60,16 @@ impl Release {
         assert!(binary.is_file(), "{} does not exist: run tests/old-binary/build", binary.display());
         Some(binary)
     }
+}
+
+/// Finds another program, or reports the test as skipped.
+#[must_use]
+pub fn installed(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+    let found = folders.map(|folder| folder.join(program)).find(|file| file.is_file());
+    if found.is_none() {
+        crate::skip::missing(program);
+    }
+    found
 }

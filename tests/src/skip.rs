@@ -4,19 +4,6 @@
 //! its end.
 
 use std::io::Write as _;
-use std::path::PathBuf;
-
-/// Finds a program, or reports the test as skipped.
-#[must_use]
-pub fn installed(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    let found = folders.map(|folder| folder.join(program)).find(|file| file.is_file());
-    if found.is_none() {
-        missing(program);
-    }
-    found
-}
 
 /// Call this before a test returns early. `prerequisite` completes the sentence "the test needs …".
 ///

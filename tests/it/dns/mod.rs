@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::ports;
-use coracle_tests::skip::installed;
+use coracle_tests::program::installed;
 use tokio::process::Command;
 
 fn free_address() -> SocketAddr {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
+use coracle_tests::ports;
+use coracle_tests::program::installed;
 use coracle_tests::wait::{self, TIMEOUT};
-use coracle_tests::{ports, skip};
 use futures::FutureExt;
 use tokio::process::{Child, Command};
 
@@ -28,7 +29,7 @@ async fn haproxy_works_as_the_manual_configures_it() {
 }
 
 async fn check(name: &str) {
-    let Some(program) = skip::installed(name) else { return };
+    let Some(program) = installed(name) else { return };
     let mut cluster = Cluster::start(3).await;
     let proxy = Proxy::start(name, &program, &cluster);
     for (number, http) in proxy.both_http_versions().iter().enumerate() {
