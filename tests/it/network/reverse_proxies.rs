@@ -105,7 +105,7 @@ async fn names_values_and_streams_pass_unchanged(http: &HttpClient, key: &str) {
     let mut frames = http.watch(&format!("{path}?watch=true")).await;
     frames.until("synced", TIMEOUT).await;
     http.put(&path, "small").expect(201).await;
-    assert_eq!(frames.until("change", TIMEOUT).await["key"], format!("a//{key}"));
+    assert_eq!(frames.until("change", TIMEOUT).await["events"][0]["key"], format!("a//{key}"));
 
     let largest = "v".repeat(1 << 20);
     http.put(&format!("/v1/kv/{key}"), largest.clone()).expect(201).await;
