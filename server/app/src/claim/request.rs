@@ -187,23 +187,40 @@ impl ClaimRequest {
 
     /// Releases what a failed request still has. If several locks were granted and one was broken before the request
     /// noticed, its client never learns that it holds the others.
+    ///
+    /// Nothing is released for `keep`, because an earlier response may have reported the grant.
     pub async fn release_remains<C: Claim>(
-        &self,
+        &mut self,
         app: &App,
         claim: &C,
         session: SessionId,
     ) -> Result<(), ApiError> {
-        let resources = claim.claimed_resources(session);
-        let Some(requester) = self.requester.filter(|it| it.request.is_some() && resources.len() > 1) else {
+        let mut remains = claim.claimed_resources(session);
+        if remains.len() < 2 {
             return Ok(());
-        };
-        for (resource, release) in resources {
-            if app.node.read(|store| store.requesters(&resource).contains(&requester)) {
-                let caller = self.caller.unconditional().with_deadline(app.deadline());
-                let step = (ClaimStep::Abandon, Some(requester));
-                app.propose_claim_step(caller, step, vec![resource], release.encode()).await?;
-            }
         }
+        let is_alone = self.is_private && self.caller.idempotency.is_none();
+        let requester = self.requester.filter(|it| it.request.is_some());
+        remains.retain(|(resource, _)| {
+            app.node.read(|store| match requester {
+                Some(requester) => store.requesters(resource).contains(&requester),
+                None => is_alone && store.has_resource(resource),
+            })
+        });
+        if remains.is_empty() {
+            return Ok(());
+        }
+        // The guard finishes this if a proposal fails or the client disconnects.
+        self.undo_guard = match requester {
+            Some(requester) => app.abandon_guard(&self.caller, requester, remains.clone()),
+            None => UndoGuard::new(app, self.caller.unconditional(), Some(Undo::Close(session))),
+        };
+        for (resource, release) in remains {
+            let caller = self.caller.unconditional().with_deadline(app.deadline());
+            app.propose_claim_step(caller, (ClaimStep::Abandon, requester), vec![resource], release.encode())
+                .await?;
+        }
+        self.undo_guard.disarm();
         Ok(())
     }
 

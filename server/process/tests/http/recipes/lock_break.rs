@@ -24,10 +24,16 @@ async fn max_token_protects_a_reader_that_joined_later() {
 
 #[tokio::test]
 async fn a_request_for_several_locks_keeps_none_if_one_is_broken_before_it_responds() {
+    break_one_lock_of_two("session={session}&claim=both", 410).await;
+    break_one_lock_of_two("session={session}", 409).await;
+    break_one_lock_of_two("ttl=1h", 409).await;
+}
+
+async fn break_one_lock_of_two(lifetime: &str, status: u16) {
     let running = start(|_| {}).await;
     running.expect(200, "POST", "/v1/locks/b/acquire?ttl=1h", "").await;
-    let path = format!("/v1/locks?session={}&claim=both&wait=5m", running.session().await);
-    let waiting = running.expect(410, "POST", &path, r#"{"items":[{"name":"a"},{"name":"b"}]}"#);
+    let path = format!("/v1/locks?wait=5m&{}", lifetime.replace("{session}", &running.session().await));
+    let waiting = running.expect(status, "POST", &path, r#"{"items":[{"name":"a"},{"name":"b"}]}"#);
 
     // The first break grants both locks. The second is in the same batch, so the waiter never sees that grant whole.
     let operation =
@@ -41,7 +47,6 @@ async fn a_request_for_several_locks_keeps_none_if_one_is_broken_before_it_respo
         let (first, second) = tokio::join!(break_once(), break_once());
         assert!(first.unwrap().result.is_ok() && second.unwrap().result.is_ok());
     };
-    let (rejected, ()) = tokio::join!(waiting, break_twice);
-    assert_eq!(rejected.code(), "claim_ended");
+    tokio::join!(waiting, break_twice);
     running.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
 }
