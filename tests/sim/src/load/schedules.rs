@@ -109,6 +109,8 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
     let mut is_rewound = false;
     // The time of the newest step, if that counted it as missed.
     let mut just_missed = None;
+    // That time, once the schedule has been redefined after a rewind.
+    let mut omitted = None;
     for entry in &load_context.ledger().entries {
         let (now, sent) =
             (entry.calendar_time.0, described(entry, "sent").filter(|it| it.name == QUEUE).count());
@@ -123,6 +125,9 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
             Some((Operation::Put { name, times, .. }, Outcome::Put(true))) if &*name == NAME => {
                 next = Some(times[0].0);
             }
+            Some((Operation::Put { name, .. }, Outcome::Put(false))) if &*name == NAME && is_rewound => {
+                omitted = just_missed;
+            }
             Some((Operation::Rewind { name, times, .. }, Outcome::Done)) if &*name == NAME => {
                 (next, is_rewound) = (Some(times[0].0), true);
             }
@@ -133,7 +138,7 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                 let previous = due - INTERVAL;
                 let passes_over = is_rewound
                     && next < Some(due)
-                    && (fired.contains(&previous) || just_missed == Some(previous));
+                    && (fired.contains(&previous) || omitted == Some(previous));
                 ensure!(
                     (next == Some(due) || passes_over) && due <= now,
                     "J1",
