@@ -3,6 +3,8 @@
 //! No order of single changes could replace it. Permissions and limits depend on a principal's roles and on their rules,
 //! so a request between two changes could be denied or allowed against both the old and the new settings.
 
+use std::collections::BTreeSet;
+
 use coracle_api::ErrorCode::{AlreadyExists, LastAdmin, NotImplemented, RoleNotFound, UserNotFound};
 use coracle_api::auth::{AuthTxn, AuthTxnResult, TokenConfig, UserConfig};
 use coracle_app::auth::admin::{self, AuthRecord};
@@ -15,6 +17,9 @@ use super::resources::read_json;
 use crate::handlers::prelude::*;
 use crate::request::json::SecretBody;
 use crate::response::AuditNote;
+
+/// The node's log drops a line that does not fit into its buffer, so an audit entry stays far below that size.
+const MAX_AUDIT_BYTES: usize = 32 << 10;
 
 pub fn routes() -> Routes {
     vec![
@@ -217,13 +222,34 @@ fn reply(
             _ => {}
         }
     }
-    let mut reply = Reply::written(done, &body).audit_note(&body);
-    if let Some(AuditNote(detail, _)) = reply.extensions_mut().get_mut() {
-        for (name, object) in wanted {
-            if matches!(object, Wanted::User { password: WantedPassword::Replace(_), .. }) {
-                detail.extend([", with a password for ", name]);
-            }
+    let mut reply = Reply::written(done, &body);
+    reply.extensions_mut().insert(AuditNote(audit_detail(&body, wanted), None));
+    reply
+}
+
+/// Describes the changed objects, or only names them if that would be too long.
+fn audit_detail(changed: &AuthTxnResult, wanted: &[(Box<str>, Wanted)]) -> String {
+    let mut detail = serde_json::to_string(changed).unwrap_or_default();
+    if detail.len() > MAX_AUDIT_BYTES {
+        let roles = changed.roles.iter().map(|it| format!("roles.{}", it.name));
+        let users = changed.users.iter().map(|it| format!("users.{}", it.name));
+        let tokens = changed.tokens.iter().map(|it| format!("tokens.{}", it.name));
+        let names: Vec<_> = roles.chain(users).chain(tokens).collect();
+        detail = format!("{} objects changed: {}", names.len(), names.join(" "));
+    }
+    let users: BTreeSet<&str> = changed.users.iter().map(|it| it.name.as_str()).collect();
+    for (name, object) in wanted.iter().filter(|(name, _)| users.contains(&**name)) {
+        if let Wanted::User { password: WantedPassword::Replace(password), .. } = object {
+            detail.extend([
+                if password.is_some() { ", with" } else { ", without" },
+                " a password for ",
+                name,
+            ]);
         }
     }
-    reply
+    if detail.len() > MAX_AUDIT_BYTES {
+        detail.truncate(detail.floor_char_boundary(MAX_AUDIT_BYTES));
+        detail.push('…');
+    }
+    detail
 }

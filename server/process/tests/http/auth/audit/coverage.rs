@@ -97,6 +97,23 @@ async fn every_route_is_audited_unless_it_is_a_read_or_an_ordinary_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_many_objects_has_a_short_entry_that_names_them() {
+    let node = AuditedNode::start().await;
+    let role = json!({"allow": (0..30).map(|it| format!("read kv/{it:0100}")).collect::<Vec<_>>()});
+    let roles: serde_json::Map<_, _> = (0..100).map(|it| (format!("r{it}"), role.clone())).collect();
+    let body = json!({"roles": roles, "users": {"ann": {"password": "a long password"}}}).to_string();
+    let detail = async || {
+        let (status, lines) = node.call("POST /v1/auth/txn", &body).await;
+        assert_eq!((status, lines.len()), (200, 1));
+        lines[0]["detail"].as_str().unwrap().to_owned()
+    };
+    let first = detail().await;
+    assert!(first.starts_with("101 objects changed: roles.r0 "), "{first:.200}");
+    assert!(first.ends_with("users.ann, with a password for ann"), "{first}");
+    assert!(!detail().await.contains("ann"), "the repetition changes nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_etcd_method_is_audited_unless_it_is_a_read_or_an_ordinary_write() {
     // A test of the etcd crate keeps this table equal to the table of methods.
     let page = include_str!("../../../../../../docs/reference/permissions.md");
