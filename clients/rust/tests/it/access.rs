@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
-use coracle_client::api::auth::{OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig};
+use coracle_client::api::auth::{
+    AuthTxn, OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig,
+};
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
 use tokio::time::Instant;
 
@@ -165,6 +167,7 @@ async fn each_openapi_auth_operation_has_a_client_method() {
     let _ = (auth.own_tokens().await, auth.revoke_own_token("a").await, auth.logins("a").await);
     let _ = auth.new_own_token("a", &OwnTokenConfig::default()).await;
     let _ = auth.rotate_token(&Rotation::default()).await;
+    let _ = auth.txn(&AuthTxn::default()).await;
     let _ = (auth.check("role:a", "read *").await, auth.dry_run().await);
     let mut requests: Vec<_> =
         server.lines().iter().map(|it| it.split('?').next().unwrap().to_owned()).collect();
