@@ -223,6 +223,7 @@ codes! {[
 ] [
     RateNotFound "rate_not_found" 404 AfterChange None "The rate limit is not in use";
     ScheduleNotFound "schedule_not_found" 404 AfterChange None "The schedule does not exist";
+    GenerationMismatch "generation_mismatch" 409 AfterReread None "The generation of the barrier queue is not filling";
 ]}
 
 #[cfg(test)]

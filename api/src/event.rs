@@ -34,9 +34,9 @@ shared_fields! {
         pub previous_revision: u64,
         /// True if the key did not exist before.
         pub create: bool,
-        /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
-        /// message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
-        /// `timed_out`. Newer servers may add causes.
+        /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at
+        /// its deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
+        /// `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
         pub cause: Option<String>,
         /// The session that the key is attached to, or the session of the holder or waiter.
         pub session: Option<SessionId>,
@@ -65,6 +65,9 @@ shared_fields! {
         /// The size in bytes of a value that was left out.
         #[added]
         pub size: Option<u64>,
+        /// When the written key expires, if it has a deadline.
+        #[added]
+        pub expires_at: Option<Instant>,
     }
 }
 
@@ -108,9 +111,9 @@ pub(crate) struct EventWire {
     /// True if the key did not exist before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     create: bool,
-    /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
-    /// message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
-    /// `timed_out`. Newer servers may add causes.
+    /// Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at
+    /// its deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
+    /// `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     /// The session that the key is attached to, or the session of the holder or waiter.
@@ -148,6 +151,9 @@ pub(crate) struct EventWire {
     /// The size in bytes of a value that was left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     size: Option<u64>,
+    /// When the written key expires, if it has a deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Instant>,
     /// This and `time` belong to a [`crate::HistoryEvent`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
@@ -179,6 +185,7 @@ impl From<EventInfo> for EventWire {
             reason,
             status,
             size,
+            expires_at,
             ..
         } = event;
         Self {
@@ -207,6 +214,7 @@ impl From<EventInfo> for EventWire {
             reason,
             status,
             size,
+            expires_at,
             revision: None,
             time: None,
         }
@@ -240,6 +248,7 @@ impl TryFrom<EventWire> for EventInfo {
             reason: wire.reason,
             status: wire.status,
             size: wire.size,
+            expires_at: wire.expires_at,
         })
     }
 }

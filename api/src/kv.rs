@@ -40,6 +40,9 @@ struct EntryWire {
     /// The session that the key is attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// When the key expires, if it has a deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Instant>,
 }
 
 impl From<Entry> for EntryWire {
@@ -59,6 +62,7 @@ impl From<Entry> for EntryWire {
             mod_revision,
             version,
             session,
+            expires_at: None,
         }
     }
 }
@@ -81,7 +85,7 @@ impl TryFrom<EntryWire> for Entry {
 
 shared_fields! {
     listed_entry_fields:
-    /// An [`Entry`] in a list, where the size can stand in for the value.
+    /// An [`Entry`] with its deadline. In a list, the size can stand in for the value.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(into = "EntryWire", try_from = "EntryWire")]
     #[non_exhaustive]
@@ -101,6 +105,9 @@ shared_fields! {
         pub version: u64,
         /// The session that the key is attached to, if any.
         pub session: Option<SessionId>,
+        /// When the key expires, if it has a deadline.
+        #[added]
+        pub expires_at: Option<Instant>,
     }
 }
 
@@ -114,7 +121,7 @@ listed_entry_fields!({
 
 impl From<Entry> for ListedEntry {
     fn from(Entry { key, value, create_revision, mod_revision, version, session }: Entry) -> Self {
-        Self { key, value, size: None, create_revision, mod_revision, version, session }
+        Self { key, value, size: None, create_revision, mod_revision, version, session, expires_at: None }
     }
 }
 
@@ -128,7 +135,7 @@ impl From<ListedEntry> for Entry {
 
 impl From<ListedEntry> for EntryWire {
     fn from(entry: ListedEntry) -> Self {
-        Self { size: entry.size, ..Entry::from(entry).into() }
+        Self { size: entry.size, expires_at: entry.expires_at, ..Entry::from(entry).into() }
     }
 }
 
@@ -136,7 +143,7 @@ impl TryFrom<EntryWire> for ListedEntry {
     type Error = String;
 
     fn try_from(wire: EntryWire) -> Result<Self, String> {
-        Ok(Self { size: wire.size, ..Entry::try_from(wire)?.into() })
+        Ok(Self { size: wire.size, expires_at: wire.expires_at, ..Entry::try_from(wire)?.into() })
     }
 }
 
@@ -272,6 +279,9 @@ struct PutWire {
     /// Time until the private session expires. Absent if there is no private session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     valid_for: Option<Span>,
+    /// When the key expires, if it now has a deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_at: Option<Instant>,
     /// The entry that was replaced. Only present with `return=previous`, and if the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Entry>,
@@ -281,7 +291,7 @@ impl From<Put> for PutWire {
     fn from(put: Put) -> Self {
         let (key, key_base64) = put.key.to_fields();
         let Put { revision, version, session, valid_for, previous, .. } = put;
-        Self { key, key_base64, revision, version, session, valid_for, previous }
+        Self { key, key_base64, revision, version, session, valid_for, expires_at: None, previous }
     }
 }
 
@@ -289,7 +299,7 @@ impl TryFrom<PutWire> for Put {
     type Error = String;
 
     fn try_from(wire: PutWire) -> Result<Self, String> {
-        let PutWire { key, key_base64, revision, version, session, valid_for, previous } = wire;
+        let PutWire { key, key_base64, revision, version, session, valid_for, previous, .. } = wire;
         let key = Key::from_required_fields(key, key_base64)?;
         Ok(Self { key, revision, version, session, valid_for, previous })
     }

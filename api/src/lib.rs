@@ -95,7 +95,8 @@ pub use summary::{
     StorageUsage, Summary, SummaryFrame, TokenExpiry,
 };
 pub use txn::{
-    Compare, Comparison, Condition, Holding, Operation, OperationResult, Outgoing, Txn, TxnResult,
+    Compare, Comparison, Condition, Holding, Operation, OperationResult, Outgoing, Txn, TxnResult, TxnSpec,
+    TxnStep,
 };
 pub use types::cluster_identity::{ClusterIdentity, InvalidClusterIdentity};
 pub use types::instant::{Instant, InvalidInstant};

@@ -6,6 +6,7 @@
 mod compare;
 mod operation;
 mod result;
+mod step;
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use compare::{Compare, Comparison, Condition};
 pub use operation::{Holding, Operation, Outgoing};
 pub use result::OperationResult;
+pub use step::{TxnSpec, TxnStep};
 
 /// An atomic transaction. If all comparisons in `if` are true, the operations in `then` run. Otherwise those in `else`
 /// run.

@@ -85,7 +85,7 @@ pub struct KeyVersion {
     pub principal: Option<String>,
     /// The `comment` of the write.
     pub comment: Option<String>,
-    /// `session_expired` or `session_closed`, if the end of a session made the change.
+    /// `session_expired` or `session_closed`, if the end of a session made the change, or `expired` for a deadline.
     pub cause: Option<String>,
     /// The key after the change, or null if the change deleted it.
     pub entry: Option<Entry>,
@@ -111,7 +111,7 @@ struct KeyVersionWire {
     /// The `comment` of the write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     comment: Option<String>,
-    /// `session_expired` or `session_closed`, if the end of a session made the change.
+    /// `session_expired` or `session_closed`, if the end of a session made the change, or `expired` for a deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
     /// The key after the change, or null if the change deleted it.
@@ -228,7 +228,7 @@ pub struct KeyDiff {
 pub struct RolledBack {
     /// The number of keys that got their old value back.
     pub written: u64,
-    /// The number of keys that were deleted because they did not exist then.
+    /// The number of keys that were deleted because they did not exist then, or their deadline has passed.
     pub deleted: u64,
     /// The number of keys that differ, but were left alone because they are or were attached to a session.
     pub skipped: u64,

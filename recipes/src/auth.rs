@@ -192,12 +192,16 @@ impl TypeAuthorizer<'_> {
             It::Send(it) if it.attach != Attach::None && it.messages.iter().any(|it| it.item.is_some()) => {
                 self.require_acquire(&it.queue, &it.attach)
             }
+            // Removing a waiting message takes the permissions of a consumer, who could also receive it.
+            It::Send(it) if it.replaces == Some(true) => self.require_acquire(&it.queue, &it.attach),
             It::Send(it) => {
                 self.require(Verb::Write, &it.queue)?;
                 self.authorizer.check_attach(&it.attach)
             }
             It::Receive(it) => self.require_acquire(&it.queue, &it.attach),
-            It::Collect(name, _) | It::Leave(name, _) => self.require_with_read(Verb::Write, name),
+            It::Collect(name, _) | It::Leave(name, _) | It::Cancel(name, _) => {
+                self.require_with_read(Verb::Write, name)
+            }
             It::Ack(it) | It::Nack(it, _) | It::Renew(it, _) => {
                 self.require_with_read(Verb::Write, &it.queue)
             }

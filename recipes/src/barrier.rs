@@ -293,7 +293,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
                 (None, _) => "left",
             };
             let (id, _) = names::split(rest)?;
-            Some(description(op, Some(id), after.or(before)?.session, None))
+            Some(description(op, Some(id), after.or(before)?.session(), None))
         }
         lifecycle::STATE => {
             let after: State = lifecycle::decoded(after?);

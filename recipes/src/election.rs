@@ -164,7 +164,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (_, name, part) = Election::parse_key(&event.key)?;
     let claim = |op, token| {
-        let session = event.record.as_ref().or(event.previous.as_ref())?.session;
+        let session = event.record.as_ref().or(event.previous.as_ref())?.session();
         Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
     };
     match (part, &event.record, event.cause) {
@@ -244,7 +244,7 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
     // Reserve space for the claim, and for either the leader key or the counts.
-    txn.check_quota(Purpose::Coordination, 2 * size)?;
+    txn.check_quota(Purpose::Claim, 2 * size)?;
     let rank = rank(&candidacy);
     let (since, meta) = (txn.now(), "".into());
     let waiter =
@@ -325,7 +325,7 @@ fn proclaim(
     check_bounds("value", value.len(), 0, MAX_VALUE_BYTES)?;
     let election = Election::new(&claim.election);
     let mut hold = current_term(txn.view(), &election, claim)?;
-    txn.check_quota(Purpose::Coordination, 2 * value.len().saturating_sub(hold.terms.value.len()))?;
+    txn.check_quota(Purpose::Claim, 2 * value.len().saturating_sub(hold.terms.value.len()))?;
     (hold.terms.value, hold.terms.content_type) = (value, content_type);
     election.set_hold(txn, &hold);
     let leader = leader_from_hold(hold);

@@ -145,7 +145,7 @@ pub fn members<'a>(
     let skip = prefix.len();
     view.scan(RESOURCE_TYPE, &prefix).filter_map(move |(key, record)| {
         let id = String::from_utf8_lossy(&key.name()[skip..]).into_owned();
-        Some((id, record.session?, decoded(record)))
+        Some((id, record.session()?, decoded(record)))
     })
 }
 
@@ -153,7 +153,7 @@ pub fn members<'a>(
 #[must_use]
 pub fn member(view: View<'_>, group: &str, id: &str) -> Option<(SessionId, Member)> {
     let record = view.get(&member_key(group, id))?;
-    Some((record.session?, decoded(record)))
+    Some((record.session()?, decoded(record)))
 }
 
 /// Lists up to `limit` names of groups that start with `prefix` and sort after `after`, in byte order.
@@ -236,9 +236,9 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// Describes an event as `joined`, `updated`, `left` or `expired`.
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, id) = parse_member_key(&event.key)?;
-    let session = event.record.as_ref().or(event.previous.as_ref())?.session;
+    let session = event.record.as_ref().or(event.previous.as_ref())?.session();
     let op = match (&event.record, &event.previous) {
-        (Some(record), Some(previous)) if record.session == previous.session => "updated",
+        (Some(record), Some(previous)) if record.session() == previous.session() => "updated",
         (Some(_), _) => "joined",
         (None, _) if event.cause == Cause::SessionExpired => "expired",
         (None, _) => "left",
@@ -265,7 +265,7 @@ fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> 
     let session = txn.attach(&attach, current)?.ok_or(Rejection::NotMember)?;
     let grown = payload.len().saturating_sub(before.as_ref().map_or(0, |(_, member)| member.payload.len()));
     let keys = usize::from(before.is_none()) + usize::from(now.size == 0);
-    txn.check_quota(Purpose::Coordination, grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
+    txn.check_quota(Purpose::Claim, grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
     let moved = current != Some(session);
     let since = before.as_ref().filter(|_| !moved).map_or(txn.now(), |(_, member)| member.since);
     let member = crate::encode_value(&Member { payload, content_type, progress, since });

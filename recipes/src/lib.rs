@@ -36,10 +36,12 @@ pub mod schedule;
 pub mod semaphore;
 pub mod service;
 mod shared;
+mod stored_outcome;
 pub mod survey;
 pub mod topic;
 mod wait_queue;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use coracle_store::auth::{Authorizer, NameSet, RequiredPermission};
@@ -326,6 +328,10 @@ impl coracle_store::Program for Recipes {
             .map_err(|rejection| auth::redact_rejection(txn.view(), principal, rejection))
     }
 
+    fn complete_outcome(&self, view: View<'_>, stored: &[u8]) -> Option<Vec<u8>> {
+        stored_outcome::complete(view, stored).map(encoded)
+    }
+
     fn authorize(&self, authorizer: Authorizer<'_>, operation: &[u8]) -> Result<(), StoreRejection> {
         auth::authorize_operation(
             authorizer,
@@ -384,13 +390,7 @@ impl coracle_store::Program for Recipes {
     }
 
     fn advance(&self, txn: &mut Txn<'_>) {
-        for _ in 0..shared::timer::MAX_FIRED_PER_ENTRY {
-            if shared::timer::is_over_budget(txn) {
-                break;
-            }
-            let Some((resource_type, what)) = shared::timer::pop(txn) else { break };
-            on_timer(txn, resource_type, &what);
-        }
+        shared::timer::fire_due(txn, timer_owner, on_timer);
     }
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
@@ -427,6 +427,16 @@ pub struct EventDescription {
     pub item: Option<String>,
     pub session: Option<SessionId>,
     pub token: Option<Revision>,
+}
+
+/// See [`shared::timer::OwnerOf`].
+fn timer_owner(recipe: ResourceType, what: &[u8]) -> Range<usize> {
+    match recipe {
+        topic::RESOURCE_TYPE => topic::timer_owner(what),
+        // These payloads do not start with an encoded name, so the whole recipe takes one turn.
+        rate::RESOURCE_TYPE | etcd_v2::RESOURCE_TYPE => 0..0,
+        _ => 0..shared::names::encoded_length(what).unwrap_or(0),
+    }
 }
 
 fn of_resource_type(gone: &[(Key, Arc<Record>)], resource_type: ResourceType) -> Vec<&(Key, Arc<Record>)> {

@@ -254,7 +254,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
             (op, Some(token))
         }
         (ClaimKeyKind::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
-        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired | Cause::Expired) => ("expired", Some(token)),
         (ClaimKeyKind::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
         (ClaimKeyKind::Wait, Some(_), _) => ("waiting", None),
         (ClaimKeyKind::Wait, None, Cause::SessionExpired) => ("expired", None),
@@ -264,7 +264,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         (ClaimKeyKind::Other(config::CONFIG), ..) => ("configured", None),
         (ClaimKeyKind::Other(_), ..) => return None,
     };
-    let session = event.record.as_ref().or(event.previous.as_ref())?.session;
+    let session = event.record.as_ref().or(event.previous.as_ref())?.session();
     Some(EventDescription { family: NAME, op, name, item: None, session, token })
 }
 

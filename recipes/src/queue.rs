@@ -18,7 +18,7 @@
 //! | `p` ticket | the assigned messages | Until the receiver collects them |
 //! | `k` | | The active consumer of a `single_active` queue. Attached to its session |
 //! | `u` dedup ID | the message ID | A send within the deduplication window. A purge keeps it |
-//! | `v` dedup ID | the message ID | Until that message is delivered, if the queue deduplicates while it waits |
+//! | `v` dedup ID | the message ID | The latest message with that ID, until it is delivered |
 //! | `l` incarnation | the same keys again | The messages sent since the queue was deleted (see `delete`) |
 //!
 //! The entry that makes a message ready also assigns it (`QueueTxn::finish`). A receiver that waited must *collect* its
@@ -70,6 +70,7 @@ use minicbor::{Decode, Encode};
 
 use crate::check_bounds;
 use crate::shared::names;
+use crate::stored_outcome::shorten_delivered;
 pub use backlog::{Backlog, ReadyAge, backlog, longest_ready};
 pub use barrier::progress::{
     BarrierProgress, OwnItemState, broadcast, items, own_item_state, own_item_watch_keys, progress,
@@ -166,6 +167,12 @@ pub fn checked_config(queue: &str, config: Config, flow: FlowChange) -> Result<C
     Ok(Config { flow: flow.apply_to(Flow::default(), config.kind)?, ..config })
 }
 
+/// Returns the value of a message in any state.
+pub(crate) fn value(view: View<'_>, queue: &str, id: MessageId) -> Option<Value> {
+    let record = view.get(&QueueKeys::current(view, queue).body(id))?;
+    Some(decoded::<state::MessageBody<'_>>(&record.value).value.into())
+}
+
 /// Returns the key that a waiting receiver watches. It is deleted when messages are assigned to the receiver.
 #[must_use]
 pub fn waiter_key(queue: &str, ticket: Ticket) -> Key {
@@ -185,8 +192,15 @@ pub(crate) fn apply(
 ) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Send(wanted) => send::send(txn, wanted),
-        Operation::Receive(wanted) => receive::receive(txn, wanted),
-        Operation::Collect(queue, ticket) => receive::collect(txn, &queue, ticket),
+        Operation::Receive(wanted) => {
+            let queue = wanted.queue.clone();
+            receive::receive(txn, wanted).inspect(|outcome| shorten_delivered(txn, &queue, outcome))
+        }
+        Operation::Collect(queue, ticket) => {
+            receive::collect(txn, &queue, ticket).inspect(|outcome| shorten_delivered(txn, &queue, outcome))
+        }
+        Operation::Cancel(..) if !txn.level().replaces_messages() => Err(StoreRejection::Malformed),
+        Operation::Cancel(queue, dedup_id) => dedup::cancel(txn, &queue, &dedup_id),
         Operation::Leave(queue, ticket) => Ok(receive::leave(txn, &queue, ticket)),
         Operation::Ack(receipts) => settle::ack(txn, &receipts),
         Operation::Nack(receipts, nack) => settle::nack(txn, &receipts, &nack),
@@ -286,6 +300,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Nack(..)
         | Operation::Renew(..)
         | Operation::Remove(..)
+        | Operation::Cancel(..)
         | Operation::Purge { .. }
         | Operation::Configure(_, None)
         | Operation::Pause(..)

@@ -190,7 +190,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (op, token) = match (part, &event.record, event.cause) {
         (ClaimKeyKind::Hold(token), Some(_), _) => ("acquired", Some(token)),
         (ClaimKeyKind::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
-        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired | Cause::Expired) => ("expired", Some(token)),
         (ClaimKeyKind::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
         (ClaimKeyKind::Wait, Some(_), _) => ("waiting", None),
         (ClaimKeyKind::Wait, None, Cause::SessionExpired) => ("expired", None),
@@ -199,7 +199,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         (ClaimKeyKind::Other(LIMIT), Some(_), _) => ("limited", None),
         (ClaimKeyKind::Other(_), ..) => return None,
     };
-    let session = event.record.as_ref().or(event.previous.as_ref())?.session;
+    let session = event.record.as_ref().or(event.previous.as_ref())?.session();
     Some(EventDescription { family: NAME, op, name, item: None, session, token })
 }
 
@@ -270,7 +270,7 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
     }
     txn.attach(&attach, None)?;
     let made = if known.is_none() { 2 * (KEY_OVERHEAD + name.len()) } else { 0 };
-    txn.check_quota(Purpose::Coordination, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
+    txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
     if known.is_none() {
         set_limit(txn, &semaphore, limit);
     }

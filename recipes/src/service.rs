@@ -212,7 +212,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         }
         keys::ServiceKeyKind::Liveness(id) => {
             let op = if event.record.is_some() { "attached" } else { "detached" };
-            let session = event.record.as_ref().or(event.previous.as_ref())?.session;
+            let session = event.record.as_ref().or(event.previous.as_ref())?.session();
             Some(described(op, Some(id), session, None))
         }
         keys::ServiceKeyKind::Settings => {

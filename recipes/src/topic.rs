@@ -36,10 +36,12 @@ mod position;
 mod read;
 mod receive;
 mod retention;
+mod skip;
 mod subject;
 mod subscription;
 mod subscription_keys;
 mod suspects;
+mod wakeup;
 
 use std::sync::Arc;
 
@@ -67,6 +69,7 @@ pub use read::{
     message, message_selection, newest, oldest, read, read_after,
 };
 use retention::PublishSummary;
+pub(crate) use retention::timer_owner;
 pub use retention::{MAX_PER_KEY, Overflow, Retention};
 pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
 pub use subscription::names as subscriptions;
@@ -76,6 +79,7 @@ pub use subscription::{
     wake_selection,
 };
 use subscription_keys::SubscriptionKeyKind;
+pub use wakeup::{is_cursor_stale, message_pattern, settings_selection};
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "topics";
@@ -215,7 +219,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         }
         _ => return None,
     };
-    let session = event.record.as_ref().and_then(|record| record.session);
+    let session = event.record.as_ref().and_then(|record| record.session());
     Some(EventDescription { family: NAME, op, name, item, session, token: None })
 }
 

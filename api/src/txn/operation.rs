@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::types::value::optional_fields;
-use crate::{Key, SessionId, Span, Value};
+use crate::{Instant, Key, SessionId, Span, Value};
 
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ use crate::{Key, SessionId, Span, Value};
 pub enum Operation {
     /// `{"op":"get","key":"a"}`
     Get { key: Key },
-    /// `{"op":"put","key":"a","value":"1"}`. With `keep_session`, the key stays attached to its current session.
+    /// `{"op":"put","key":"a","value":"1"}`. With `keep_session`, the key keeps its current session or deadline.
     Put { key: Key, value: Value, session: Option<SessionId>, keep_session: bool },
     /// `{"op":"delete","key":"a"}`
     Delete { key: Key },
@@ -77,9 +77,9 @@ impl From<Value> for Outgoing {
 #[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-struct OperationWire {
+pub(super) struct OperationWire {
     /// The operation: `get`, `put`, `delete`, `release`, `add`, `send`, `publish` or `ack`.
-    op: String,
+    pub op: String,
     /// For `get`, `put` and `delete`: the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -119,6 +119,15 @@ struct OperationWire {
     /// For `put`: keep the key attached to its current session.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_session: Option<bool>,
+    /// For `put`: delete the key after this time, from a second to 100 years.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<Span>,
+    /// For `put`: delete the key at this time, which must be in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Instant>,
+    /// For `put`: keep the key's current deadline or session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_expiry: Option<bool>,
     /// For `add`: the counter's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     counter: Option<String>,
@@ -169,7 +178,19 @@ struct OperationWire {
 /// The JSON fields that each operation accepts. `key`, `prefix` and `value` include their `_base64` variants.
 const FIELDS_BY_OP: &[(&str, &[&str])] = &[
     ("get", &["key"]),
-    ("put", &["key", "value", "content_type", "session", "keep_session"]),
+    (
+        "put",
+        &[
+            "key",
+            "value",
+            "content_type",
+            "session",
+            "keep_session",
+            "expires_in",
+            "expires_at",
+            "keep_expiry",
+        ],
+    ),
     ("delete", &["key", "prefix"]),
     ("release", &["lock", "semaphore", "election", "session", "token"]),
     ("add", &["counter", "delta", "min", "max"]),
@@ -267,6 +288,9 @@ impl OperationWire {
             ("session", self.session.is_some()),
             ("token", self.token.is_some()),
             ("keep_session", self.keep_session.is_some()),
+            ("expires_in", self.expires_in.is_some()),
+            ("expires_at", self.expires_at.is_some()),
+            ("keep_expiry", self.keep_expiry.is_some()),
             ("counter", self.counter.is_some()),
             ("delta", self.delta.is_some()),
             ("min", self.min.is_some()),
@@ -302,6 +326,9 @@ impl TryFrom<OperationWire> for Operation {
         if let Some(stray) = wire.present_fields().find(|name| !allowed.contains(name)) {
             return Err(format!("{op} does not take {stray}; it takes {}", allowed.join(", ")));
         }
+        if wire.expires_in.is_some() || wire.expires_at.is_some() {
+            return Err("an Operation cannot have a deadline; read a TxnSpec instead".to_owned());
+        }
         if let Some(headers) = wire.headers.take() {
             return Ok(Self::WithHeaders { operation: Box::new(wire.try_into()?), headers });
         }
@@ -316,7 +343,7 @@ impl TryFrom<OperationWire> for Operation {
                 key: key.ok_or_else(|| needs("key"))?,
                 value: value()?,
                 session: wire.session,
-                keep_session: wire.keep_session.unwrap_or(false),
+                keep_session: wire.keep_session == Some(true) || wire.keep_expiry == Some(true),
             },
             "delete" => match (key, prefix) {
                 (Some(key), None) => Self::Delete { key },

@@ -20,8 +20,8 @@ async fn main() -> anyhow::Result<()> {
     config.barrier = Some(ten);
     squares.set_config(&config).await?;
     for n in 1..=10_u64 {
-        // This usually runs on ten machines. A part that is resent with the same ID counts once.
-        squares.send((n * n).to_string()).id(format!("part-{n}")).await?;
+        // This usually runs on ten machines. With its ID and generation, a part is safe to resend.
+        squares.send((n * n).to_string()).id(format!("part-{n}")).generation(1).await?;
     }
     let job = squares.receive().wait(Duration::from_mins(1)).await?.pop().context("no batch")?;
     let parts = job.message().items.iter().flatten();

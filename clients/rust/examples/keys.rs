@@ -2,6 +2,8 @@
 //!
 //! `cargo run -p coracle-client --example keys`
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail, ensure};
 use coracle_client::api::Value;
 use coracle_client::{Coracle, WatchUpdate};
@@ -15,6 +17,9 @@ async fn main() -> anyhow::Result<()> {
     let written = coracle.kv().put("config/web/color", "blue").await?;
     // This fails with `revision_mismatch` if another client has changed the key since.
     coracle.kv().put("config/web/color", "red").if_match(written.revision).await?;
+
+    // This key is deleted after a week, without any renewals.
+    coracle.kv().put("results/7", "done").expires_in(Duration::from_hours(7 * 24)).await?;
 
     let mut updates = coracle.kv().watch_prefix("config/web/").start_after(written.revision);
     while let Some(update) = updates.try_next().await? {

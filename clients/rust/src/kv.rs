@@ -7,7 +7,9 @@ use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::Duration;
 
-use coracle_api::{Deleted, Entry, ErrorCode, Key, Put as PutResult, SessionId, Span, Value};
+use coracle_api::{
+    Deleted, Entry, ErrorCode, Instant, Key, ListedEntry, Put as PutResult, SessionId, Span, Value,
+};
 use reqwest::Method;
 use serde::Serialize;
 
@@ -51,6 +53,19 @@ impl Kv {
         }
         let call = ApiCall::write(Method::POST, path_of(&key));
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
+    }
+
+    /// Makes an existing key expire after `time`, without rewriting its value. Requires feature level 10.
+    pub fn expire(&self, key: impl AsRef<[u8]>, time: Duration) -> Put {
+        self.persist(key).expires_in(time)
+    }
+
+    /// Makes an existing key permanent, without rewriting its value: it loses its deadline or session. Add
+    /// [`Put::expires_at`] to set another deadline instead. Requires feature level 10.
+    pub fn persist(&self, key: impl AsRef<[u8]>) -> Put {
+        let mut put = self.put(key, "");
+        put.call = put.call.flag("keep_value", true);
+        put
     }
 
     /// Reads a key. The result is `None` if it does not exist.
@@ -150,6 +165,25 @@ impl Put {
         self
     }
 
+    /// Deletes the key after `time`, from a second to 100 years. Unlike [`Self::ttl`], this needs no renewals. Requires
+    /// feature level 10.
+    pub fn expires_in(mut self, time: Duration) -> Self {
+        self.call = self.call.query("expires_in", Span::from(time).to_string());
+        self
+    }
+
+    /// Deletes the key at `time`, which must be in the future. Requires feature level 10.
+    pub fn expires_at(mut self, time: Instant) -> Self {
+        self.call = self.call.query("expires_at", time.to_string());
+        self
+    }
+
+    /// Keeps the key's current deadline or session. Otherwise a put replaces them.
+    pub fn keep_expiry(self) -> Self {
+        // Older servers know only this name for it.
+        self.keep_session()
+    }
+
     /// Keeps the key attached to its current session.
     pub fn keep_session(mut self) -> Self {
         self.call = self.call.flag("keep_session", true);
@@ -206,6 +240,35 @@ impl Get {
         self.call = self.call.query("consistency", "stale");
         self
     }
+
+    /// Sends the request, and returns the entry with its deadline.
+    ///
+    /// # Errors
+    /// Fails if the request fails. A missing key is not an error.
+    pub async fn info(self) -> Result<Option<ListedEntry>, Error> {
+        let Get { client, call, key } = self;
+        let response = match client.send(call).await {
+            Ok(response) => response,
+            Err(error) if error.error_code() == Some(ErrorCode::KeyNotFound) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let number = |name: &str| {
+            response
+                .number_header(name)
+                .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
+        };
+        let (mod_revision, create_revision, version) =
+            (number("etag")?, number("coracle-create-revision")?, number("coracle-version")?);
+        let session = response.text_header("coracle-session").and_then(|text| text.parse().ok());
+        let content_type =
+            response.text_header("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();
+        let expires_at = response.text_header("coracle-expires-at").and_then(|text| text.parse().ok());
+        let value = Some(Value::new(response.body, content_type));
+        let mut entry =
+            ListedEntry::from(Entry { key, value, create_revision, mod_revision, version, session });
+        entry.expires_at = expires_at;
+        Ok(Some(entry))
+    }
 }
 
 impl IntoFuture for Get {
@@ -213,26 +276,7 @@ impl IntoFuture for Get {
     type IntoFuture = RequestFuture<Option<Entry>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Get { client, call, key } = self;
-        Box::pin(async move {
-            let response = match client.send(call).await {
-                Ok(response) => response,
-                Err(error) if error.error_code() == Some(ErrorCode::KeyNotFound) => return Ok(None),
-                Err(error) => return Err(error),
-            };
-            let number = |name: &str| {
-                response
-                    .number_header(name)
-                    .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
-            };
-            let (mod_revision, create_revision, version) =
-                (number("etag")?, number("coracle-create-revision")?, number("coracle-version")?);
-            let session = response.text_header("coracle-session").and_then(|text| text.parse().ok());
-            let content_type =
-                response.text_header("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();
-            let value = Some(Value::new(response.body, content_type));
-            Ok(Some(Entry { key, value, create_revision, mod_revision, version, session }))
-        })
+        Box::pin(async move { Ok(self.info().await?.map(Entry::from)) })
     }
 }
 

@@ -1,8 +1,11 @@
 //! A builder for transactions.
 
 use std::future::IntoFuture;
+use std::time::Duration;
 
-use coracle_api::{Compare, Condition, Holding, Key, Operation, Outgoing, SessionId, Txn, TxnResult, Value};
+use coracle_api::{
+    Compare, Condition, Holding, Key, Operation, Outgoing, SessionId, Txn, TxnResult, TxnSpec, TxnStep, Value,
+};
 use reqwest::Method;
 
 use crate::call::ApiCall;
@@ -15,7 +18,7 @@ use crate::{Coracle, Error, Fence};
 #[must_use = "a transaction is sent when it is awaited"]
 pub struct TxnBuilder {
     client: Coracle,
-    txn: Txn,
+    txn: TxnSpec,
     fences: Vec<Fence>,
     otherwise: bool,
     comment: String,
@@ -23,11 +26,16 @@ pub struct TxnBuilder {
 
 impl TxnBuilder {
     pub(crate) fn new(client: Coracle) -> Self {
-        Self { client, txn: Txn::default(), fences: Vec::new(), otherwise: false, comment: String::new() }
+        Self { client, txn: TxnSpec::default(), fences: Vec::new(), otherwise: false, comment: String::new() }
     }
 
     /// Replaces all comparisons and operations added so far with those of `txn`.
-    pub fn whole(mut self, txn: Txn) -> Self {
+    pub fn whole(self, txn: Txn) -> Self {
+        self.whole_spec(txn.into())
+    }
+
+    /// Like [`Self::whole`], for a transaction whose puts can have deadlines.
+    pub fn whole_spec(mut self, txn: TxnSpec) -> Self {
         self.txn = txn;
         self
     }
@@ -87,6 +95,14 @@ impl TxnBuilder {
         self.operation(Operation::Put { key, value, session: Some(session), keep_session: false })
     }
 
+    /// Puts a key that is deleted after `time`, from a second to 100 years. Requires feature level 10.
+    pub fn put_expiring(self, key: impl AsRef<[u8]>, value: impl Into<Value>, time: Duration) -> Self {
+        let (key, value) = (Key::from(key.as_ref()), value.into());
+        let mut step = TxnStep::from(Operation::Put { key, value, session: None, keep_session: false });
+        step.expires_in = Some(time.into());
+        self.step(step)
+    }
+
     pub fn delete(self, key: impl AsRef<[u8]>) -> Self {
         self.operation(Operation::Delete { key: key.as_ref().into() })
     }
@@ -133,11 +149,16 @@ impl TxnBuilder {
     }
 
     /// Adds any operation, such as [`Operation::WithHeaders`].
-    pub fn operation(mut self, operation: Operation) -> Self {
+    pub fn operation(self, operation: Operation) -> Self {
+        self.step(operation.into())
+    }
+
+    /// Adds any operation with its options, such as [`TxnStep::expires_at`].
+    pub fn step(mut self, step: TxnStep) -> Self {
         if self.otherwise {
-            self.txn.otherwise.push(operation);
+            self.txn.otherwise.push(step);
         } else {
-            self.txn.then.push(operation);
+            self.txn.then.push(step);
         }
         self
     }

@@ -205,6 +205,12 @@ impl Node {
         self.0.shared.hub.watch(selection)
     }
 
+    /// Like [`Self::watch`], for the keys that match a pattern.
+    #[must_use]
+    pub fn watch_pattern(&self, pattern: coracle_store::KeyPattern) -> Watch {
+        self.0.shared.hub.watch_pattern(pattern)
+    }
+
     /// Ready at the next change of roles, users or tokens after this call.
     pub fn access_changed(&self) -> OwnedNotified {
         self.0.shared.hub.access_changed()

@@ -43,6 +43,7 @@ impl Store {
         let Self { state, program } = self;
         let before = state.now;
         state.comment = None;
+        state.short_outcome = None;
         state.now = state.now.max(time);
         state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
         // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
@@ -80,6 +81,11 @@ impl Store {
                     if Some(reply.revision) <= state.compacted_by_client {
                         reply.remove_values();
                     }
+                    if let Ok(Outcome::Program(outcome)) = &mut reply.result
+                        && let Some(whole) = program.complete_outcome(View::of(state), outcome)
+                    {
+                        *outcome = whole.into();
+                    }
                     return Reply { replayed: true, ..reply };
                 }
                 Some(Err(rejection)) => return rejected(rejection),
@@ -102,13 +108,11 @@ impl Store {
         }
         let reply = Reply { revision: state.revision, replayed: false, result };
         if let Some(idempotency_key) = &idempotency {
-            state.replies.insert(
-                level,
-                state.calendar.time_at(state.now),
-                &principal,
-                idempotency_key,
-                &reply,
-            );
+            let short =
+                state.short_outcome.take().filter(|_| matches!(reply.result, Ok(Outcome::Program(_))));
+            let short = short.map(|outcome| Reply { result: Ok(Outcome::Program(outcome.into())), ..reply });
+            let time = state.calendar.time_at(state.now);
+            state.replies.insert(level, time, &principal, idempotency_key, short.as_ref().unwrap_or(&reply));
         }
         reply
     }
@@ -313,6 +317,7 @@ impl EntryContext<'_> {
                 self.mark_stalled();
                 self.program.advance(&mut self.txn);
                 self.txn.advance_versions();
+                self.txn.expire_keys();
                 Ok(Outcome::None)
             }
         }

@@ -14,6 +14,7 @@ use minicbor::{Decode, Encode};
 
 pub use self::condition::{Comparison, Condition};
 use crate::auth;
+use crate::deadline::Deadline;
 use crate::etcd;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Incarnation, Key, Millis, Revision, SessionId, Value};
@@ -273,7 +274,7 @@ pub enum Attach {
     /// No session, so the key stays until it is deleted. This detaches the key from its current session.
     #[n(0)]
     None,
-    /// The key's current session, if it has one.
+    /// The key's current session or deadline, if it has one.
     #[n(1)]
     Keep,
     /// This session. The command is rejected if the session is not alive.
@@ -300,6 +301,12 @@ pub struct Put {
     /// Whether to return the replaced record.
     #[n(5)]
     pub return_previous: bool,
+    /// When the key expires. It requires [`Attach::None`] and feature level 10.
+    #[n(6)]
+    pub deadline: Option<Deadline>,
+    /// If true, the key must exist, and keeps its value and content type. Requires feature level 10.
+    #[n(7)]
+    pub keeps_value: Option<bool>,
 }
 
 /// `If-Match` / `If-None-Match: *` of one key.
@@ -330,6 +337,9 @@ pub struct Append {
     pub content_type: ContentType,
     #[n(3)]
     pub attach: Attach,
+    /// See [`Put::deadline`].
+    #[n(4)]
+    pub deadline: Option<Deadline>,
 }
 
 /// Returns the key that an append creates at `revision`.

@@ -40,7 +40,8 @@ impl FeatureLevel {
     /// Level 9: compaction leaves no old value readable, the quota has a reserve, and clocks can be
     /// corrected. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);
-    /// Level 10, unreleased: sessions run out across leader changes. `CHANGELOG.md` marks its changes with (10).
+    /// Level 10, unreleased: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
+    /// its changes with (10).
     pub const SESSION_COUNTDOWN: Self = Self(10);
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::SESSION_COUNTDOWN;
@@ -300,5 +301,20 @@ rules! {
         /// A timed-out claim on several locks is withdrawn if it is the last on any of them. Below, it must be the last
         /// on all, and otherwise can leave a lock that no claim wants.
         withdraws_whole_claims,
+        /// A put can give its key a deadline, and can keep the key's value. Below, both options are ignored.
+        key_deadlines,
+        /// Claims and leases can use the reserve whatever fills the quota. Below, they can only if messages fill it.
+        reserves_for_claims,
+        /// Objects take turns while more timers are due than one entry fires. Below, the oldest timer always fires first.
+        timers_take_turns,
+        /// A send to a barrier queue can name its generation. Below, the generation is ignored.
+        sends_name_generations,
+        /// A waiting message can be replaced or canceled by its dedup ID. Below, a replacement is an ordinary send, and
+        /// a cancellation is rejected as malformed.
+        replaces_messages,
+        /// A subscription's receive skips unrelated messages through the indexes of topics. Below, it scans them.
+        skips_unrelated_messages,
+        /// The stored reply of a receive omits the bodies that the state has. Below, it copies them.
+        replies_omit_bodies,
     }
 }

@@ -240,6 +240,7 @@ fn is_final(rejection: &Rejection) -> bool {
         | Rejection::ResponseTooLarge(_)
         | Rejection::Denied(_)
         | Rejection::Versions(_)
+        | Rejection::DeadlineOutOfRange(_)
         | Rejection::Program(_) => false,
     }
 }

@@ -5,6 +5,7 @@
 use std::fmt::{self, Debug, Display};
 
 use crate::auth::{Policy, WaiterIndex};
+use crate::deadline::DeadlineIndex;
 use crate::mvcc::KeyMap;
 use crate::session::SessionIndex;
 use crate::store::{State, Store};
@@ -66,19 +67,22 @@ impl State {
     }
 
     fn check_indexes(&self) -> Result<(), BrokenInvariant> {
+        let mut deadlines = DeadlineIndex::default();
         let mut sessions = SessionIndex::default();
         let mut waiters = WaiterIndex::default();
         let mut version_policies = VersionPolicies::default();
         for (key, record) in self.keys.iter() {
+            deadlines.on_key_changed(key, None, Some(record));
             sessions.on_key_changed(key, None, Some(record));
             waiters.on_key_changed(key, None, Some(record));
             version_policies.on_key_changed(key, Some(record));
-            if let Some(id) = record.session.filter(|id| self.sessions.get(*id).is_none()) {
+            if let Some(id) = record.session().filter(|id| self.sessions.get(*id).is_none()) {
                 return Err(BrokenInvariant(format!(
                     "a key is attached to an ended session key={key:?} session={id}"
                 )));
             }
         }
+        check_equal("the index of deadlines", &self.deadlines, &deadlines)?;
         check_equal("the session index", &self.sessions, &sessions)?;
         check_equal("the index of waiter expiries", &self.waiters, &waiters)?;
         check_equal("the index of version policies", &self.version_policies, &version_policies)?;

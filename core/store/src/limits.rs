@@ -43,6 +43,8 @@ pub const EXPIRE_KEYS: usize = 2_000;
 pub(crate) const LEGACY_BATCH: usize = 10_000;
 /// The minimum and maximum TTL of a session, in milliseconds.
 pub const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+/// The minimum and maximum time from a put to its key's deadline, in milliseconds.
+pub const DEADLINE_MS: std::ops::RangeInclusive<u64> = 1_000..=100 * 365 * 86_400_000;
 /// The maximum time for which a lock is not granted after its holder's session expired, in milliseconds.
 pub const LOCK_DELAY_MS: u64 = 60_000;
 /// The maximum number of keys and claims attached to one session.

@@ -23,6 +23,12 @@ pub trait Program: Send + Sync + 'static {
     fn apply(&self, txn: &mut Txn<'_>, principal: &Principal, operation: &[u8])
     -> Result<Vec<u8>, Rejection>;
 
+    /// Rebuilds an outcome for a retry, if it was stored with [`Txn::store_outcome_as`]. Returns `None` for any other.
+    fn complete_outcome(&self, view: View<'_>, stored: &[u8]) -> Option<Vec<u8>> {
+        let _ = (view, stored);
+        None
+    }
+
     /// Evaluates a condition and returns `Ok` if it is true. For an `If-Held` guard, the rejection reaches the client.
     /// For a condition of a transaction, any rejection means false.
     ///
@@ -96,7 +102,7 @@ pub trait Program: Send + Sync + 'static {
         false
     }
 
-    /// Returns the resource types that a backlog of messages fills. All others can then use the quota's reserve.
+    /// Returns the resource types that a backlog of messages fills. Plain keys can then use the quota's reserve.
     fn message_types(&self) -> &'static [ResourceType] {
         &[]
     }

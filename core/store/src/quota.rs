@@ -12,17 +12,36 @@ use crate::store::{State, Store};
 use crate::testing::injected_bug::InjectedBug;
 use crate::txn::Txn;
 
-/// What space is needed for. The value is the number of quarters up to which that purpose may fill the reserve, so none
-/// can exhaust it for a later one.
+/// What space is needed for. A later purpose may fill more of the reserve, so that no earlier one can exhaust it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    Send = 0,
+    Send,
     /// New queues, topics and subscriptions, and messages that do not build a backlog.
-    Messaging = 1,
-    Keys = 2,
-    Coordination = 3,
+    Messaging,
+    Keys,
+    /// The state of recipes that stays until it is deleted, such as counters and settings.
+    Coordination,
+    /// etcd's leases and their small keys, which may be locks, but also any other data.
+    Lease,
+    /// What a live client holds or waits for, such as a lock, a candidacy or a registration.
+    Claim,
     /// What it takes to shrink a backlog: a session, a receiver's position, or the settings of a queue.
-    Drain = 4,
+    Drain,
+}
+
+impl Purpose {
+    /// Returns the number of bytes up to which this purpose may fill a reserve.
+    fn share(self, reserve: u64) -> u64 {
+        let quarter = reserve / 4;
+        match self {
+            Self::Send => 0,
+            Self::Messaging => quarter,
+            Self::Keys => 2 * quarter,
+            Self::Coordination | Self::Lease => 3 * quarter,
+            Self::Claim => 3 * quarter + quarter / 2,
+            Self::Drain => 4 * quarter,
+        }
+    }
 }
 
 /// The space that one entry has asked for and not found.
@@ -191,11 +210,20 @@ impl State {
         Usage { total: self.keys.live_bytes, messages }
     }
 
-    /// The reserve only makes up for a backlog, so all other data must fit into the quota itself.
+    /// For stored data, the reserve only makes up for a backlog, so all that data must fit into the quota itself.
     fn reserve_covers(&self, purpose: Purpose, used: u64, without_messages: u64) -> bool {
         let quota = self.settings.quota_bytes;
-        let share = reserve_bytes(quota) / 4 * purpose as u64;
-        let most = if purpose == Purpose::Drain { quota.saturating_add(share) } else { quota };
+        let share = |purpose: Purpose| purpose.share(reserve_bytes(quota));
+        let (share, most) = match purpose {
+            Purpose::Lease | Purpose::Claim | Purpose::Drain if self.level.reserves_for_claims() => {
+                (share(purpose), u64::MAX)
+            }
+            Purpose::Lease | Purpose::Claim => (share(Purpose::Coordination), quota),
+            Purpose::Drain => (share(purpose), quota.saturating_add(share(purpose))),
+            Purpose::Send | Purpose::Messaging | Purpose::Keys | Purpose::Coordination => {
+                (share(purpose), quota)
+            }
+        };
         used <= share && without_messages <= most && !InjectedBug::BacklogStopsCoordination.is_on()
     }
 }

@@ -16,7 +16,7 @@ use crate::command::{OnExpire, Operation, Principal};
 use crate::entry_context::EntryContext;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Millis, ResourceType, SessionId};
-use crate::mvcc::record::{Cause, ContentType, Record};
+use crate::mvcc::record::{Cause, ContentType, KeyLifetime, Record};
 use crate::program::Program;
 use crate::restore::epoch::Epoch;
 use crate::restore::lineage::{PendingRestore, Predecessor};
@@ -159,6 +159,10 @@ fn move_to_new_session(txn: &mut Txn<'_>, from: &Session) {
     txn.put(session::key(id), successor.encode(), ContentType::Binary, None);
     for (key, record) in attached {
         let Record { value, content_type, .. } = Record::clone(&record);
-        txn.write(key, RecordDraft { value, content_type, session: Some(id) }, Cause::Command);
+        txn.write(
+            key,
+            RecordDraft { value, content_type, lifetime: KeyLifetime::Session(id) },
+            Cause::Command,
+        );
     }
 }

@@ -177,8 +177,8 @@ impl SessionIndex {
 
     /// Updates the index after one key has changed.
     pub fn on_key_changed(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
-        let from = previous.and_then(|previous| previous.session);
-        let to = record.and_then(|record| record.session);
+        let from = previous.and_then(Record::session);
+        let to = record.and_then(Record::session);
         if from != to {
             if let Some(id) = from
                 && let Some(keys) = self.attached.get_mut(&id)

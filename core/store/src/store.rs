@@ -7,6 +7,7 @@ use crate::calendar::Calendar;
 use crate::checkpoint::unsaved::UnsavedHistory;
 use crate::checkpoint::{Delta, Row};
 use crate::command::{Action, IdempotencyKey, Principal, Settings};
+use crate::deadline::DeadlineIndex;
 use crate::etcd::LeaseEvents;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::ReplyCache;
@@ -51,6 +52,7 @@ pub struct State {
     /// See [`Store::etcd_compact_revision`].
     pub(crate) etcd_compact_revision: Revision,
     pub(crate) keys: KeyMap,
+    pub(crate) deadlines: DeadlineIndex,
     pub(crate) sessions: SessionIndex,
     /// See [`Store::remaining_ttl_after`].
     pub(crate) countdown: CountdownList,
@@ -84,6 +86,8 @@ pub struct State {
     pub(crate) credential: Option<CredentialId>,
     /// The comment of the entry that is being applied, for the versions that it records.
     pub(crate) comment: Option<Box<str>>,
+    /// See [`crate::Txn::store_outcome_as`].
+    pub(crate) short_outcome: Option<Vec<u8>>,
 }
 
 impl State {
@@ -93,6 +97,7 @@ impl State {
         if let Some(id) = session::id_of(key).filter(|_| record.is_none()) {
             self.countdown.remove(id);
         }
+        self.deadlines.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.version_policies.on_key_changed(key, record.map(|record| &**record));
@@ -103,6 +108,7 @@ impl State {
     /// Writes the record that `make` derives from the key's current one, and updates all totals and indexes.
     pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> KeyWrite {
         let written = self.keys.write(key, make);
+        self.deadlines.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.sessions.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.waiters.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.version_policies.on_key_changed(&written.key, Some(&written.record));
@@ -197,11 +203,16 @@ impl Store {
     }
 
     /// Returns the log time at which the next [`crate::Action::Advance`] is needed: a session stalls, a waiter's token
-    /// expires, versions are to be removed, or a recipe's timer is due ([`Program::due`]).
+    /// or a key expires, versions are to be removed, or a recipe's timer is due ([`Program::due`]).
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         let stall = self.state.sessions.next_stall().map(|(at, _)| at);
-        let own = [stall, self.state.next_waiter_expiry(), self.state.next_version_removal()];
+        let own = [
+            stall,
+            self.state.next_waiter_expiry(),
+            self.state.next_version_removal(),
+            self.state.next_deadline(),
+        ];
         own.into_iter().flatten().chain(self.program.due(self.view())).min()
     }
 

@@ -10,7 +10,7 @@ use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
 use crate::limits::HOLDS;
 use crate::mvcc::annotations::Explanation;
-use crate::mvcc::record::{Cause, ContentType, Event, Record};
+use crate::mvcc::record::{Cause, ContentType, Event, KeyLifetime, Record};
 use crate::mvcc::{self, KeyWrite};
 use crate::quota::Shortage;
 use crate::session::{self, Session};
@@ -120,7 +120,7 @@ impl<'a> Txn<'a> {
     }
     /// Writes a key of any resource type. `session` must be alive, so resolve it with [`Txn::attach`] first.
     pub fn put(&mut self, key: Key, value: Value, content_type: ContentType, session: Option<SessionId>) {
-        self.write(key, RecordDraft { value, content_type, session }, Cause::Command);
+        self.write(key, RecordDraft { value, content_type, lifetime: session.into() }, Cause::Command);
     }
     /// Deletes a key, and returns whether it existed.
     pub fn delete(&mut self, key: &Key, cause: Cause) -> bool {
@@ -129,7 +129,7 @@ impl<'a> Txn<'a> {
     /// Deletes a key, and returns its previous record.
     pub fn take(&mut self, key: &Key, cause: Cause) -> Option<Arc<Record>> {
         let previous = self.state.replace(key, None)?;
-        self.note_detached(previous.session, None);
+        self.note_detached(previous.session(), None);
         self.record(key.clone(), Some(previous.clone()), None, cause);
         self.forget_waiter(key);
         Some(previous)
@@ -141,6 +141,11 @@ impl<'a> Txn<'a> {
         if self.level().annotates_changes() {
             self.explanations.insert(key.clone(), Explanation { cause, reason: reason.into() });
         }
+    }
+    /// Stores this short form of the operation's outcome for retries, from which
+    /// [`crate::Program::complete_outcome`] rebuilds it. It has no effect inside a transaction.
+    pub fn store_outcome_as(&mut self, short: Vec<u8>) {
+        self.state.short_outcome = Some(short);
     }
     /// Resolves a request's choice of session to a live session or `None`. Opens a private session if requested.
     ///
@@ -222,7 +227,7 @@ impl<'a> Txn<'a> {
     /// Writes a key, and returns its new version.
     pub(crate) fn write(&mut self, key: Key, draft: RecordDraft, cause: Cause) -> u64 {
         let revision = self.revision();
-        let RecordDraft { value, content_type, session } = draft;
+        let RecordDraft { value, content_type, lifetime } = draft;
         let KeyWrite { key, previous, record } = self.state.write(key, |current| {
             let revision = if current.is_some_and(Record::is_lease) { Revision(0) } else { revision };
             let (create_revision, version) = match current {
@@ -233,10 +238,10 @@ impl<'a> Txn<'a> {
                 }
                 Some(current) => (current.create_revision, current.version + 1),
             };
-            Record { value, content_type, create_revision, mod_revision: revision, version, session }
+            Record { value, content_type, create_revision, mod_revision: revision, version, lifetime }
         });
         let version = record.version;
-        self.note_detached(previous.as_ref().and_then(|previous| previous.session), session);
+        self.note_detached(previous.as_ref().and_then(|previous| previous.session()), lifetime.session());
         self.record(key, previous, Some(record), cause);
         version
     }
@@ -352,5 +357,5 @@ fn by_position(mut explanations: BTreeMap<Key, Explanation>, events: &[Event]) -
 pub(crate) struct RecordDraft {
     pub value: Value,
     pub content_type: ContentType,
-    pub session: Option<SessionId>,
+    pub lifetime: KeyLifetime,
 }

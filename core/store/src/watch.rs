@@ -2,6 +2,7 @@
 
 pub mod gap;
 mod interval_tree;
+mod pattern;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use crate::mvcc::record::{Change, Event, Record};
 use crate::session;
 use crate::testing::work_counter::step;
 use crate::watch::interval_tree::IntervalTree;
+pub use crate::watch::pattern::KeyPattern;
+use crate::watch::pattern::PatternIndex;
 
 /// The keys that a watcher is interested in. Keys include their resource type byte.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +64,7 @@ pub struct Watchers {
     /// The number of watched prefixes of each length. A lookup truncates the key to each of these lengths.
     lengths: BTreeMap<usize, usize>,
     ranges: IntervalTree,
+    patterns: PatternIndex,
     sessions: BTreeMap<SessionId, BTreeSet<WatcherId>>,
 }
 
@@ -97,10 +101,18 @@ impl Watchers {
         id
     }
 
+    /// Adds a watcher of the keys that match a pattern.
+    pub fn insert_pattern(&mut self, pattern: KeyPattern) -> WatcherId {
+        let id = WatcherId(self.next);
+        self.next += 1;
+        self.patterns.insert(id, pattern);
+        id
+    }
+
     /// Removes a watcher. An unknown ID is ignored.
     pub fn remove(&mut self, id: WatcherId) {
         match self.selections.remove(&id) {
-            None => {}
+            None => self.patterns.remove(id),
             Some(Selection::All) => {
                 self.all.remove(&id);
             }
@@ -157,12 +169,12 @@ impl Watchers {
     /// Number of watchers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.selections.len()
+        self.selections.len() + self.patterns.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.selections.is_empty()
+        self.len() == 0
     }
 
     fn match_event(&self, event: &Event, found: &mut dyn FnMut(WatcherId)) {
@@ -184,13 +196,14 @@ impl Watchers {
             .flatten();
         by_key.chain(by_prefix).for_each(|id| found(*id));
         self.ranges.containing(key, found);
+        self.patterns.matching(key, found);
     }
 }
 
 /// Returns the distinct sessions that an event affects: the one stored under its key, and the key's old and new
 /// session.
 fn sessions_of(event: &Event) -> impl Iterator<Item = SessionId> {
-    let session = |record: &Option<Arc<Record>>| record.as_ref().and_then(|record| record.session);
+    let session = |record: &Option<Arc<Record>>| record.as_ref().and_then(|record| record.session());
     let (about, from, to) = (session::id_of(&event.key), session(&event.previous), session(&event.record));
     let from = from.filter(|_| from != about);
     let to = to.filter(|_| to != from && to != about);

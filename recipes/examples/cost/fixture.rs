@@ -49,7 +49,16 @@ impl Fixture {
 
     pub fn put_as(&mut self, key: Key, attach: Attach, precondition: Precondition) {
         let (value, content_type) = (Value::from(VALUE), ContentType::Text);
-        let put = Put { key, value, content_type, attach, precondition, return_previous: false };
+        let put = Put {
+            key,
+            value,
+            content_type,
+            attach,
+            precondition,
+            return_previous: false,
+            deadline: None,
+            keeps_value: None,
+        };
         self.one(StoreOperation::Put(put));
     }
 

@@ -39,7 +39,13 @@ impl Queue {
             headers: Vec::new(),
             item: None,
         };
-        let send = Send { queue: "q".into(), messages: vec![message; count], attach: Attach::None };
+        let send = Send {
+            queue: "q".into(),
+            messages: vec![message; count],
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        };
         self.run(Operation::Send(send));
     }
 

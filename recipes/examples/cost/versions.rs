@@ -26,8 +26,16 @@ fn set_policy(fixture: &mut Fixture, prefix: &str) {
 fn change(fixture: &mut Fixture, key: Key) {
     let value = [VALUE, &fixture.store.revision().0.to_be_bytes()].concat().into();
     let (attach, precondition) = (Attach::None, Precondition::None);
-    let put =
-        Put { key, value, content_type: ContentType::Text, attach, precondition, return_previous: false };
+    let put = Put {
+        key,
+        value,
+        content_type: ContentType::Text,
+        attach,
+        precondition,
+        return_previous: false,
+        deadline: None,
+        keeps_value: None,
+    };
     fixture.one(Operation::Put(put));
 }
 

@@ -68,10 +68,10 @@ impl BarrierHandle {
         {
             let party: PartyRecord = decoded(record);
             let stage = if party.inside.is_some() { PartyStage::Inside } else { PartyStage::Waiting };
-            return Some((stage, party, record.session));
+            return Some((stage, party, record.session()));
         }
         let record = view.get(&self.exit_key(id)).filter(|record| self.state(view).is_exit_valid(record))?;
-        Some((PartyStage::Out, decoded(record), record.session))
+        Some((PartyStage::Out, decoded(record), record.session()))
     }
 
     /// Returns all parties that wait or are inside, sorted by ID.
@@ -83,7 +83,7 @@ impl BarrierHandle {
             let party: PartyRecord = decoded(record);
             // A party that is being admitted gets its index in a later entry.
             let inside = party.inside.or_else(|| state.is_entering(&party).then_some(0));
-            Some(Party { id, session: record.session, since: party.since, inside })
+            Some(Party { id, session: record.session(), since: party.since, inside })
         })
     }
 
@@ -93,7 +93,7 @@ impl BarrierHandle {
             let id = String::from_utf8_lossy(&index.value).into_owned();
             let record = view.get(&self.member_key(&id))?;
             let PartyRecord { since, inside, .. } = decoded(record);
-            Some(Party { id, session: record.session, since, inside })
+            Some(Party { id, session: record.session(), since, inside })
         })
     }
 
@@ -150,7 +150,7 @@ impl BarrierHandle {
     /// Rejects a new party if it would exceed the quota.
     pub fn check_quota(&self, txn: &mut Txn<'_>, id: &str) -> Result<(), StoreRejection> {
         // Up to three keys: the party's record, its wait queue entry and a timer.
-        txn.check_quota(Purpose::Coordination, 3 * (KEY_OVERHEAD + self.prefix.len() + id.len() + 32))
+        txn.check_quota(Purpose::Claim, 3 * (KEY_OVERHEAD + self.prefix.len() + id.len() + 32))
     }
 
     /// Creates or reconfigures the barrier. It must have no parties.

@@ -65,10 +65,7 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     }
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
-    txn.check_quota(
-        Purpose::Coordination,
-        KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter,
-    )?;
+    txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
     let (since, together) = (txn.now(), Vec::new());
     let mut waiter = WaitingClaim { session, owner, terms: mode, since, meta, together, within: None };
     if free {
@@ -140,7 +137,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     }
     txn.attach(&Attach::Session(session), None)?;
     txn.check_quota(
-        Purpose::Coordination,
+        Purpose::Claim,
         2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len(),
     )?;
     waiter.within = nesting::enclosing_sessions(txn, session, within)?;
@@ -199,10 +196,7 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     } else if view.attached(session).count() + locks.len() > coracle_store::limits::HOLDS {
         return Err(StoreRejection::TooManyHolds(session, coracle_store::limits::HOLDS as u64));
     }
-    txn.check_quota(
-        Purpose::Coordination,
-        locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names,
-    )?;
+    txn.check_quota(Purpose::Claim, locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
         let (owner, together) = (owner.clone(), together.to_vec());

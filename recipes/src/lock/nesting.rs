@@ -47,7 +47,7 @@ pub(super) fn index(
 ) -> Result<(), StoreRejection> {
     let Some(sessions) = &waiter.within else { return Ok(()) };
     let (position, _) = first.waiter(txn.view(), waiter.session).expect("the claim has just been enqueued");
-    txn.check_quota(Purpose::Coordination, sessions.len() * (KEY_OVERHEAD + position.as_bytes().len() + 8))?;
+    txn.check_quota(Purpose::Claim, sessions.len() * (KEY_OVERHEAD + position.as_bytes().len() + 8))?;
     for session in sessions {
         txn.put(
             prefix(*session).extended(&[position.as_bytes()]),

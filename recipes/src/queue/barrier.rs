@@ -22,6 +22,7 @@ pub(crate) mod control;
 mod drain;
 pub(crate) mod generation;
 pub(crate) mod progress;
+mod resend;
 
 use coracle_store::{ContentType, Millis, Revision, Timestamp, Value, View};
 use minicbor::{Decode, Encode};
@@ -203,6 +204,9 @@ pub struct Generation {
     /// If the previous generation was broken and carried over into this one, the reason.
     #[n(13)]
     pub broken: Option<Box<str>>,
+    /// Set once a send has named this generation. Its item IDs are then remembered after the items are settled.
+    #[n(14)]
+    pub remembers_items: Option<bool>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]

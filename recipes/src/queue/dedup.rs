@@ -1,15 +1,17 @@
 //! Deduplicates sends. A `dedup_id` is remembered for the queue's window, even after its message is settled.
 //! Alternatively it lasts only until its message is first delivered, so that a send is never absorbed by work that has
-//! already started.
+//! already started. In both cases the ID names its latest message until that delivery, to replace or cancel it.
 
-use coracle_store::{Cause, Timestamp, Txn};
+use coracle_store::{Cause, Rejection as StoreRejection, Timestamp, Txn};
 use minicbor::{Decode, Encode};
 
+use super::barrier::ItemOutcome;
 use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::QueueTxn;
-use super::{decoded, encoded, timers};
+use super::{Kind, Outcome, Rejection, check_queue, decoded, encoded, timers};
 use crate::shared::names;
+use crate::{EventCause, check_bounds};
 
 /// A reserved dedup ID that no send can use. Its record invalidates all dedup IDs from earlier revisions.
 const ALL: &str = "";
@@ -29,6 +31,11 @@ impl QueueTxn<'_, '_> {
         if self.config.flow().dedup_while_waiting {
             return self.waiting_message(dedup_id).filter(|id| !self.has_expired(*id));
         }
+        self.sent_within_window(dedup_id)
+    }
+
+    /// Returns the message of a dedup ID whose window has not ended.
+    pub fn sent_within_window(&self, dedup_id: &str) -> Option<MessageId> {
         let known = self.dedup_record(dedup_id)?;
         let is_forgotten =
             || self.dedup_record(ALL).is_some_and(|deleted| known.id.revision < deleted.id.revision);
@@ -36,10 +43,31 @@ impl QueueTxn<'_, '_> {
     }
 
     pub fn record_dedup_id(&mut self, dedup_id: &str, id: MessageId) {
-        if self.config.flow().dedup_while_waiting {
+        if self.indexes_waiting_messages() {
             self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
-        } else {
+        }
+        if !self.config.flow().dedup_while_waiting {
             self.start_window(dedup_id, id);
+        }
+    }
+
+    /// Returns whether a new message can be found by its dedup ID until it is delivered.
+    pub fn indexes_waiting_messages(&self) -> bool {
+        self.config.flow().dedup_while_waiting
+            || (self.txn.level().replaces_messages() && self.config.kind != Kind::Barrier)
+    }
+
+    /// Removes the undelivered message with this dedup ID. Returns whether there was one.
+    pub fn remove_waiting(&mut self, dedup_id: &str) -> bool {
+        self.waiting_message(dedup_id)
+            .is_some_and(|id| self.remove(id, ItemOutcome::Dropped, EventCause::Deleted))
+    }
+
+    /// Ends the window of a dedup ID early, so that the next send with it is a new message.
+    pub fn forget_dedup_id(&mut self, dedup_id: &str) {
+        if let Some(known) = self.dedup_record(dedup_id) {
+            timers::clear_dedup_expiry(self.txn, &self.keys, dedup_id, known.until);
+            self.delete(&self.keys.dedup(dedup_id));
         }
     }
 
@@ -62,7 +90,7 @@ impl QueueTxn<'_, '_> {
         self.txn.get(&self.keys.waiting_dedup(dedup_id)).map(|record| decoded(&record.value))
     }
 
-    fn start_window(&mut self, dedup_id: &str, id: MessageId) {
+    pub fn start_window(&mut self, dedup_id: &str, id: MessageId) {
         let until = self.txn.now().after(self.config.dedup_window);
         timers::set_dedup_expiry(self.txn, &self.keys, dedup_id, until);
         self.put(self.keys.dedup(dedup_id), encoded(DedupRecord { id, until }));
@@ -78,6 +106,22 @@ impl QueueTxn<'_, '_> {
     fn dedup_record(&self, dedup_id: &str) -> Option<DedupRecord> {
         self.txn.get(&self.keys.dedup(dedup_id)).map(|record| decoded(&record.value))
     }
+}
+
+/// Removes the undelivered message with a dedup ID, and frees the ID. The ID of a delivered message keeps its window.
+pub(super) fn cancel(txn: &mut Txn<'_>, queue: &str, dedup_id: &str) -> Result<Outcome, StoreRejection> {
+    check_queue(queue)?;
+    check_bounds("dedup_id", dedup_id.len(), 1, coracle_store::limits::NAME_BYTES)?;
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    if queue_txn.config.kind == Kind::Barrier {
+        return Err(Rejection::WrongKind(Kind::Barrier, "canceling by dedup_id".into()).into());
+    }
+    if !queue_txn.remove_waiting(dedup_id) {
+        return Ok(Outcome::Moved(0, false));
+    }
+    queue_txn.forget_dedup_id(dedup_id);
+    queue_txn.finish();
+    Ok(Outcome::Moved(1, false))
 }
 
 /// Deletes a dedup record if its window has ended.

@@ -27,11 +27,11 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
             ("received", Some(id))
         }
         // The session did not settle the message: the delivery timed out, or the message was removed.
-        (QueueKeyKind::InFlight(id), false) if event.cause == Cause::Broken && record.session.is_some() => {
+        (QueueKeyKind::InFlight(id), false) if event.cause == Cause::Broken && record.session().is_some() => {
             ("taken", Some(id))
         }
         // An item of a barrier queue that is attached to a session.
-        (QueueKeyKind::Ready(place), true) if event.previous.is_none() && record.session.is_some() => {
+        (QueueKeyKind::Ready(place), true) if event.previous.is_none() && record.session().is_some() => {
             ("arrived", Some(place.id))
         }
         (QueueKeyKind::Ready(place), true) if was_delivered(record) => ("ready", Some(place.id)),
@@ -47,7 +47,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
         _ => return None,
     };
     let item = item.map(|id| id.to_string());
-    Some(EventDescription { family: NAME, op, name, item, session: record.session, token: None })
+    Some(EventDescription { family: NAME, op, name, item, session: record.session(), token: None })
 }
 
 /// Returns the `owner` of the receive that an event of a delivery or of a waiting receiver concerns.
@@ -88,7 +88,7 @@ pub fn state_transition(event: &Event) -> Option<(EventDescription, MessageState
         (Some(record), None) => ("left", record),
         _ => return None,
     };
-    let (item, session) = (Some(id.to_string()), record.session);
+    let (item, session) = (Some(id.to_string()), record.session());
     Some((EventDescription { family: NAME, op, name, item, session, token: None }, state))
 }
 

@@ -100,6 +100,9 @@ pub enum Operation {
     /// Like [`Self::ConfigureFlow`], but ignores `paused`, so that a paused queue stays paused.
     #[n(18)]
     Reconfigure(#[n(0)] Box<str>, #[n(1)] Box<Config>, #[n(2)] FlowChange),
+    /// Removes the message with this dedup ID, if it has not been delivered yet. Requires feature level 10.
+    #[n(19)]
+    Cancel(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -112,6 +115,13 @@ pub struct Send {
     /// For a barrier queue, the session whose end withdraws the items before their release. Otherwise `None`.
     #[n(2)]
     pub attach: Attach,
+    /// For a barrier queue, the only generation that the items may enter. Requires feature level 10.
+    #[n(3)]
+    pub generation: Option<u64>,
+    /// If true, a message is never a duplicate, and replaces the undelivered one with its dedup ID. Requires feature
+    /// level 10.
+    #[n(4)]
+    pub replaces: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -239,4 +239,12 @@ pub enum Rejection {
         #[n(1)]
         ttl: Millis,
     },
+    /// A send named another generation than the one that is filling.
+    #[n(14)]
+    GenerationMismatch {
+        #[n(0)]
+        requested: u64,
+        #[n(1)]
+        filling: u64,
+    },
 }

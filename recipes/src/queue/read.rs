@@ -229,7 +229,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
         bytes,
         waiting,
         oldest: oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent),
-        consumer: view.get(&keys.active()).and_then(|record| record.session),
+        consumer: view.get(&keys.active()).and_then(|record| record.session()),
         totals,
         throttle: flow::throttle(&config, &head, view.now()).filter(|_| ready > 0),
         config,
@@ -273,7 +273,7 @@ pub struct ActiveConsumer {
 pub fn active_consumer(view: View<'_>, queue: &str) -> Option<ActiveConsumer> {
     let record = view.get(&active_consumer_key(queue))?;
     let at = minicbor::decode(&record.value).ok()?;
-    Some(ActiveConsumer { session: record.session?, since: record.mod_revision, at })
+    Some(ActiveConsumer { session: record.session()?, since: record.mod_revision, at })
 }
 
 /// Returns the key that changes when the active consumer changes.

@@ -119,7 +119,7 @@ pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<
     let mut queue_txn = QueueTxn::open(txn, queue);
     let key = queue_txn.keys.assignment(ticket);
     let Some(assignment) = queue_txn.txn.get(&key).map(|record| decoded::<Assignment>(&record.value)) else {
-        let waits = queue_txn.txn.get(&queue_txn.keys.waiter(ticket)).and_then(|record| record.session);
+        let waits = queue_txn.txn.get(&queue_txn.keys.waiter(ticket)).and_then(|record| record.session());
         return match waits {
             Some(session) => Ok(Outcome::Waiting { ticket, session, acked: Vec::new() }),
             None => Err(Rejection::TicketGone.into()),
@@ -193,7 +193,7 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, queues: &BTreeMap<String, Vec
 /// Returns whether a session's end counts as a failure of its deliveries. A crash does, and a clean close does not.
 pub(super) fn counts_as_failure(cause: Cause) -> bool {
     match cause {
-        Cause::SessionExpired | Cause::Broken => true,
+        Cause::SessionExpired | Cause::Expired | Cause::Broken => true,
         Cause::SessionClosed | Cause::Command => false,
     }
 }

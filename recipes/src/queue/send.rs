@@ -12,12 +12,21 @@ use super::{
 use crate::check_bounds;
 
 pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRejection> {
-    let Send { queue, mut messages, mut attach } = request;
+    let Send { queue, mut messages, mut attach, generation, replaces } = request;
+    let generation = generation.filter(|_| txn.level().sends_name_generations());
+    let replaces = replaces == Some(true) && txn.level().replaces_messages();
     check_queue(&queue)?;
     check_bounds("messages", messages.len(), 1, MAX_SEND_BATCH)?;
     messages.iter().try_for_each(check)?;
     let mut queue_txn = QueueTxn::open(txn, &queue);
     messages.iter().try_for_each(|message| check_kind(queue_txn.config.kind, message, &attach))?;
+    match queue_txn.config.kind {
+        kind @ Kind::Barrier if replaces => return Err(Rejection::WrongKind(kind, "replace".into()).into()),
+        kind @ (Kind::Fifo | Kind::Priority) if generation.is_some() => {
+            return Err(Rejection::WrongKind(kind, "generation".into()).into());
+        }
+        Kind::Fifo | Kind::Priority | Kind::Barrier => {}
+    }
     if let Attach::Private(open) = &attach {
         if queue_txn.config.kind == Kind::Barrier {
             // In a barrier queue, `ttl` is the TTL of the private session, as it is for the other recipes.
@@ -36,6 +45,16 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     let session = queue_txn.txn.attach(&attach, None)?;
     let mut sent = Vec::with_capacity(messages.len());
     for message in &messages {
+        if let Some(number) = generation
+            && let Some(resent) = queue_txn.check_generation(number, message)?
+        {
+            sent.push(resent);
+            continue;
+        }
+        if let Some(dedup_id) = message.dedup_id.as_ref().filter(|_| replaces) {
+            queue_txn.remove_waiting(dedup_id);
+            queue_txn.forget_dedup_id(dedup_id);
+        }
         sent.push(send_one(&mut queue_txn, message, session, None)?);
     }
     queue_txn.finish();
@@ -73,7 +92,7 @@ pub(super) fn send_one(
         expires: message.ttl.map(|ttl| now.after(ttl)),
         headers: message.headers.clone(),
         death: None,
-        dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.config.flow().dedup_while_waiting),
+        dedup_id: message.dedup_id.as_deref().filter(|_| queue_txn.indexes_waiting_messages()),
         schedule,
     };
     let sent = if queue_txn.config.kind == Kind::Barrier {
@@ -101,8 +120,10 @@ fn quota_bytes(queue_txn: &QueueTxn<'_, '_>, message: &Message) -> usize {
         message.headers.iter().map(|header| header.name.len() + header.value.len() + 8).sum();
     let key = KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64;
     let timers = [message.delay.0 > 0, message.ttl.is_some(), message.group.is_some()];
-    let keys =
-        3 + timers.iter().filter(|there| **there).count() + 2 * usize::from(message.dedup_id.is_some());
+    let dedup_keys = if queue_txn.txn.level().replaces_messages() { 3 } else { 2 };
+    let keys = 3
+        + timers.iter().filter(|there| **there).count()
+        + dedup_keys * usize::from(message.dedup_id.is_some());
     let texts = 3 * text(&message.group) + 3 * text(&message.dedup_id) + 3 * text(&message.item);
     message.value.len() + headers + texts + keys * key
 }

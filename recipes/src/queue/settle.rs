@@ -140,7 +140,7 @@ fn check_stale(request: &Receipts, settled: &[bool]) -> Result<(), StoreRejectio
 pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedKey<'_>], cause: Cause) {
     let mut queue_txn = QueueTxn::open(txn, name);
     let event_cause = match cause {
-        Cause::SessionExpired => EventCause::SessionExpired,
+        Cause::SessionExpired | Cause::Expired => EventCause::SessionExpired,
         Cause::Broken => EventCause::Broken,
         Cause::SessionClosed | Cause::Command => EventCause::SessionClosed,
     };

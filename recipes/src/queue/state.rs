@@ -103,7 +103,7 @@ pub(super) struct MessageBody<'b> {
     /// Set if the message belongs to a generation of a barrier queue.
     #[b(7)]
     pub item: Option<ItemArrival<'b>>,
-    /// The dedup ID, if it lasts while the message waits.
+    /// The dedup ID, if the message can be found by it while it waits.
     #[b(8)]
     pub dedup_id: Option<&'b str>,
     /// The schedule that sent the message.

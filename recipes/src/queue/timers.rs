@@ -186,6 +186,10 @@ pub(super) fn set_dedup_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, dedup_id: &s
     timer::set_for_object(txn, at, keys.prefix(), DEDUP, &names::encode(dedup_id));
 }
 
+pub(super) fn clear_dedup_expiry(txn: &mut Txn<'_>, keys: &QueueKeys, dedup_id: &str, at: Timestamp) {
+    timer::clear_for_object(txn, at, keys.prefix(), DEDUP, &names::encode(dedup_id));
+}
+
 pub(super) fn set_deadline(txn: &mut Txn<'_>, keys: &QueueKeys, slot: u64, at: Timestamp) {
     timer::set_for_object(txn, at, keys.prefix(), DEADLINE, &slot.to_be_bytes());
 }

@@ -74,7 +74,7 @@ impl QueueTxn<'_, '_> {
 
     /// Returns the active consumer of a `single_active` queue.
     pub fn active_consumer(&self) -> Option<SessionId> {
-        self.txn.get(&self.keys.active())?.session
+        self.txn.get(&self.keys.active())?.session()
     }
 
     pub fn activate(&mut self, session: SessionId) {
@@ -89,7 +89,7 @@ impl QueueTxn<'_, '_> {
     fn activate_first_waiter(&mut self) {
         if self.config.single_active && self.head.waiting > 0 && self.active_consumer().is_none() {
             let first = self.txn.view().forward_from_prefix(self.keys.waiters()).next();
-            if let Some(session) = first.and_then(|(_, record)| record.session) {
+            if let Some(session) = first.and_then(|(_, record)| record.session()) {
                 self.activate(session);
             }
         }
@@ -106,8 +106,8 @@ impl QueueTxn<'_, '_> {
             flights.extend(view.get(key).map(|record| decoded::<InFlightMessage>(&record.value)));
         }
         for (_, record) in view.with_prefix(self.keys.waiters()) {
-            if record.session != Some(session) {
-                next = record.session;
+            if record.session() != Some(session) {
+                next = record.session();
                 break;
             }
         }

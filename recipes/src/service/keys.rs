@@ -88,6 +88,12 @@ impl StoredInstance {
         }
     }
 
+    /// Returns the size of the instance's key and value, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.key.as_bytes().len() + self.record.value.len()
+    }
+
     /// Decodes the instance, and returns it with its ID.
     #[must_use]
     pub fn read(&self) -> (String, Instance) {
@@ -211,7 +217,7 @@ impl ServiceKeys {
             None => {
                 txn.delete(&key, Cause::Command);
             }
-            Some(_) if txn.get(&key).is_some_and(|record| record.session == session) => {}
+            Some(_) if txn.get(&key).is_some_and(|record| record.session() == session) => {}
             Some(_) => txn.put(key, Value::from(&[][..]), ContentType::Binary, session),
         }
     }

@@ -62,11 +62,13 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         unverified: unverified.filter(|unverified| *unverified && !status.is_up()),
     };
     update_up_since(&mut instance, now);
+    let purpose =
+        if matches!(liveness, Liveness::Permanent) { Purpose::Coordination } else { Purpose::Claim };
     if was.is_none() {
-        txn.check_quota(Purpose::Coordination, keys.overhead(&named.id) + crate::encoded(&instance).len())?;
+        txn.check_quota(purpose, keys.overhead(&named.id) + crate::encoded(&instance).len())?;
     } else {
         let note_bytes = instance.note.as_deref().map_or(0, str::len);
-        txn.check_quota(Purpose::Coordination, crate::encoded(&instance.description).len() + note_bytes)?;
+        txn.check_quota(purpose, crate::encoded(&instance.description).len() + note_bytes)?;
     }
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
@@ -159,7 +161,7 @@ pub fn report(txn: &mut Txn<'_>, named: &InstanceRef, succeeded: bool) -> Result
     if count < settings.eject_errors || !may_go {
         if before == 0 {
             txn.check_quota(
-                Purpose::Coordination,
+                Purpose::Claim,
                 coracle_store::limits::KEY_OVERHEAD + named.service.len() + named.id.len(),
             )?;
         }

@@ -7,7 +7,7 @@
 use coracle_store::{Key, ResourceType, View};
 
 /// The bytes that terminate an encoded name.
-const TERMINATOR: [u8; 2] = [0, 1];
+pub(crate) const TERMINATOR: [u8; 2] = [0, 1];
 
 /// Lists up to `limit` names of a resource type's objects that start with `prefix` and sort after `after`, in byte
 /// order. Costs one lookup per name, regardless of how many keys the object has.
@@ -57,6 +57,11 @@ pub(crate) fn encode(name: &str) -> Vec<u8> {
     let mut bytes = encode_prefix(name);
     bytes.extend(TERMINATOR);
     bytes
+}
+
+/// Returns the length of the encoded name at the start of `bytes`, with its terminator.
+pub(crate) fn encoded_length(bytes: &[u8]) -> Option<usize> {
+    bytes.windows(TERMINATOR.len()).position(|it| it == TERMINATOR).map(|at| at + TERMINATOR.len())
 }
 
 /// Decodes the name at the start of `bytes`, and returns it with the remaining bytes.

@@ -2,18 +2,26 @@
 //!
 //! A timer is a key under its own resource type: the deadline (8 bytes, big endian), the recipe's resource type byte,
 //! and a payload that the recipe defines. The next timer to fire is therefore the first key, and timers are included in
-//! checkpoints and snapshots like all other state. Timers fire in dedicated log entries, one batch per entry, in key
-//! order on every node. A recipe must check a fired timer against its own state, and must clear the timers of anything
-//! that it removes.
+//! checkpoints and snapshots like all other state. Timers fire in dedicated log entries, one batch per entry, and those of
+//! one object always fire in key order. A recipe must check a fired timer against its own state, and must clear the
+//! timers of anything that it removes.
+
+mod turns;
+
+use std::ops::Range;
 
 use coracle_store::{Cause, ContentType, Key, ResourceType, Timestamp, Txn, Value, View};
 
 /// The first byte of every timer's key.
 pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType(b't');
 /// Maximum number of timers that fire in one entry.
-pub(crate) const MAX_FIRED_PER_ENTRY: usize = 256;
+const MAX_FIRED_PER_ENTRY: usize = 256;
 /// Once an entry's cost reaches this value (a few milliseconds), it leaves further work to the next entry.
 const ENTRY_COST_BUDGET: usize = 2_000;
+
+/// Returns the bytes of a recipe's timer payload that name its object. All timers whose payloads start with the bytes
+/// up to the end of that range must have the same object.
+pub(crate) type OwnerOf = fn(ResourceType, &[u8]) -> Range<usize>;
 
 /// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
 pub(crate) fn is_over_budget(txn: &Txn<'_>) -> bool {
@@ -51,16 +59,38 @@ pub(crate) fn next(view: View<'_>) -> Option<Timestamp> {
     view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next().map(|(key, _)| deadline_of(key))
 }
 
-/// Removes the first timer if it is due, and returns its recipe's resource type and its payload.
-pub(crate) fn pop(txn: &mut Txn<'_>) -> Option<(ResourceType, Vec<u8>)> {
-    let (key, _) = txn.view().forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next()?;
-    if deadline_of(key) > txn.now() {
-        return None;
+/// Fires one batch of the timers that are due. If more are due than one batch holds, their objects take turns.
+pub(crate) fn fire_due(
+    txn: &mut Txn<'_>,
+    owner_of: OwnerOf,
+    on_timer: fn(&mut Txn<'_>, ResourceType, &[u8]),
+) {
+    let has_backlog = txn.level().timers_take_turns() && due(txn.view()).nth(MAX_FIRED_PER_ENTRY).is_some();
+    let mut in_turn = has_backlog.then(|| turns::next_batch(txn.view(), owner_of).into_iter());
+    for _ in 0..MAX_FIRED_PER_ENTRY {
+        let next = match &mut in_turn {
+            _ if is_over_budget(txn) => None,
+            Some(batch) => batch.next(),
+            None => due(txn.view()).next().cloned(),
+        };
+        let Some(key) = next else { break };
+        // An earlier timer of the batch may have cleared this one.
+        if txn.delete(&key, Cause::Command) {
+            let (recipe, what) = payload_of(&key);
+            on_timer(txn, recipe, what);
+        }
     }
-    let key = key.clone();
-    txn.delete(&key, Cause::Command);
-    let (recipe, what) = key.name()[8..].split_first()?;
-    Some((ResourceType(*recipe), what.to_vec()))
+}
+
+/// Returns the timers that are due, the oldest first.
+fn due(view: View<'_>) -> impl Iterator<Item = &Key> {
+    let all = view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).map(|(key, _)| key);
+    all.take_while(move |key| deadline_of(key) <= view.now())
+}
+
+fn payload_of(key: &Key) -> (ResourceType, &[u8]) {
+    let (recipe, what) = key.name()[8..].split_first().expect("a timer key names its recipe");
+    (ResourceType(*recipe), what)
 }
 
 fn deadline_of(key: &Key) -> Timestamp {

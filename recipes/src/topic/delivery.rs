@@ -306,7 +306,7 @@ fn renew(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, receipt: Receipt, visib
         timer::clear(txn, old, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
     }
     timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
-    txn.put(key, encode_value(&delivery), ContentType::Binary, record.session);
+    txn.put(key, encode_value(&delivery), ContentType::Binary, record.session());
     true
 }
 

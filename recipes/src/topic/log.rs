@@ -12,7 +12,7 @@ use crate::encode_value;
 use crate::shared::{names, timer};
 
 pub(super) const MESSAGE: u8 = b'm';
-const BY_KEY: u8 = b'k';
+pub(super) const BY_KEY: u8 = b'k';
 const STATE: u8 = b's';
 pub(super) const CONFIG: u8 = b'c';
 /// This and the following tags are for keys that span all topics, under the empty name.
@@ -353,7 +353,7 @@ impl<'n> TopicHandle<'n> {
         [&self.prefix[..], &[part]].concat()
     }
 
-    fn by_key(&self, key: &str, seq: u64) -> Key {
+    pub fn by_key(&self, key: &str, seq: u64) -> Key {
         self.key(BY_KEY, &[&names::encode(key)[..], &seq.to_be_bytes()].concat())
     }
 }

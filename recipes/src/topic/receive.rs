@@ -10,7 +10,7 @@ use super::delivery::{
 use super::read::{self, LocatedMessage, ScanLimits};
 use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
-use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, subject, suspects};
+use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, skip, subject, suspects};
 use crate::shared::timer;
 use crate::{check_bounds, encode_value};
 
@@ -66,9 +66,13 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
             scanned: MAX_SCANNED,
             whole_revisions: false,
         };
-        let ahead = read::matching(txn.view(), &from.subject, subscription.cursor, limits, |head| {
-            subscription.accepts(from, head.key, head.dead.as_ref())
-        });
+        let ahead = if txn.level().skips_unrelated_messages() {
+            skip::matching(txn.view(), from, &subscription, subscription.cursor, limits)
+        } else {
+            read::matching(txn.view(), &from.subject, subscription.cursor, limits, |head| {
+                subscription.accepts(from, head.key, head.dead.as_ref())
+            })
+        };
         more = !ahead.end && ahead.found.is_empty() && deliveries.is_empty();
         subscription.cursor = ahead.upto;
         for found in ahead.found {
@@ -77,7 +81,9 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     }
     suspects::advance(txn, &receiving.subscriber, &mut subscription);
     save_subscription(txn, &receiving.subscriber, &before, subscription);
-    Ok(Outcome::Received(Received { deliveries, acks: acked, more, gap, session: receiving.session }))
+    let received = Received { deliveries, acks: acked, more, gap, session: receiving.session };
+    crate::stored_outcome::shorten_received(txn, &received);
+    Ok(Outcome::Received(received))
 }
 
 /// Writes the subscription if it has changed, or if `last_read` is due for an update.
@@ -125,7 +131,7 @@ impl ReceiveContext<'_> {
         }
         let Some(session) = self.session else { return Err(Rejection::NeedsSession.into()) };
         let key = self.subscriber.consumer();
-        match txn.get(&key).map(|record| (record.session, record.mod_revision)) {
+        match txn.get(&key).map(|record| (record.session(), record.mod_revision)) {
             Some((Some(other), since)) if other != session => Err(Rejection::Consumed(other, since).into()),
             Some(_) => Ok(()),
             None => {

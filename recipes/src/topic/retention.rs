@@ -119,6 +119,19 @@ pub(super) enum TopicTimer {
     },
 }
 
+/// Finds the names at the start of a [`TopicTimer`]: a topic, or a subject and one of its subscriptions.
+pub(crate) fn timer_owner(what: &[u8]) -> std::ops::Range<usize> {
+    let mut decoder = minicbor::Decoder::new(what);
+    // A variant is an array of its number and of the array of its fields.
+    let _ = (decoder.array(), decoder.u32(), decoder.array());
+    let start = decoder.position();
+    let mut end = start;
+    while decoder.str().is_ok() {
+        end = decoder.position();
+    }
+    start..end
+}
+
 impl TopicTimer {
     pub fn encode(&self) -> Vec<u8> {
         encoded(self)

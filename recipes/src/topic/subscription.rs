@@ -167,7 +167,7 @@ pub fn consumer(
     let record = view.get(&keys.consumer())?;
     // At feature level 1, the key was not deleted when the mode changed.
     keys.load(view).filter(|it| it.settings.mode == Mode::Exclusive)?;
-    Some((record.session?, record.mod_revision, decoded(&record.value)))
+    Some((record.session()?, record.mod_revision, decoded(&record.value)))
 }
 
 /// Returns the keys of a session's in-flight messages from a subscription. A key changes when its message is settled.
@@ -249,8 +249,8 @@ pub fn pending(
         return PendingScan { ready: true, upto: after, scanned: 0, end: true };
     }
     let limits = ScanLimits { messages: 1, bytes: usize::MAX, scanned: scan_limit, whole_revisions: false };
-    let wanted = |head: &read::MessageMetadata<'_>| subscription.accepts(name, head.key, head.dead.as_ref());
-    let TopicScan { found, upto, scanned, end } = read::matching(view, &name.subject, after, limits, wanted);
+    let TopicScan { found, upto, scanned, end } =
+        super::skip::matching(view, name, subscription, after, limits);
     PendingScan { ready: !found.is_empty(), upto, scanned, end }
 }
 

@@ -8,4 +8,6 @@ mod edge_cases;
 mod enum_encoding;
 mod multi_lock_races;
 mod revocation;
+mod stored_replies;
+mod timer_turns;
 mod wait_queue_properties;

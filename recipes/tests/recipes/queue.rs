@@ -8,4 +8,5 @@ mod large;
 mod limits;
 mod model;
 mod properties;
+mod replacement;
 mod steps;

@@ -5,3 +5,4 @@ mod gaps;
 pub(crate) mod golden_commands;
 mod model;
 mod properties;
+mod unrelated;

@@ -1,4 +1,5 @@
 //! Per-node caches of values that are expensive to compute from the replicated state.
 
 pub mod assignments;
+mod lru;
 pub mod pools;

@@ -2,6 +2,7 @@
 //!
 //! These run on the tests' launcher, because they restart nodes and because `tests/it` runs short versions of them.
 
+mod bursts;
 mod learner;
 mod memory;
 mod rejoin;
@@ -46,6 +47,24 @@ enum Measurement {
         #[arg(long, default_value_t = 120)]
         within: u64,
     },
+    /// Let the deadlines of many keys pass together, and measure the latency of locks
+    Deadlines {
+        /// Number of keys
+        #[arg(long, default_value_t = 1_000_000)]
+        count: u32,
+        /// Seconds from writing the first key until all expire
+        #[arg(long, default_value_t = 120)]
+        within: u64,
+    },
+    /// Let the delays of many messages end together, and measure the delay of another queue's message
+    Timers {
+        /// Number of messages
+        #[arg(long, default_value_t = 200_000)]
+        count: u32,
+        /// Seconds from sending the first message until all are due
+        #[arg(long, default_value_t = 30)]
+        within: u64,
+    },
     /// Measure the duration of a backup and a restore, and the backup's effect on other clients
     Backup {
         /// Total size of the values, in bytes
@@ -85,6 +104,12 @@ pub async fn run(options: Scale) -> Result<()> {
         Measurement::Sessions { count, within } => {
             let expiry = MassExpiry { sessions: count, within: Duration::from_secs(within) };
             println!("{count} sessions: {}", expiry.measure().await?);
+        }
+        Measurement::Deadlines { count, within } => {
+            println!("{}", bursts::deadlines(count, Duration::from_secs(within)).await?);
+        }
+        Measurement::Timers { count, within } => {
+            println!("{}", bursts::timers(count, Duration::from_secs(within)).await?);
         }
         Measurement::Backup { bytes, size } => {
             let backup = BackupBenchmark { bytes, size };

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod damaged;
+mod deadlines;
 mod guarantees;
 mod in_place;
 mod numbers;

@@ -21,7 +21,8 @@ mod watch_exec;
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use coracle_client::api::{Entry, ErrorCode, SessionId, Span};
+use coracle_client::Put;
+use coracle_client::api::{ErrorCode, Instant, ListedEntry, SessionId, Span};
 
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::comment_arg::CommentArg;
@@ -39,9 +40,14 @@ pub enum KvCommand {
     /// Create or replace a key
     #[command(
         after_help = "Examples:\n  coracle kv put app/color blue\n  coracle kv put app/logo < logo.png\n  \
-                            coracle kv put app/color red --if-match 41\n  coracle kv put alive/me 1 --ttl 30s"
+                            coracle kv put app/color red --if-match 41\n  coracle kv put alive/me 1 --ttl 30s\n  \
+                            coracle kv put results/7 done --expires-in 7d"
     )]
     Put(KvPutArgs),
+    /// Set, change or remove a key's deadline, without rewriting its value
+    #[command(after_help = "Examples:\n  coracle kv expire results/7 30d\n  \
+                            coracle kv expire results/7 --at 2100-01-01T00:00:00Z\n  coracle kv expire results/7 --never")]
+    Expire(KvExpireArgs),
     /// Delete a key, or all keys with a prefix
     #[command(
         visible_alias = "del",
@@ -104,14 +110,41 @@ pub struct KvPutArgs {
     /// Write only if the key does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Time after which the key is deleted, unless its session is renewed
-    #[arg(long, value_name = "DURATION", conflicts_with = "session")]
+    /// Time after which the key is deleted, from a second to years
+    #[arg(long, value_name = "DURATION", group = "lifetime")]
+    expires_in: Option<Span>,
+    /// Time at which the key is deleted, such as 2100-01-01T00:00:00Z
+    #[arg(long, value_name = "TIME", group = "lifetime")]
+    expires_at: Option<Instant>,
+    /// Keep the key's current deadline or session
+    #[arg(long, group = "lifetime")]
+    keep_expiry: bool,
+    /// Time after which the key is deleted, unless its session is renewed; at most 24h, unlike --expires-in
+    #[arg(long, value_name = "DURATION", group = "lifetime")]
     ttl: Option<Span>,
     /// Existing session to attach the key to
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", group = "lifetime")]
     session: Option<SessionId>,
     #[command(flatten)]
     comment: CommentArg,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("when").required(true).args(["duration", "at", "never"])))]
+pub struct KvExpireArgs {
+    /// Key to change
+    key: OsString,
+    /// Time after which the key is deleted, from a second to years
+    duration: Option<Span>,
+    /// Time at which the key is deleted, such as 2100-01-01T00:00:00Z
+    #[arg(long, value_name = "TIME")]
+    at: Option<Instant>,
+    /// Make the key permanent
+    #[arg(long)]
+    never: bool,
+    /// Expected revision: change the key only if it was last changed at this revision
+    #[arg(long, value_name = "REVISION")]
+    if_match: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -133,6 +166,7 @@ pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> 
     match kv {
         KvCommand::Get(args) => get(connection, args).await,
         KvCommand::Put(args) => put(connection, args).await,
+        KvCommand::Expire(args) => expire(connection, args).await,
         KvCommand::Delete(args) => delete(connection, args).await,
         KvCommand::Ls(args) => list::ls(connection, args).await,
         KvCommand::Tree(args) => list::tree(connection, args).await,
@@ -153,11 +187,11 @@ async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
     if let Some(revision) = args.revision {
         get = get.revision(revision);
     }
-    let found = match (get.await, args.revision) {
+    let found = match (get.info().await, args.revision) {
         // A versioned prefix keeps values for longer than the history.
         (Err(error), Some(revision)) if error.error_code() == Some(ErrorCode::Compacted) => {
             let kept = kv.versions(bytes(&args.key)).list().revision(revision).limit(1).await;
-            kept.ok().and_then(|mut kept| kept.items.pop()).ok_or(error)?.entry
+            kept.ok().and_then(|mut kept| kept.items.pop()).ok_or(error)?.entry.map(ListedEntry::from)
         }
         (found, _) => found?,
     };
@@ -176,9 +210,9 @@ pub fn not_found(key: &[u8]) -> Failure {
     Failure::Exit(NOT_FOUND)
 }
 
-fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
+fn fields(entry: &ListedEntry) -> Vec<(&'static str, String)> {
     let value = entry.value.as_ref();
-    vec![
+    let mut fields = vec![
         ("value", value.map(|value| readable(&value.bytes)).unwrap_or_default()),
         ("key", readable(entry.key.as_bytes())),
         ("content type", value.map(|value| value.content_type.clone()).unwrap_or_default()),
@@ -186,7 +220,9 @@ fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
         ("mod revision", entry.mod_revision.to_string()),
         ("version", entry.version.to_string()),
         ("session", entry.session.map(|session| session.to_string()).unwrap_or_default()),
-    ]
+    ];
+    fields.extend(entry.expires_at.map(|time| ("expires at", time.to_string())));
+    fields
 }
 
 async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
@@ -204,6 +240,30 @@ async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
     if let Some(session) = args.session {
         put = put.session_id(session);
     }
+    if args.keep_expiry {
+        put = put.keep_expiry();
+    }
+    write(connection, with_deadline(put, args.expires_in, args.expires_at)).await
+}
+
+async fn expire(connection: &Connection, args: KvExpireArgs) -> Result<(), Failure> {
+    let mut put = connection.client()?.kv().persist(bytes(&args.key));
+    if let Some(revision) = args.if_match {
+        put = put.if_match(revision);
+    }
+    write(connection, with_deadline(put, args.duration, args.at)).await
+}
+
+fn with_deadline(put: Put, expires_in: Option<Span>, expires_at: Option<Instant>) -> Put {
+    match (expires_in, expires_at) {
+        (Some(span), _) => put.expires_in(span.into()),
+        (None, Some(time)) => put.expires_at(time),
+        (None, None) => put,
+    }
+}
+
+/// Sends a put, and prints its result.
+async fn write(connection: &Connection, put: Put) -> Result<(), Failure> {
     let done = put.await?;
     let mut fields = vec![
         ("revision", done.revision.to_string()),

@@ -28,14 +28,14 @@ pub struct TxnArgs {
 
 pub async fn run(connection: &Connection, args: TxnArgs) -> Result<(), Failure> {
     let bytes = input::read(args.file.unwrap_or_else(|| input::STDIO_NAME.into()))?;
-    let txn: api::Txn = input::json(&bytes, "a transaction")?;
+    let txn: api::TxnSpec = input::json(&bytes, "a transaction")?;
     if txn.compares.is_empty() && txn.then.is_empty() && txn.otherwise.is_empty() {
         report!("coracle: warning: the transaction is empty, and succeeds without doing anything");
     }
     if let Some(warning) = api::Txn::warning(&bytes) {
         report!("coracle: warning: {warning}");
     }
-    let result = connection.client()?.txn().whole(txn).comment(args.comment.text()).await?;
+    let result = connection.client()?.txn().whole_spec(txn).comment(args.comment.text()).await?;
     let mut fields =
         vec![("succeeded", result.succeeded.to_string()), ("revision", result.revision.to_string())];
     fields.extend(result.results.iter().map(|result| ("result", describe(result))));

@@ -2,15 +2,16 @@
 
 mod job;
 mod search;
+mod send;
 
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use coracle_api::queue::{
     Controlled, Count, Message, MessageInfo, MessageState, OnBreak, QueueFlow, QueueInfo, QueueSpec,
-    Received, ReceivedBatch, RedriveResult, Send, SendMany, Sent, SentMany,
+    Received, ReceivedBatch, RedriveResult, Send, SendMany, SentMany,
 };
-use coracle_api::{Deleted, ReceiptResults, SessionId, Value};
+use coracle_api::{Deleted, ReceiptResults, Value};
 use reqwest::Method;
 use tokio::time::Instant;
 
@@ -23,6 +24,7 @@ use crate::{Coracle, Error, Fence, WatchBuilder};
 
 pub use job::Job;
 pub use search::MessageSearch;
+pub use send::SendMessage;
 
 /// A handle to one queue. The first send creates the queue. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
@@ -44,13 +46,7 @@ impl Queue {
 
     /// Prepares to send a message. Await the result to send it. A successful response means that it is committed.
     pub fn send(&self, value: impl Into<Value>) -> SendMessage {
-        SendMessage {
-            queue: self.clone(),
-            send: value.into().into(),
-            session: None,
-            wait: None,
-            fences: Vec::new(),
-        }
+        SendMessage::new(self.clone(), value.into())
     }
 
     /// Sends several messages atomically and consecutively.
@@ -188,6 +184,13 @@ impl Queue {
     /// Deletes one message, in any state.
     pub async fn remove(&self, id: &str) -> Result<Deleted, Error> {
         self.client.request_json(ApiCall::write(Method::DELETE, self.message_path(id))).await
+    }
+
+    /// Deletes the message that was sent with `dedup_id`, unless it has been delivered. `deleted` is then 0. Requires
+    /// feature level 10.
+    pub async fn cancel(&self, dedup_id: &str) -> Result<Deleted, Error> {
+        let call = ApiCall::write(Method::DELETE, self.path("/messages")).query("dedup_id", dedup_id);
+        self.client.request_json(call).await
     }
 
     /// Deletes all messages that are not in flight.
@@ -331,111 +334,5 @@ impl IntoFuture for Receive<Queue> {
             let job = |item| Job::new(queue.clone(), item, received.revision, options.visibility, since);
             Ok(received.items.into_iter().map(job).collect())
         })
-    }
-}
-
-/// A request to send a message. It is sent when awaited.
-#[derive(Debug)]
-#[must_use = "a message is sent when it is awaited"]
-pub struct SendMessage {
-    queue: Queue,
-    send: Send,
-    session: Option<SessionId>,
-    wait: Option<Duration>,
-    fences: Vec<Fence>,
-}
-
-impl SendMessage {
-    /// Sets the message group. By default, one message of a group is in flight at a time.
-    pub fn group(mut self, group: impl Into<String>) -> Self {
-        self.send.group = Some(group.into());
-        self
-    }
-
-    /// Sets the priority in a queue of kind `priority`: 0 to 9, highest first.
-    pub fn priority(mut self, priority: u8) -> Self {
-        self.send.priority = Some(priority);
-        self
-    }
-
-    /// Delays the first delivery.
-    pub fn delay(mut self, delay: Duration) -> Self {
-        self.send.delay = Some(delay.into());
-        self
-    }
-
-    /// Sets the time after which the message expires and is no longer delivered.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.send.ttl = Some(ttl.into());
-        self
-    }
-
-    /// Sets a deduplication ID. Sends with the same ID count as one message within the queue's `dedup_window` or, with
-    /// `dedup=while_waiting`, until the first is delivered.
-    pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
-        self.send.dedup_id = Some(id.into());
-        self
-    }
-
-    /// Sets the ID of a barrier queue item. Each ID counts once per generation.
-    pub fn id(mut self, id: impl Into<String>) -> Self {
-        self.send.id = Some(id.into());
-        self
-    }
-
-    /// Attaches a barrier queue item to `session`. The item is withdrawn if the session ends before the release.
-    pub fn session(mut self, session: SessionId) -> Self {
-        self.session = Some(session);
-        self
-    }
-
-    /// Waits up to `wait` for the item's generation to be released. The response then has the item's ordinal.
-    pub fn wait(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait);
-        self
-    }
-
-    /// Adds an application-defined message header, whose name is stored in lower case. [`Queue::send_all`] keeps the
-    /// case.
-    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.send.headers.insert(name.into(), value.into());
-        self
-    }
-
-    /// Sends the message only if the claim is still held.
-    pub fn fence(mut self, fence: Fence) -> Self {
-        self.fences.push(fence);
-        self
-    }
-
-    fn call(&self) -> ApiCall {
-        let Send { value, group, priority, delay, ttl, dedup_id, id, headers } = &self.send;
-        let mut call = self
-            .queue
-            .write_call("/messages")
-            .query_some("group", group.as_deref())
-            .query_some("priority", *priority)
-            .query_some("delay", *delay)
-            .query_some("ttl", *ttl)
-            .query_some("dedup_id", dedup_id.as_deref())
-            .query_some("id", id.as_deref())
-            .query_some("session", self.session)
-            .fences(&self.fences);
-        if let Some(wait) = self.wait {
-            call = call.waiting(wait);
-        }
-        for (name, value) in headers {
-            call = call.message_header(name, value);
-        }
-        call.body(value.bytes.clone(), &value.content_type)
-    }
-}
-
-impl IntoFuture for SendMessage {
-    type Output = Result<Sent, Error>;
-    type IntoFuture = RequestFuture<Sent>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.queue.client.request_json(self.call()).await })
     }
 }

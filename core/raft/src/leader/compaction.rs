@@ -114,6 +114,8 @@ mod tests {
                     attach: Attach::None,
                     precondition: Precondition::None,
                     return_previous: false,
+                    deadline: None,
+                    keeps_value: None,
                 })),
             );
         }

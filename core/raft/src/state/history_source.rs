@@ -115,6 +115,8 @@ mod tests {
             attach: Attach::None,
             precondition: Precondition::None,
             return_previous: false,
+            deadline: None,
+            keeps_value: None,
         }));
         let command =
             Command { principal: Principal("test".into()), idempotency: None, guards: Vec::new(), action };

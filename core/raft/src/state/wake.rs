@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use coracle_store::{Change, Revision, Selection, SessionId, WatcherId, Watchers, auth};
+use coracle_store::{Change, KeyPattern, Revision, Selection, SessionId, WatcherId, Watchers, auth};
 use futures::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
@@ -54,9 +54,19 @@ impl WatchHub {
     /// Registers a watch on the selected keys.
     #[must_use]
     pub fn watch(self: &Arc<Self>, selection: Selection) -> Watch {
+        self.register(|index| index.insert(selection))
+    }
+
+    /// Registers a watch on the keys that match a pattern.
+    #[must_use]
+    pub fn watch_pattern(self: &Arc<Self>, pattern: KeyPattern) -> Watch {
+        self.register(|index| index.insert_pattern(pattern))
+    }
+
+    fn register(self: &Arc<Self>, insert: impl FnOnce(&mut Watchers) -> WatcherId) -> Watch {
         let slot = Arc::new(WatchSlot::default());
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let id = inner.index.insert(selection);
+        let id = insert(&mut inner.index);
         inner.slots.insert(id, slot.clone());
         self.registered.store(inner.slots.len() as u64, Ordering::Release);
         Watch { hub: self.clone(), id, slot }

@@ -155,6 +155,8 @@ pub fn put(name: &str, value: &str) -> Command {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     }))
 }
 
@@ -259,6 +261,7 @@ async fn session_lasts_while_renewed_and_its_expiry_deletes_its_keys() {
         value: b"x".as_slice().into(),
         content_type: ContentType::Text,
         attach: Attach::Session(session),
+        deadline: None,
     };
     let reply = follower.propose(&command(Operation::Append(append)), soon()).await.unwrap();
     let Ok(Outcome::Put(written)) = reply.result else { panic!("{reply:?}") };

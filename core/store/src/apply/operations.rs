@@ -7,14 +7,14 @@ use crate::apply::clone_record;
 use crate::auth::Authorizer;
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection};
 use crate::command::{
-    Append, Delete, DeleteRange, Operation, Precondition, Put, UpdateSession, appended_key,
+    Append, Attach, Delete, DeleteRange, Operation, Precondition, Put, UpdateSession, appended_key,
 };
 use crate::entry_context::EntryContext;
 use crate::etcd::EtcdCommand;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::limits::{DELETE_BATCH, LEGACY_BATCH, META_BYTES, NAME_BYTES, TRANSACTION_KEYS};
 use crate::mvcc;
-use crate::mvcc::record::{Cause, ContentType};
+use crate::mvcc::record::{Cause, ContentType, KeyLifetime};
 use crate::quota::Purpose;
 use crate::session::{self, Session};
 use crate::txn::RecordDraft;
@@ -48,28 +48,53 @@ impl EntryContext<'_> {
         }
     }
 
-    fn put(&mut self, put: Put) -> Result<Outcome, Rejection> {
-        let Put { key, value, content_type, attach, precondition, return_previous } = put;
+    fn put(&mut self, mut put: Put) -> Result<Outcome, Rejection> {
+        if !self.txn.level().key_deadlines() {
+            (put.deadline, put.keeps_value) = (None, None);
+        }
+        let Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value } =
+            put;
         check_key(&key)?;
         check_value(&value, &content_type)?;
         let (key, current) = self.txn.stored(key);
         check_precondition(&key, precondition, current.as_ref())?;
-        let session = self.txn.attach(&attach, current.as_ref().and_then(|current| current.session))?;
+        let (value, content_type) = match (keeps_value, &current) {
+            (Some(true), Some(current)) => (current.value.clone(), current.content_type.clone()),
+            (Some(true), None) => return Err(Rejection::KeyNotFound(key)),
+            (None | Some(false), _) => (value, content_type),
+        };
+        let kept = current.as_ref().map(|current| current.lifetime).unwrap_or_default();
+        let lifetime = match (deadline, &attach) {
+            (Some(deadline), Attach::None) => KeyLifetime::Deadline(self.txn.resolve_deadline(deadline)?),
+            (Some(_), _) => return Err(Rejection::Malformed),
+            (None, Attach::Keep) => kept,
+            (None, _) => self.txn.attach(&attach, kept.session())?.into(),
+        };
         let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
         let growth = mvcc::quota_size(&key, value.len()).saturating_sub(before);
         self.txn.check_quota(Purpose::Keys, usize::try_from(growth).unwrap_or(usize::MAX))?;
-        let draft = RecordDraft { value, content_type, session };
+        let draft = RecordDraft { value, content_type, lifetime };
         let version = self.txn.write(key.clone(), draft, Cause::Command);
         let previous = if return_previous { clone_record(current.as_ref()) } else { None };
-        Ok(Outcome::Put(PutOutcome { key, version, session, previous }))
+        let (session, deadline) = (lifetime.session(), lifetime.deadline());
+        Ok(Outcome::Put(PutOutcome { key, version, session, previous, deadline }))
     }
 
     fn append(&mut self, append: Append) -> Result<Outcome, Rejection> {
-        let Append { directory, value, content_type, attach } = append;
+        let Append { directory, value, content_type, attach, deadline } = append;
         check_key(&directory)?;
         let key = appended_key(&directory, self.txn.revision());
         let precondition = Precondition::None;
-        self.put(Put { key, value, content_type, attach, precondition, return_previous: false })
+        self.put(Put {
+            key,
+            value,
+            content_type,
+            attach,
+            precondition,
+            return_previous: false,
+            deadline,
+            keeps_value: None,
+        })
     }
 
     fn delete(&mut self, delete: Delete) -> Result<Outcome, Rejection> {

@@ -238,7 +238,8 @@ impl Authorizer<'_> {
         match operation {
             Operation::Put(put) => {
                 let reveals = put.return_previous || put.precondition != Precondition::None;
-                self.check_write(&put.key, reveals || put.attach == Attach::Keep)?;
+                let keeps = put.attach == Attach::Keep || put.keeps_value == Some(true);
+                self.check_write(&put.key, reveals || keeps)?;
                 self.check_attach(&put.attach)
             }
             Operation::Append(append) => {

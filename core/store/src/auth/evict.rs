@@ -127,7 +127,7 @@ impl EntryContext<'_> {
         let take = |key: Key| self.txn.take(&key, Cause::Command).map(|record| (key, record));
         let mut gone: Vec<_> = revoked.into_iter().filter_map(take).collect();
         for (key, record) in &gone {
-            claim::forget_resource(self.txn.state, self.program, record.session, key);
+            claim::forget_resource(self.txn.state, self.program, record.session(), key);
         }
         gone.retain(|(key, _)| key.resource_type() != ResourceType::KV);
         if !gone.is_empty() {
@@ -160,7 +160,7 @@ impl EntryContext<'_> {
                 .or_insert_with(|| authorizer.check_session_id(id, SessionAccess::Claim).is_ok())
         };
         objects.iter().all(|names| authorizer.require_with_read(Verb::Write, names.clone()).is_ok())
-            && self.txn.get(key).and_then(|record| record.session).is_none_or(may_use)
+            && self.txn.get(key).and_then(|record| record.session()).is_none_or(may_use)
     }
 }
 
@@ -171,7 +171,7 @@ struct EtcdQueues(BTreeMap<Key, Option<Revision>>);
 
 impl EtcdQueues {
     fn awaited(&mut self, view: View<'_>, key: &Key) -> Option<NameSet> {
-        let created = view.get(key).filter(|record| record.session.is_some())?.create_revision;
+        let created = view.get(key).filter(|record| record.session().is_some())?.create_revision;
         let slash = key.name().iter().rposition(|byte| *byte == b'/')?;
         let prefix = Key::new(ResourceType::KV, &key.name()[..=slash]);
         let oldest = || view.with_prefix(prefix.clone()).map(|(_, record)| record.create_revision).min();

@@ -115,7 +115,7 @@ impl Txn<'_> {
 
     /// The user or token that owns the session of a key.
     pub(super) fn owner_of(&self, key: &Key) -> Option<Principal> {
-        let session = self.state.sessions.get(self.get(key)?.session?)?;
+        let session = self.state.sessions.get(self.get(key)?.session()?)?;
         session.owner.is_authenticated().then(|| session.owner.clone())
     }
 

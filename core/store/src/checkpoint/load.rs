@@ -180,6 +180,7 @@ impl Loader {
             {
                 return Err(inconsistent(Table::Keys, "invalid session"));
             }
+            state.deadlines.on_key_changed(key, None, Some(record));
             state.sessions.on_key_changed(key, None, Some(record));
             state.waiters.on_key_changed(key, None, Some(record));
             state.version_policies.on_key_changed(key, Some(record));

@@ -109,6 +109,9 @@ pub struct PutOutcome {
     /// The replaced record, if it was requested.
     #[n(3)]
     pub previous: Option<Record>,
+    /// The log time at which the key now expires.
+    #[n(4)]
+    pub deadline: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -221,6 +224,9 @@ pub enum Rejection {
     Denied(#[n(0)] Box<Denial>),
     #[n(22)]
     Versions(#[n(0)] Box<VersionError>),
+    /// A key's deadline is outside [`crate::limits::DEADLINE_MS`], or has passed. This is the calendar time of the write.
+    #[n(23)]
+    DeadlineOutOfRange(#[n(0)] Timestamp),
 }
 
 impl fmt::Display for Rejection {
@@ -257,6 +263,7 @@ impl fmt::Display for Rejection {
             Self::ResponseTooLarge(limit) => write!(f, "response too large limit={limit}"),
             Self::Denied(denial) => write!(f, "access denied why={denial:?}"),
             Self::Versions(error) => write!(f, "versions unavailable why={error:?}"),
+            Self::DeadlineOutOfRange(Timestamp(now)) => write!(f, "deadline out of range now={now}ms"),
             Self::ClaimEnded => write!(f, "claim ended"),
             Self::EpochChanged(epoch) => {
                 write!(f, "session, token or receipt is from before a restore epoch={epoch}")

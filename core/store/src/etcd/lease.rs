@@ -40,12 +40,18 @@ pub(super) fn grant(
     // of an earlier lease with this ID does not match.
     let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
     txn.check_quota(
-        Purpose::Coordination,
+        Purpose::Lease,
         usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX),
     )?;
     let (none, content_type) = (Revision(0), ContentType::Binary);
-    let row =
-        Record { value, content_type, create_revision: none, mod_revision: none, version: 1, session: None };
+    let row = Record {
+        value,
+        content_type,
+        create_revision: none,
+        mod_revision: none,
+        version: 1,
+        lifetime: crate::KeyLifetime::Permanent,
+    };
     txn.insert(key, Arc::new(row));
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType, Record};
 use crate::quota::Purpose;
 use crate::store::State;
-use crate::txn::Txn;
+use crate::txn::{RecordDraft, Txn};
 use crate::view::View;
 
 /// An upper bound on the bytes of a response item besides its key, its value and the name of its content type.
@@ -112,7 +112,7 @@ impl EtcdCompare {
             EtcdCompareTarget::Created(than) => is.holds(&number(|record| record.create_revision.0), than),
             EtcdCompareTarget::Modified(than) => is.holds(&number(|record| record.mod_revision.0), than),
             EtcdCompareTarget::Lease(than) => {
-                is.holds(&number(|record| record.session.map_or(0, |id| id.0)), than)
+                is.holds(&number(|record| record.session().map_or(0, |id| id.0)), than)
             }
             EtcdCompareTarget::Value(than) => record.is_some_and(|record| is.holds(&record.value, than)),
         }
@@ -151,20 +151,19 @@ fn put(
         (None, Some(current)) => (current.value.clone(), current.content_type.clone()),
         (None, None) => return Err(Rejection::KeyNotFound(key)),
     };
-    let session =
-        if put.keeps_lease { current.as_ref().and_then(|current| current.session) } else { put.lease };
+    let lifetime = current.as_ref().filter(|_| put.keeps_lease).map_or(put.lease.into(), |it| it.lifetime);
     let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
     // Clients of etcd build their locks, elections and registrations from small keys with a lease.
-    let is_claim = session.is_some() && value.len() <= crate::limits::META_BYTES;
+    let is_claim = lifetime.session().is_some() && value.len() <= crate::limits::META_BYTES;
     txn.check_quota(
-        if is_claim { Purpose::Coordination } else { Purpose::Keys },
+        if is_claim { Purpose::Lease } else { Purpose::Keys },
         usize::try_from(mvcc::quota_size(&key, value.len()).saturating_sub(before)).unwrap_or(usize::MAX),
     )?;
     let previous = current
         .filter(|_| put.return_previous)
         .map(|record| budget.charge_item(&key, &record))
         .transpose()?;
-    txn.put(key, value, content_type, session);
+    txn.write(key, RecordDraft { value, content_type, lifetime }, Cause::Command);
     Ok(previous)
 }
 

@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection, Reply};
 use crate::command::{Action, Operation, appended_key};
-use crate::ids::{Revision, SessionId};
+use crate::ids::{Revision, SessionId, Timestamp};
 
 /// The stored form of a reply.
 #[derive(Encode, Decode)]
@@ -18,6 +18,8 @@ enum StoredReply {
         version: u64,
         #[n(2)]
         session: Option<SessionId>,
+        #[n(3)]
+        deadline: Option<Timestamp>,
     },
     #[n(1)]
     Whole(#[n(0)] Reply),
@@ -38,7 +40,9 @@ pub(super) fn write(reply: &Reply, out: &mut Vec<u8>) {
 pub(super) fn write_short(reply: &Reply, out: &mut Vec<u8>) {
     let revision = reply.revision;
     let stored = match &reply.result {
-        Ok(Outcome::Put(put)) => StoredReply::Put { revision, version: put.version, session: put.session },
+        Ok(Outcome::Put(put)) => {
+            StoredReply::Put { revision, version: put.version, session: put.session, deadline: put.deadline }
+        }
         Ok(Outcome::Deleted(deleted)) => {
             let result = Ok(Outcome::Deleted(DeleteOutcome { previous: None, ..*deleted }));
             StoredReply::Whole(Reply { revision, replayed: false, result })
@@ -61,13 +65,13 @@ pub(super) fn read(bytes: &[u8], action: &Action) -> Option<Reply> {
     let (revision, result) = match minicbor::decode(bytes).ok()? {
         StoredReply::Whole(reply) => return Some(reply),
         StoredReply::Done(revision) => (revision, Err(Rejection::ReplyForgotten(revision))),
-        StoredReply::Put { revision, version, session } => {
+        StoredReply::Put { revision, version, session, deadline } => {
             let key = match action {
                 Action::One(Operation::Put(put)) => put.key.clone(),
                 Action::One(Operation::Append(append)) => appended_key(&append.directory, revision),
                 _ => return None,
             };
-            (revision, Ok(Outcome::Put(PutOutcome { key, version, session, previous: None })))
+            (revision, Ok(Outcome::Put(PutOutcome { key, version, session, previous: None, deadline })))
         }
     };
     Some(Reply { revision, replayed: false, result })

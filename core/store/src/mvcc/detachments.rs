@@ -82,7 +82,7 @@ impl Store {
         newest.extend(evicted.map(|(revision, event)| (&event.key, (*revision, event))));
         newest.extend(in_tail.map(|(change, event)| (&event.key, (change.revision, event))));
         let is_detached =
-            move |event: &Event| self.get(&event.key).is_none_or(|record| record.session != Some(id));
+            move |event: &Event| self.get(&event.key).is_none_or(|record| record.session() != Some(id));
         newest.into_values().filter(move |(_, event)| is_detached(event))
     }
 

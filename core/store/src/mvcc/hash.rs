@@ -28,7 +28,7 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
         record.create_revision.0,
         record.mod_revision.0,
         record.version,
-        record.session.map_or(0, |session| session.0),
+        record.session().map_or(0, |session| session.0),
         content_type,
         key.as_bytes().len() as u64,
         other.len() as u64,
@@ -42,6 +42,9 @@ pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
         scratch.extend_from_slice(&xxh3_128(&record.value).to_le_bytes());
     } else {
         scratch.extend_from_slice(&record.value);
+    }
+    if let Some(at) = record.deadline() {
+        scratch.extend_from_slice(&at.0.to_le_bytes());
     }
     xxh3_128(scratch)
 }

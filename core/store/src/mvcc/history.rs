@@ -279,8 +279,8 @@ fn event_refs(change: &Arc<Change>) -> impl DoubleEndedIterator<Item = (EventRef
 
 /// Returns the session that this event detached its key from.
 pub(crate) fn detached_from(event: &Event) -> Option<SessionId> {
-    let from = event.previous.as_ref()?.session?;
-    (event.record.as_ref().and_then(|record| record.session) != Some(from)).then_some(from)
+    let from = event.previous.as_ref()?.session()?;
+    (event.record.as_ref().and_then(|record| record.session()) != Some(from)).then_some(from)
 }
 
 /// Returns the size of an event for the history limits. The same size is used on disk and in memory.

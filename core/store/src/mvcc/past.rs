@@ -96,7 +96,7 @@ impl State {
             still.chain(self.history.detached(id, prefix, at).map(|(_, event)| &event.key)).collect();
         keys.sort_unstable();
         keys.dedup();
-        keys.retain(|key| self.get_at(key, at).is_some_and(|record| record.session == Some(id)));
+        keys.retain(|key| self.get_at(key, at).is_some_and(|record| record.session() == Some(id)));
         keys
     }
 }

@@ -10,27 +10,120 @@ use crate::mvcc::annotations::{Annotations, Explanation};
 use crate::trace::Trace;
 
 /// The stored state of one key.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    #[n(0)]
     pub value: Value,
-    #[n(1)]
     pub content_type: ContentType,
     /// The revision of the put that created the key. A put after a delete creates it again.
-    #[n(2)]
     pub create_revision: Revision,
     /// Revision of the last change.
-    #[n(3)]
     pub mod_revision: Revision,
     /// Changes since creation, starting at 1.
-    #[n(4)]
     pub version: u64,
-    /// The session that the key is attached to, and ends with.
+    pub lifetime: KeyLifetime,
+}
+
+/// What ends a key, other than a delete.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum KeyLifetime {
+    #[default]
+    Permanent,
+    /// The end of the session that the key is attached to.
+    Session(SessionId),
+    /// This log time. Only a plain key can have a deadline.
+    Deadline(Timestamp),
+}
+
+impl KeyLifetime {
+    /// Combines the stored fields, of which at most one is set.
+    #[must_use]
+    pub fn of(session: Option<SessionId>, deadline: Option<Timestamp>) -> Self {
+        session.map(Self::Session).or(deadline.map(Self::Deadline)).unwrap_or_default()
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn session(self) -> Option<SessionId> {
+        if let Self::Session(id) = self { Some(id) } else { None }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn deadline(self) -> Option<Timestamp> {
+        if let Self::Deadline(at) = self { Some(at) } else { None }
+    }
+}
+
+impl From<Option<SessionId>> for KeyLifetime {
+    fn from(session: Option<SessionId>) -> Self {
+        session.map_or(Self::Permanent, Self::Session)
+    }
+}
+
+/// The encoding of a [`Record`]. Absent fields at the end are omitted.
+#[derive(Decode)]
+struct StoredRecord {
+    #[n(0)]
+    value: Value,
+    #[n(1)]
+    content_type: ContentType,
+    #[n(2)]
+    create_revision: Revision,
+    #[n(3)]
+    mod_revision: Revision,
+    #[n(4)]
+    version: u64,
     #[n(5)]
-    pub session: Option<SessionId>,
+    session: Option<SessionId>,
+    #[n(6)]
+    deadline: Option<Timestamp>,
+}
+
+impl<C> Encode<C> for Record {
+    fn encode<W: minicbor::encode::Write>(
+        &self,
+        e: &mut minicbor::Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        let fields = match self.lifetime {
+            KeyLifetime::Permanent => 5,
+            KeyLifetime::Session(_) => 6,
+            KeyLifetime::Deadline(_) => 7,
+        };
+        e.array(fields)?.encode(&self.value)?.encode(&self.content_type)?;
+        e.u64(self.create_revision.0)?.u64(self.mod_revision.0)?.u64(self.version)?;
+        match self.lifetime {
+            KeyLifetime::Permanent => Ok(()),
+            KeyLifetime::Session(id) => e.u64(id.0)?.ok(),
+            KeyLifetime::Deadline(at) => e.null()?.u64(at.0)?.ok(),
+        }
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Record {
+    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
+        let StoredRecord { value, content_type, create_revision, mod_revision, version, session, deadline } =
+            d.decode()?;
+        let lifetime = KeyLifetime::of(session, deadline);
+        Ok(Self { value, content_type, create_revision, mod_revision, version, lifetime })
+    }
 }
 
 impl Record {
+    /// Returns the session that the key is attached to, and ends with.
+    #[inline]
+    #[must_use]
+    pub fn session(&self) -> Option<SessionId> {
+        self.lifetime.session()
+    }
+
+    /// Returns the log time at which the key expires.
+    #[inline]
+    #[must_use]
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.lifetime.deadline()
+    }
+
     /// Returns whether this is the record of an etcd lease, which is the only kind that has no revision.
     #[must_use]
     pub fn is_lease(&self) -> bool {
@@ -80,6 +173,9 @@ pub enum Cause {
     /// It was taken from a live session, for example because an operator broke the hold.
     #[n(3)]
     Broken,
+    /// The key's deadline passed.
+    #[n(4)]
+    Expired,
 }
 
 /// The modification of one key in one revision. There is at most one event per key and revision.

@@ -9,7 +9,7 @@ use crate::command::{Expiry, OnExpire};
 use crate::entry_context::EntryContext;
 use crate::ids::{Key, ResourceType, SessionId};
 use crate::limits::{EXPIRE_BATCH, EXPIRE_KEYS, HOLDS, LEGACY_BATCH};
-use crate::mvcc::record::{Cause, Record};
+use crate::mvcc::record::{Cause, KeyLifetime, Record};
 use crate::session::{self, Session};
 use crate::testing::injected_bug::InjectedBug;
 use crate::txn::RecordDraft;
@@ -68,7 +68,11 @@ impl EntryContext<'_> {
                     gone.push((key, record));
                 } else if session.on_expire == OnExpire::Release {
                     let Record { value, content_type, .. } = Record::clone(&record);
-                    self.txn.write(key, RecordDraft { value, content_type, session: None }, cause);
+                    self.txn.write(
+                        key,
+                        RecordDraft { value, content_type, lifetime: KeyLifetime::Permanent },
+                        cause,
+                    );
                 } else {
                     self.txn.delete(&key, cause);
                 }

@@ -51,6 +51,9 @@ pub(super) struct VersionRow {
     /// Whether this or an earlier version had a value and no session.
     #[n(8)]
     pub has_been_permanent: bool,
+    /// The record's deadline.
+    #[n(9)]
+    pub deadline: Option<Timestamp>,
 }
 
 impl VersionRow {

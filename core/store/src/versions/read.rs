@@ -170,7 +170,7 @@ impl<'a> Versions<'a> {
 
     /// Returns whether a rollback leaves a key alone whatever its past: it has a session now, or it always had one.
     pub(super) fn is_transient(self, key: &Key) -> bool {
-        self.0.keys.get(key).is_some_and(|record| record.session.is_some())
+        self.0.keys.get(key).is_some_and(|record| record.session().is_some())
             || self.newest(key).is_some_and(|(_, row)| !row.has_been_permanent)
     }
 
@@ -189,7 +189,8 @@ impl<'a> Versions<'a> {
         let (create_revision, version, session) = row.written?;
         let stored = self.0.keys.get(&layout::value_key(key, revision)).or_else(|| self.0.keys.get(key));
         let Record { value, content_type, .. } = Record::clone(stored.expect("every version has a value"));
-        Some(Record { value, content_type, create_revision, mod_revision: revision, version, session })
+        let lifetime = crate::KeyLifetime::of(session, row.deadline);
+        Some(Record { value, content_type, create_revision, mod_revision: revision, version, lifetime })
     }
 
     pub(super) fn newest(self, key: &Key) -> Option<(Revision, VersionRow)> {
@@ -208,5 +209,5 @@ impl<'a> Versions<'a> {
 }
 
 pub(super) fn same_contents(one: &Record, other: &Record) -> bool {
-    one.content_type == other.content_type && one.value == other.value
+    one.content_type == other.content_type && one.value == other.value && one.deadline() == other.deadline()
 }

@@ -41,7 +41,7 @@ impl Txn<'_> {
         let newest = newest.or_else(|| previous.as_ref().map(|it| self.record_initial_value(key, it)));
         if let (Some(previous), Some(record)) = (previous, record)
             && same_contents(previous, record)
-            && previous.session.is_some() == record.session.is_some()
+            && previous.session().is_some() == record.session().is_some()
         {
             return;
         }
@@ -54,7 +54,7 @@ impl Txn<'_> {
         }
         let (revision, now) = (self.revision(), self.now());
         let (mut number, mut first, mut absent_since) = (0, revision, policy.complete_since);
-        let mut has_been_permanent = record.as_ref().is_some_and(|it| it.session.is_none());
+        let mut has_been_permanent = record.as_ref().is_some_and(|it| it.session().is_none());
         if let Some((replaced, row)) = newest {
             (number, first, absent_since) = (row.number + 1, row.first, row.absent_since);
             has_been_permanent |= row.has_been_permanent;
@@ -69,11 +69,12 @@ impl Txn<'_> {
             first,
             time: Some(now),
             cause: *cause,
-            written: record.as_ref().map(|it| (it.create_revision, it.version, it.session)),
+            written: record.as_ref().map(|it| (it.create_revision, it.version, it.session())),
             author: Some(self.principal).filter(|it| it.is_authenticated()).cloned(),
             comment: self.state.comment.clone(),
             absent_since,
             has_been_permanent,
+            deadline: record.as_ref().and_then(|it| it.deadline()),
         };
         self.put_encoded(layout::version_key(key, revision), &row);
         if record.is_none() {
@@ -94,11 +95,12 @@ impl Txn<'_> {
             first: Revision(0),
             time: None,
             cause: Cause::Command,
-            written: Some((record.create_revision, record.version, record.session)),
+            written: Some((record.create_revision, record.version, record.session())),
             author: None,
             comment: None,
             absent_since: Revision(0),
-            has_been_permanent: record.session.is_none(),
+            has_been_permanent: record.session().is_none(),
+            deadline: record.deadline(),
         };
         self.put_encoded(layout::version_key(key, record.mod_revision), &row);
         (record.mod_revision, row)

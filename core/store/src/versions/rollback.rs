@@ -6,7 +6,7 @@ use crate::command::reply::Rejection;
 use crate::ids::Revision;
 use crate::limits::{ROLLBACK_BYTES, ROLLBACK_KEYS};
 use crate::mvcc::record::{Cause, Record};
-use crate::txn::Txn;
+use crate::txn::{RecordDraft, Txn};
 use crate::validation::check_bounds;
 
 impl Txn<'_> {
@@ -21,14 +21,16 @@ impl Txn<'_> {
         for Difference { key, before, after } in differences {
             // Such a key stands for a live client. Restoring it would make it permanent, and deleting it would release
             // what the client believes that it holds.
-            if before.iter().chain(&after).any(|record| record.session.is_some()) {
+            if before.iter().chain(&after).any(|record| record.session().is_some()) {
                 done.skipped += 1;
-            } else if let Some(Record { value, content_type, .. }) = before {
-                self.put(key, value, content_type, None);
+            } else if let Some(Record { value, content_type, lifetime, .. }) =
+                before.filter(|record| record.deadline().is_none_or(|at| at > self.now()))
+            {
+                self.write(key, RecordDraft { value, content_type, lifetime }, Cause::Command);
                 done.written += 1;
             } else {
-                self.delete(&key, Cause::Command);
-                done.deleted += 1;
+                // The key did not exist then, or that version's deadline has passed since.
+                done.deleted += u64::from(self.delete(&key, Cause::Command));
             }
         }
         Ok(done)

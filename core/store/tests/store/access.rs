@@ -168,7 +168,7 @@ proptest! {
                         None => Operation::Delete(Delete { key, precondition, return_previous }),
                         Some(length) => {
                             let (value, content_type) = (vec![0; length].into(), ContentType::Binary);
-                            Operation::Put(Put { key, value, content_type, attach: Attach::None, precondition, return_previous })
+                            Operation::Put(Put { key, value, content_type, attach: Attach::None, precondition, return_previous, deadline: None, keeps_value: None })
                         }
                     });
                     prop_assert_eq!(apply(&mut store, Principal::anonymous(Some("user:root")), action.clone()), Err(Denial::Unauthenticated.into()));

@@ -80,12 +80,21 @@ fn expiry() -> impl Strategy<Value = Expiry> {
 fn operation() -> impl Strategy<Value = Operation> {
     let put = (key(), value(), content_type(), attach(), precondition(), any::<bool>()).prop_map(
         |(key, value, content_type, attach, precondition, return_previous)| {
-            Operation::Put(Put { key, value, content_type, attach, precondition, return_previous })
+            Operation::Put(Put {
+                key,
+                value,
+                content_type,
+                attach,
+                precondition,
+                return_previous,
+                deadline: None,
+                keeps_value: None,
+            })
         },
     );
     let append =
         (key(), value(), content_type(), attach()).prop_map(|(directory, value, content_type, attach)| {
-            Operation::Append(Append { directory, value, content_type, attach })
+            Operation::Append(Append { directory, value, content_type, attach, deadline: None })
         });
     let delete = (key(), precondition(), any::<bool>()).prop_map(|(key, precondition, return_previous)| {
         Operation::Delete(Delete { key, precondition, return_previous })

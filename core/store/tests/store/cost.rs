@@ -25,6 +25,8 @@ fn put(key: &str, bytes: usize) -> Operation {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 

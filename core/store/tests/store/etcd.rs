@@ -106,8 +106,8 @@ type Item = (Vec<u8>, u64, u64, u64, Option<SessionId>);
 type Items = BTreeMap<Key, Item>;
 
 fn item((key, record): &(Key, Record)) -> (Key, Item) {
-    let Record { value, create_revision, mod_revision, version, session, .. } = record;
-    (key.clone(), (value.to_vec(), create_revision.0, mod_revision.0, *version, *session))
+    let Record { value, create_revision, mod_revision, version, .. } = record;
+    (key.clone(), (value.to_vec(), create_revision.0, mod_revision.0, *version, record.session()))
 }
 
 fn within(items: &Items, keys: &EtcdKeyRange) -> Vec<(Key, Item)> {

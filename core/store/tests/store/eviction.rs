@@ -37,6 +37,8 @@ fn put(store: &mut Store, key: &str, bytes: usize, attach: Attach) {
         attach,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     };
     apply(store, Action::One(Operation::Put(put)));
 }

@@ -39,6 +39,8 @@ fn put(store: &mut Store, name: &str) -> Revision {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     };
     apply(store, Action::One(Operation::Put(put)))
 }

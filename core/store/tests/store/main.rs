@@ -7,6 +7,7 @@ mod annotations;
 mod commands;
 mod cost;
 mod countdown;
+mod deadlines;
 mod etcd;
 mod eviction;
 mod gaps;

@@ -38,6 +38,8 @@ fn put(key: Key) -> Operation {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 

@@ -135,7 +135,7 @@ fn assert_history(store: &Store, model: &Model) {
 fn assert_left(store: &Store, model: &Model, at: Revision, past: &Keys) {
     let since = usize::try_from(at.0).unwrap();
     for id in (0..8).map(SessionId) {
-        let hangs = |keys: &Keys, key: &Key| keys.get(key).is_some_and(|record| record.session == Some(id));
+        let hangs = |keys: &Keys, key: &Key| keys.get(key).is_some_and(|record| record.session() == Some(id));
         let mut expected = BTreeMap::new();
         for (before, (revision, after)) in
             model.at[since..].iter().zip((at.0 + 1..).zip(&model.at[since + 1..]))
@@ -192,7 +192,7 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
         let attached = |prefix: &[u8]| {
             let keys = past
                 .iter()
-                .filter(|(key, record)| record.session == Some(id) && key.as_bytes().starts_with(prefix));
+                .filter(|(key, record)| record.session() == Some(id) && key.as_bytes().starts_with(prefix));
             keys.map(|(key, _)| key).collect::<Vec<_>>()
         };
         assert_eq!(view.attached(id).collect::<Vec<_>>(), attached(b""));

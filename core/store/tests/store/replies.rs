@@ -29,6 +29,8 @@ fn put(value: &[u8], return_previous: bool) -> Action {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous,
+        deadline: None,
+        keeps_value: None,
     }))
 }
 

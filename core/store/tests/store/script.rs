@@ -263,12 +263,15 @@ impl Script {
                 attach: self.attach(words),
                 precondition: precondition(words),
                 return_previous: words.flag("previous"),
+                deadline: None,
+                keeps_value: None,
             }),
             "append" => Operation::Append(Append {
                 directory: kv(&words.text("dir")),
                 value: value(words),
                 content_type: ContentType::Text,
                 attach: self.attach(words),
+                deadline: None,
             }),
             "delete" => Operation::Delete(Delete {
                 key: kv(&words.text("key")),
@@ -429,7 +432,7 @@ impl Script {
     }
 
     fn record(&self, record: &Record) -> String {
-        let session = record.session.map(|id| format!(" session={}", self.who(id))).unwrap_or_default();
+        let session = record.session().map(|id| format!(" session={}", self.who(id))).unwrap_or_default();
         let value = if record.value.len() > 32 {
             format!("{} bytes", record.value.len())
         } else {
@@ -457,6 +460,7 @@ impl Script {
             Cause::SessionExpired => " cause=session_expired",
             Cause::SessionClosed => " cause=session_closed",
             Cause::Broken => " cause=broken",
+            Cause::Expired => " cause=expired",
         };
         match &event.record {
             Some(record) if event.key.resource_type() == ResourceType::SESSION => {

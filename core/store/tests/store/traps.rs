@@ -29,6 +29,8 @@ fn put(key: Key, attach: Attach) -> Operation {
         attach,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 
@@ -192,6 +194,8 @@ fn large_history_is_stored_in_chunks_that_are_compacted_one_by_one() {
             attach: Attach::None,
             precondition: Precondition::None,
             return_previous: false,
+            deadline: None,
+            keeps_value: None,
         }))
     };
     let mut disk = std::collections::BTreeMap::new();

@@ -37,6 +37,8 @@ fn put(key: &Key, value: &[u8]) -> Operation {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 

@@ -36,7 +36,7 @@ fn record() -> impl Strategy<Value = Option<Arc<Record>>> {
             create_revision: Revision(1),
             mod_revision: Revision(1),
             version: 1,
-            session,
+            lifetime: coracle_store::KeyLifetime::from(session),
         })
     };
     option::of(option::of(session()).prop_map(record))
@@ -55,7 +55,7 @@ fn event() -> impl Strategy<Value = Event> {
 /// The reference definition. A session selection matches the session itself and what is or was attached to it.
 fn concerns(selection: &Selection, event: &Event) -> bool {
     let Selection::Session(id) = selection else { return selection.contains(&event.key) };
-    let attached = |record: &Option<Arc<Record>>| record.as_ref().is_some_and(|it| it.session == Some(*id));
+    let attached = |record: &Option<Arc<Record>>| record.as_ref().is_some_and(|it| it.session() == Some(*id));
     event.key == session::key(*id) || attached(&event.record) || attached(&event.previous)
 }
 

@@ -62,6 +62,8 @@ impl Stores {
             attach: Attach::None,
             precondition: Precondition::None,
             return_previous: false,
+            deadline: None,
+            keeps_value: None,
         };
         self.apply(&Entry { pass: 1, command: command(Action::One(Operation::Put(put))) });
     }

@@ -66,6 +66,8 @@ fn put(name: &str, bytes: usize) -> Action {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     }))
 }
 

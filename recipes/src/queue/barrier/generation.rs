@@ -90,7 +90,7 @@ impl QueueTxn<'_, '_> {
         let id: MessageId = decoded(&record.value);
         let key = self.keys.ready(ReadyPosition { slot, order: BarrierMessageRole::Item.order(), id });
         if let Some(record) = self.txn.get(&key).cloned()
-            && record.session != session
+            && record.session() != session
         {
             self.check_holds(session)?;
             self.txn.put(key, record.value.clone(), ContentType::Binary, session);
@@ -219,7 +219,7 @@ impl QueueTxn<'_, '_> {
             BarrierMessageRole::Finalizer => return self.finish_generation(arrival.number),
         }
         if let Some(id) = arrival.id {
-            self.delete(&self.keys.named_item(slot, id));
+            self.end_item_id(slot, id);
         }
         let Some(mut generation) = self.stored_generation(slot) else { return };
         generation.live = generation.live.saturating_sub(1);

@@ -250,7 +250,8 @@ impl Run {
     fn put(&mut self, name: Option<&'static str>, session: Option<u64>) -> Result<(), TestCaseError> {
         let message = Message { item: name.map(Into::into), ..message() };
         let attach = session.map_or(Attach::None, |session| Attach::Session(SessionId(session)));
-        let wanted = Send { queue: QUEUE.into(), messages: vec![message], attach };
+        let wanted =
+            Send { queue: QUEUE.into(), messages: vec![message], attach, generation: None, replaces: None };
         let outcome = self.queue(Operation::Send(wanted));
         if session.is_some_and(|session| !self.model.sessions.contains(&session)) {
             prop_assert!(outcome.is_none());

@@ -1,6 +1,6 @@
 //! A reference model of a barrier queue, as a list of generations.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use coracle_recipes::queue::MessageId;
 use coracle_recipes::queue::barrier::DeliveryMode;
@@ -42,6 +42,8 @@ pub struct Model {
     /// The pending finalizers, each with its generation and counts.
     pub finalizers: VecDeque<(u64, [u64; 3])>,
     pub finalizer_flying: bool,
+    /// The message of each item ID in each generation that was released.
+    pub released_names: BTreeMap<(u64, u8), MessageId>,
 }
 
 impl Model {
@@ -59,6 +61,7 @@ impl Model {
         }
         for (ordinal, item) in (0..).zip(&mut items) {
             item.ordinal = ordinal;
+            self.released_names.extend(item.name.map(|name| ((self.number, name), item.id)));
         }
         let size = items.len() as u64;
         self.released.push_back(Released { number: self.number, size, revision, items, counts: [0; 3] });

@@ -1,13 +1,13 @@
 //! Property test of a barrier queue: random producers, compared with a model that is a list of generations.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use coracle_recipes::queue::barrier::{
     BarrierQueueConfig, Control, ControlAction, DeliveryMode, Finalizer, OnBreak,
 };
 use coracle_recipes::queue::{
     self, BarrierMessageRole, Config, Kind, Message, Nack, Operation, Outcome, OwnItemState,
-    QueueReceiveOptions, Receipt, Receipts, Receive, Send,
+    QueueReceiveOptions, Receipt, Receipts, Receive, Send, Sent,
 };
 use coracle_recipes::{Outcome as AnyOutcome, Recipes};
 use coracle_store::command::{Expiry, OpenSession};
@@ -30,6 +30,10 @@ enum Step {
     Expire(Vec<u64>),
     /// Sends items with optional IDs, and with an optional session.
     Put(Vec<Option<u8>>, Option<u64>),
+    /// Sends an item for the generation that is filling.
+    PutForGeneration(u8, Option<u64>),
+    /// Repeats the nth such send.
+    Resend(usize),
     Receive(u32),
     /// Settles the nth known receipt. The flag makes it a fatal nack.
     Settle(usize, bool),
@@ -54,6 +58,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => (1..=SESSIONS).prop_map(Step::Open),
         2 => vec(1..=SESSIONS, 1..3).prop_map(Step::Expire),
         14 => (vec(name, 1..4), prop::option::weighted(0.4, 1..=SESSIONS)).prop_map(|(n, s)| Step::Put(n, s)),
+        8 => (0..6u8, prop::option::weighted(0.2, 1..=SESSIONS)).prop_map(|(n, s)| Step::PutForGeneration(n, s)),
+        8 => (0..12usize).prop_map(Step::Resend),
         8 => (1..5u32).prop_map(Step::Receive),
         10 => (0..6usize, prop::bool::weighted(0.2)).prop_map(|(n, fatal)| Step::Settle(n, fatal)),
         6 => (0..6usize).prop_map(Step::SettleOwn),
@@ -74,6 +80,8 @@ struct Run {
     model: Model,
     now: u64,
     receipts: Vec<Receipt>,
+    /// The generation and item ID of each send that named its generation.
+    named_sends: Vec<(u64, u8)>,
 }
 
 impl Run {
@@ -140,7 +148,14 @@ impl Run {
                 }
                 self.model.evaluate(revision);
             }
-            Step::Put(names, session) => self.put(names, *session, revision)?,
+            Step::Put(names, session) => self.put(names, *session, None, revision)?,
+            Step::PutForGeneration(name, session) => {
+                if session.is_none_or(|session| self.model.sessions.contains(&session)) {
+                    self.named_sends.push((self.model.number, *name));
+                }
+                self.put(&[Some(*name)], *session, Some(self.model.number), revision)?;
+            }
+            Step::Resend(n) => self.resend(*n, revision)?,
             Step::Receive(max) => self.receive(*max, revision)?,
             Step::Settle(n, fatal) => {
                 let Some(receipt) = self.receipts.get(*n).copied() else { return Ok(()) };
@@ -208,6 +223,8 @@ impl Run {
                 self.model.filling.clear();
                 self.model.released.clear();
                 self.model.finalizers.clear();
+                self.model.released_names.clear();
+                self.named_sends.clear();
                 (self.model.number, self.model.finalizer_flying) = (1, false);
                 self.receipts.clear();
             }
@@ -250,17 +267,47 @@ impl Run {
         self.check()
     }
 
+    /// A resend after the end of its generation is a duplicate if its item was released, and is otherwise rejected.
+    /// Neither changes anything.
+    fn resend(&mut self, n: usize, revision: u64) -> Result<(), TestCaseError> {
+        let Some((generation, name)) = self.named_sends.iter().rev().nth(n).copied() else { return Ok(()) };
+        if generation == self.model.number {
+            return self.put(&[Some(name)], None, Some(generation), revision);
+        }
+        let messages = vec![Message { item: Some(name.to_string().into()), ..message() }];
+        let send = Send {
+            queue: QUEUE.into(),
+            messages,
+            attach: Attach::None,
+            generation: Some(generation),
+            replaces: None,
+        };
+        let first = self.model.released_names.get(&(generation, name));
+        let expected =
+            first.map(|id| Sent { id: *id, duplicate: true, generation: Some(generation), session: None });
+        prop_assert_eq!(self.queue(Operation::Send(send)), expected.map(|sent| Outcome::Sent(vec![sent])));
+        prop_assert_eq!(self.store.revision().next().0, revision);
+        Ok(())
+    }
+
     fn put(
         &mut self,
         names: &[Option<u8>],
         session: Option<u64>,
+        generation: Option<u64>,
         revision: u64,
     ) -> Result<(), TestCaseError> {
         let message =
             |name: &Option<u8>| Message { item: name.map(|name| name.to_string().into()), ..message() };
         let attach = session.map_or(Attach::None, |session| Attach::Session(SessionId(session)));
         let messages = names.iter().map(message).collect();
-        let outcome = self.queue(Operation::Send(Send { queue: QUEUE.into(), messages, attach }));
+        let outcome = self.queue(Operation::Send(Send {
+            queue: QUEUE.into(),
+            messages,
+            attach,
+            generation,
+            replaces: None,
+        }));
         if session.is_some_and(|session| !self.model.sessions.contains(&session)) {
             prop_assert!(outcome.is_none());
             return Ok(());
@@ -439,8 +486,9 @@ proptest! {
             dead: 0,
             finalizers: VecDeque::new(),
             finalizer_flying: false,
+            released_names: BTreeMap::new(),
         };
-        let mut run = Run { store: Store::new(Box::new(Recipes), FeatureLevel::NEWEST), model, now: 1, receipts: Vec::new() };
+        let mut run = Run { store: Store::new(Box::new(Recipes), FeatureLevel::NEWEST), model, now: 1, receipts: Vec::new(), named_sends: Vec::new() };
         run.configure();
         for step in &steps {
             run.step(step)?;

@@ -39,8 +39,14 @@ impl Source {
             let send: Operation = match self {
                 Self::Queue => {
                     let messages = vec![queue::Message { value: value.into(), ..message() }];
-                    queue::Operation::Send(queue::Send { queue: "q".into(), messages, attach: Attach::None })
-                        .into()
+                    queue::Operation::Send(queue::Send {
+                        queue: "q".into(),
+                        messages,
+                        attach: Attach::None,
+                        generation: None,
+                        replaces: None,
+                    })
+                    .into()
                 }
                 Self::Subscription => {
                     let (headers, content_type, body) = (Vec::new(), ContentType::Text, value.into());
@@ -194,8 +200,14 @@ fn a_suspect_does_not_wait_for_one_that_it_blocks() {
         let messages = vec![queue::Message { priority, group: Some("g".into()), ..message() }];
         driver
             .run(
-                &queue::Operation::Send(queue::Send { queue: "q".into(), messages, attach: Attach::None })
-                    .into(),
+                &queue::Operation::Send(queue::Send {
+                    queue: "q".into(),
+                    messages,
+                    attach: Attach::None,
+                    generation: None,
+                    replaces: None,
+                })
+                .into(),
             )
             .unwrap();
         for _ in 0..2 {

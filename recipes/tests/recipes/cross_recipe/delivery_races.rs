@@ -24,7 +24,16 @@ type Receive = fn(&mut Driver, Attach) -> Option<Delivery>;
 fn queues(driver: &mut Driver) -> Receive {
     use coracle_recipes::queue::Operation::{Ack, Nack, Receive, Renew, Send};
     driver
-        .run(&Send(queue::Send { queue: "q".into(), messages: vec![message()], attach: Attach::None }).into())
+        .run(
+            &Send(queue::Send {
+                queue: "q".into(),
+                messages: vec![message()],
+                attach: Attach::None,
+                generation: None,
+                replaces: None,
+            })
+            .into(),
+        )
         .unwrap();
     |driver, attach| {
         let terms = queue::QueueReceiveOptions {

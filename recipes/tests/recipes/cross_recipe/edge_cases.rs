@@ -23,7 +23,13 @@ fn message(dedup_id: Option<&str>) -> queue::Message {
 }
 
 fn send(driver: &mut Driver, message: queue::Message) -> Result<queue::Sent, DriverError> {
-    let wanted = Send { queue: "q".into(), messages: vec![message], attach: Attach::None };
+    let wanted = Send {
+        queue: "q".into(),
+        messages: vec![message],
+        attach: Attach::None,
+        generation: None,
+        replaces: None,
+    };
     match driver.run(&Operation::Queue(queue::Operation::Send(wanted)))? {
         Outcome::Queue(queue::Outcome::Sent(sent)) => Ok(sent[0]),
         other => panic!("{other:?}"),

@@ -248,6 +248,8 @@ impl Generator {
             attach: if self.chance(40) { Attach::Session(self.session()) } else { Attach::None },
             precondition: self.precondition(),
             return_previous: self.chance(20),
+            deadline: None,
+            keeps_value: None,
         })
     }
 

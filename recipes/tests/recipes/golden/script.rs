@@ -210,6 +210,8 @@ impl Script {
                 attach: Attach::None,
                 precondition: Precondition::None,
                 return_previous: false,
+                deadline: None,
+                keeps_value: None,
             }),
             _ => match RECIPES.iter().find_map(|recipe| recipe.operation(self, words)) {
                 Some(operation) => operation.encode(),

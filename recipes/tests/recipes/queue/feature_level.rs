@@ -11,7 +11,13 @@ fn apply(driver: &mut Driver, operation: Operation) -> Result<Outcome, Rejection
 }
 
 fn send() -> Operation {
-    Operation::Send(Send { queue: "q".into(), messages: vec![message()], attach: Attach::None })
+    Operation::Send(Send {
+        queue: "q".into(),
+        messages: vec![message()],
+        attach: Attach::None,
+        generation: None,
+        replaces: None,
+    })
 }
 
 #[test]

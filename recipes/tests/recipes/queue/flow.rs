@@ -26,7 +26,16 @@ fn configure(change: FlowChange) -> Operation {
 }
 
 fn send(driver: &mut Driver, messages: Vec<Message>) -> queue::Sent {
-    match run(driver, Operation::Send(Send { queue: "q".into(), messages, attach: Attach::None })) {
+    match run(
+        driver,
+        Operation::Send(Send {
+            queue: "q".into(),
+            messages,
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        }),
+    ) {
         Outcome::Sent(sent) => sent[0],
         other => panic!("{other:?}"),
     }

@@ -327,7 +327,7 @@ fn send(script: &mut Script, words: &mut script::CommandArgs, queue: Box<str>) -
     let one = |value: String| Message { value: value.into_bytes().into(), ..message.clone() };
     let messages = values.into_iter().map(one).collect();
     let attach = attach(script, words);
-    queue::Operation::Send(queue::Send { queue, messages, attach })
+    queue::Operation::Send(queue::Send { queue, messages, attach, generation: None, replaces: None })
 }
 
 fn receive(script: &mut Script, words: &mut script::CommandArgs, queue: Box<str>) -> queue::Operation {

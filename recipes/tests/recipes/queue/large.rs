@@ -46,7 +46,16 @@ fn send(driver: &mut Driver, count: usize) {
 fn send_as(driver: &mut Driver, count: usize, message: &Message) {
     for _ in 0..count.div_ceil(queue::MAX_SEND_BATCH) {
         let messages = vec![message.clone(); count.min(queue::MAX_SEND_BATCH)];
-        run(driver, Operation::Send(Send { queue: QUEUE.into(), messages, attach: Attach::None }));
+        run(
+            driver,
+            Operation::Send(Send {
+                queue: QUEUE.into(),
+                messages,
+                attach: Attach::None,
+                generation: None,
+                replaces: None,
+            }),
+        );
     }
     driver.action(Action::Compact(driver.store.revision())).unwrap();
 }

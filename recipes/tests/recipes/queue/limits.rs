@@ -252,7 +252,13 @@ impl Run {
             ..message()
         };
         let wanted = messages.iter().map(message).collect();
-        let wanted = Send { queue: QUEUE.into(), messages: wanted, attach: Attach::None };
+        let wanted = Send {
+            queue: QUEUE.into(),
+            messages: wanted,
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        };
         let outcome = self.queue(Operation::Send(wanted));
         let mut after = self.model.clone();
         let mut answers = match &outcome {
@@ -366,7 +372,13 @@ proptest! {
 fn configuration_applies_to_empty_and_nonempty_queues() {
     let queue = |driver: &mut Driver, operation| driver.run(&coracle_recipes::Operation::Queue(operation));
     let send = |driver: &mut Driver| {
-        let send = Send { queue: QUEUE.into(), messages: vec![message()], attach: Attach::None };
+        let send = Send {
+            queue: QUEUE.into(),
+            messages: vec![message()],
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        };
         queue(driver, Operation::Send(send)).is_ok()
     };
     for before in [0, 1] {

@@ -129,7 +129,13 @@ impl Run {
                     delay: Millis(delay * 1_000),
                     ..message()
                 };
-                let wanted = Send { queue: name, messages: vec![message; *count], attach: Attach::None };
+                let wanted = Send {
+                    queue: name,
+                    messages: vec![message; *count],
+                    attach: Attach::None,
+                    generation: None,
+                    replaces: None,
+                };
                 let Some(Outcome::Sent(sent)) = self.queue(Operation::Send(wanted)) else {
                     panic!("refused")
                 };

@@ -4,8 +4,7 @@
 //! Only requests that pick from a pool wait for it: a large service is read from the state in batches, and its pool is
 //! built on another thread.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_raft::node::{Node, ReadBudget, Watch};
 use coracle_raft::runtime;
@@ -17,8 +16,13 @@ use futures::FutureExt;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-/// The maximum number of cached pools. The least recently used one is evicted.
-const MAX_POOLS: usize = 256;
+use super::lru::Lru;
+
+/// The estimated memory of all cached pools, in bytes. Above it, the least recently used ones are evicted.
+const MAX_BYTES: usize = 128 * 1024 * 1024;
+/// The memory of an empty pool with its watch, and of an instance's indexes and decoded fields, in bytes.
+const POOL_OVERHEAD: usize = 4096;
+const INSTANCE_OVERHEAD: usize = 1024;
 /// Reading an instance costs as much as reading this many changes.
 const CHANGES_PER_INSTANCE: u64 = 16;
 /// A pool that is at most this many changes behind is always updated instead of rebuilt.
@@ -28,18 +32,17 @@ const BATCH_SIZE: usize = 1024;
 
 /// The cached pools, by service and filter.
 #[derive(Default)]
-pub struct PoolCache(Mutex<BTreeMap<(String, Filter), PoolCacheEntry>>);
+pub struct PoolCache(Mutex<Lru<(String, Filter), SharedPool>>);
 
-struct PoolCacheEntry {
-    pool: Arc<tokio::sync::Mutex<TrackedPool>>,
-    used: Instant,
-}
+type SharedPool = Arc<tokio::sync::Mutex<TrackedPool>>;
 
 /// A pool, and the revision that it reflects.
 struct TrackedPool {
     service: String,
     filter: Filter,
     pool: Pool,
+    /// The average stored size of an instance when the pool was created.
+    instance_bytes: usize,
     prefix: Vec<u8>,
     watch: Watch,
     revision: Revision,
@@ -104,36 +107,33 @@ impl PoolCache {
         filter: &Filter,
     ) -> OwnedMutexGuard<TrackedPool> {
         let key = (service.to_owned(), filter.clone());
-        let known = {
-            let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            pools.get_mut(&key).map(|entry| {
-                entry.used = Instant::now();
-                entry.pool.clone()
-            })
-        };
+        let known = self.pools().get(&key).cloned();
         if let Some(known) = known {
             let mut tracked = known.lock_owned().await;
+            let before = tracked.bytes();
             tracked.catch_up(node).await;
+            if tracked.bytes() != before {
+                self.pools().insert(
+                    key,
+                    OwnedMutexGuard::mutex(&tracked).clone(),
+                    tracked.bytes(),
+                    MAX_BYTES,
+                );
+            }
             return tracked;
         }
         let tracked = TrackedPool::new(node, service, filter).await;
-        let absent = tracked.pool.is_empty();
+        let (absent, bytes) = (tracked.pool.is_empty(), tracked.bytes());
         let tracked = Arc::new(tokio::sync::Mutex::new(tracked));
         // Empty pools are not cached, so unregistered names cannot fill the cache.
         if !absent {
-            self.insert(key, tracked.clone());
+            self.pools().insert(key, tracked.clone(), bytes, MAX_BYTES);
         }
         tracked.lock_owned().await
     }
 
-    fn insert(&self, key: (String, Filter), tracked: Arc<tokio::sync::Mutex<TrackedPool>>) {
-        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if pools.len() >= MAX_POOLS
-            && let Some(oldest) = pools.iter().min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone())
-        {
-            pools.remove(&oldest);
-        }
-        pools.insert(key, PoolCacheEntry { pool: tracked, used: Instant::now() });
+    fn pools(&self) -> MutexGuard<'_, Lru<(String, Filter), SharedPool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -147,7 +147,23 @@ impl TrackedPool {
         // Start at a random instance, so that nodes do not all pick the same one first.
         let cursor = runtime::random();
         let revision = instances.revision;
-        Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursor, clock }
+        let instance_bytes = instances.average_bytes;
+        Self {
+            service,
+            filter,
+            pool,
+            instance_bytes,
+            prefix,
+            watch,
+            revision,
+            target_revision: revision,
+            cursor,
+            clock,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        POOL_OVERHEAD + self.pool.len() * (INSTANCE_OVERHEAD + self.instance_bytes)
     }
 
     /// Brings the pool up to this node's revision.
@@ -213,6 +229,8 @@ pub struct InstanceRows {
     pub revision: Revision,
     /// The log time at that revision.
     log_time: Timestamp,
+    /// The average size of the rows.
+    average_bytes: usize,
 }
 
 /// Reads all instances of a service, in batches.
@@ -238,6 +256,7 @@ async fn read_rows_in_batches(
         settings: service::settings(store.view(), service),
         revision: store.revision(),
         log_time: store.now(),
+        average_bytes: 0,
     });
     let mut whole = instances.rows.len() == slice;
     let mut reader = node.pinned_reader(Some(instances.revision));
@@ -250,7 +269,8 @@ async fn read_rows_in_batches(
         whole = more.len() == slice;
         instances.rows.extend(more);
     }
-    Ok(instances)
+    let bytes: usize = instances.rows.iter().map(StoredInstance::bytes).sum();
+    Ok(InstanceRows { average_bytes: bytes / instances.rows.len().max(1), ..instances })
 }
 
 /// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.

@@ -79,7 +79,7 @@ pub async fn claim_end_reason(app: &App, keys: &[Key]) -> (&'static str, Option<
     let Some(removal) = app.removal_event(&ended, revision).await else { return ("lost", None) };
     match removal.event().cause {
         Cause::Broken => ("broken", coracle_recipes::break_reason(&removal.change, &removal.event().key)),
-        Cause::SessionExpired => (crate::wait::renewals::SESSION_EXPIRED, None),
+        Cause::SessionExpired | Cause::Expired => (crate::wait::renewals::SESSION_EXPIRED, None),
         Cause::SessionClosed => ("session_closed", None),
         Cause::Command => ("released", None),
     }

@@ -7,6 +7,7 @@ mod counts;
 pub(crate) mod deadlocks;
 mod members;
 mod objects;
+mod prefixes;
 pub mod samples;
 mod storage;
 mod tokens;
@@ -36,6 +37,7 @@ const SCRAPE_WAIT: Duration = Duration::from_millis(100);
 pub struct SummaryState {
     members: members::SharedSurvey,
     counts: counts::SharedCounts,
+    prefixes: prefixes::SharedPrefix,
     tokens: tokens::SharedExpiries,
     pub(crate) deadlocks: deadlocks::DeadlockLog,
     samples: samples::SampleRing,
@@ -52,8 +54,11 @@ pub async fn read(app: &App, auth: &AuthContext) -> Result<Summary, ApiError> {
 
 async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Summary, ApiError> {
     let shared = &app.summary;
-    let (survey, counts) =
-        tokio::join!(shared.members.since(app, not_before), shared.counts.current(app, COUNT_WAIT));
+    let (survey, counts, prefix) = tokio::join!(
+        shared.members.since(app, not_before),
+        shared.counts.current(app, COUNT_WAIT),
+        storage::largest_prefix(app, COUNT_WAIT)
+    );
     auth.recheck(app)?;
     let (filter, status) = (auth.read_filter(), app.node.status());
     let cluster_id = super::format_id(status.cluster);
@@ -61,7 +66,7 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
         Summary::new(status.revision.0, api_time(survey.time), cluster_id, app.config.name.clone());
     survey.add_to(&mut summary);
     summary.history = Some(super::history(app));
-    app.node.read(|store| storage::add_to(&mut summary, &status, store));
+    app.node.read(|store| storage::add_to(&mut summary, store, prefix, &filter));
     summary.attention.extend(
         exposure::exposed_ports(app)
             .map(|port| AttentionItem::new("exposed_port", Severity::Warning, port.to_string())),

@@ -72,6 +72,15 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
             delay_too_long(*delay, "retention", *most)
         }
         Rejection::DelayPastTtl { delay, ttl: most } => delay_too_long(*delay, "ttl", *most),
+        Rejection::GenerationMismatch { requested, filling } => {
+            let state = if requested < filling { "has ended" } else { "is not filling yet" };
+            let detail = format!(
+                "the item was not added, because its generation {state} generation={requested} filling={filling}"
+            );
+            ApiError::new(ErrorCode::GenerationMismatch, detail)
+                .with("generation", requested)
+                .with("filling", filling)
+        }
         Rejection::NotFound => ApiError::new(ErrorCode::QueueNotFound, "no such queue"),
     }
 }

@@ -68,6 +68,11 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             );
             ApiError::new(ErrorCode::ReplyForgotten, detail).with("done_revision", done)
         }
+        Rejection::DeadlineOutOfRange(now) => {
+            let now = Instant::from_unix_ms(now.0);
+            let detail = format!("must be in the future, by at most 100 years now={now}");
+            ApiError::invalid_argument("expires_at", detail)
+        }
         Rejection::KeyNotFound(key) => key_not_found(key, revision),
         Rejection::Compacted(oldest) => compacted(*oldest),
         Rejection::FutureRevision(newest) => HistoryError::Future(*newest).into(),

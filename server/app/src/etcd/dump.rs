@@ -11,13 +11,14 @@ use coracle_api::ErrorCode;
 use coracle_raft::node::ReadBudget;
 use coracle_store::etcd::EtcdKeyRange;
 use coracle_store::{
-    Change, HistoryError, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,
+    Change, HistoryError, Key, KeyLifetime, Millis, Record, ResourceType, Revision, Selection, SessionId,
+    Store, Timestamp, session,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{kv, prepare_read_or_local};
 use crate::wait::wakeup::EvictionReason;
-use crate::{ApiError, App, Caller};
+use crate::{ApiError, App, Caller, calendar};
 
 /// The number of sessions read per acquisition of the state lock.
 const BATCH_SIZE: usize = 2_000;
@@ -75,7 +76,7 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
     let (mut keys, mut others) = (Vec::with_capacity(app.node.read(Store::key_count)), BTreeSet::new());
     let all = EtcdKeyRange::Range(Key::new(ResourceType::KV, &[]), None);
     let scan = kv::scan(app, &all, Some(revision), |key, record| {
-        others.extend(record.session.filter(|id| !ttls.contains_key(id)));
+        others.extend(record.session().filter(|id| !ttls.contains_key(id)));
         keys.push((key.clone(), record.clone()));
     });
     scan.await?;
@@ -87,7 +88,32 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
         ttls.extend(found);
         tokio::task::yield_now().await;
     }
+    convert_deadlines(&mut keys, &mut ttls, calendar::local_log_time());
     Ok(Some(EtcdDump { revision, keys, change, ttls }))
+}
+
+/// Attaches each key that has a deadline to a new lease for its remaining time, because etcd has no deadlines. Keys that
+/// expire in the same second share a lease.
+fn convert_deadlines(
+    keys: &mut [(Key, Arc<Record>)],
+    ttls: &mut BTreeMap<SessionId, Millis>,
+    now: Timestamp,
+) {
+    let mut leases: BTreeMap<u64, SessionId> = BTreeMap::new();
+    let mut id = SessionId(0);
+    for (_, record) in keys {
+        let Some(deadline) = record.deadline() else { continue };
+        let seconds = deadline.since(now).0.div_ceil(1000).max(1);
+        let lease = *leases.entry(seconds).or_insert_with(|| {
+            id.0 += 1;
+            while ttls.contains_key(&id) {
+                id.0 += 1;
+            }
+            ttls.insert(id, Millis(seconds * 1000));
+            id
+        });
+        Arc::make_mut(record).lifetime = KeyLifetime::Session(lease);
+    }
 }
 
 /// Reads the change of `revision`, unless it is compacted or has no event for a plain key.

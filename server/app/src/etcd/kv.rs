@@ -182,7 +182,8 @@ pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Ke
     prepare_read(app, caller, &all.selection(), true).await?;
     let mut hasher = Box::new(Xxh3::new());
     let newest = scan(app, &all, at, |key, record| {
-        let Record { value, create_revision, mod_revision, version, session, .. } = &**record;
+        let Record { value, create_revision, mod_revision, version, .. } = &**record;
+        let session = record.session();
         let (lengths, lease) = ([key.name().len() as u64, value.len() as u64], session.map_or(0, |id| id.0));
         for number in lengths.into_iter().chain([create_revision.0, mod_revision.0, *version, lease]) {
             hasher.update(&number.to_le_bytes());

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::command::{Append, Delete, DeleteRange, Put};
-use coracle_store::{Key, Operation, Outcome, Record, Revision};
+use coracle_store::{FeatureLevel, Key, Operation, Outcome, Record, Revision};
 
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -44,6 +44,9 @@ pub fn read_current(app: &App, key: &Key) -> (Option<Arc<Record>>, Revision) {
 /// # Errors
 /// The precondition does not hold, or the write fails.
 pub async fn put(app: &App, caller: Caller, put: Put) -> Result<AppReply<PutOutcome>, ApiError> {
+    if put.deadline.is_some() || put.keeps_value.is_some() {
+        app.require_rule(FeatureLevel::key_deadlines, caller.deadline).await?;
+    }
     app.write(caller, Operation::Put(put)).await?.and_then(put_outcome)
 }
 
@@ -52,6 +55,9 @@ pub async fn put(app: &App, caller: Caller, put: Put) -> Result<AppReply<PutOutc
 /// # Errors
 /// The write fails (see [`App::write`]).
 pub async fn append(app: &App, caller: Caller, append: Append) -> Result<AppReply<PutOutcome>, ApiError> {
+    if append.deadline.is_some() {
+        app.require_rule(FeatureLevel::key_deadlines, caller.deadline).await?;
+    }
     app.write(caller, Operation::Append(append)).await?.and_then(put_outcome)
 }
 

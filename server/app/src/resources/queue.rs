@@ -14,7 +14,7 @@ use coracle_recipes::queue::{
     self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Send, Sent,
     Statistics, WaitingReceiver,
 };
-use coracle_store::{Millis, Revision, Selection, SessionId, View};
+use coracle_store::{FeatureLevel, Millis, Revision, Selection, SessionId, View};
 
 use crate::request::objects::ObjectReader;
 use crate::request::visibility::Visibility;
@@ -83,6 +83,12 @@ pub struct QueueSettled {
 /// # Errors
 /// The queue rejects the messages, for example because it is full.
 pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<Vec<Sent>>, ApiError> {
+    if request.generation.is_some() {
+        app.require_rule(FeatureLevel::sends_name_generations, caller.deadline).await?;
+    }
+    if request.replaces.is_some() {
+        app.require_rule(FeatureLevel::replaces_messages, caller.deadline).await?;
+    }
     app.run_recipe(caller, Operation::Send(request)).await?.and_then(|outcome| match outcome {
         Outcome::Sent(sent) => Ok(sent),
         other => Err(ApiError::unexpected_outcome(&other)),
@@ -165,6 +171,20 @@ pub async fn remove(
     id: MessageId,
 ) -> Result<AppReply<u64>, ApiError> {
     let done = app.run_recipe(caller, Operation::Remove(queue.into(), id)).await?;
+    Ok(moved(done)?.map(|(removed, _)| removed))
+}
+
+/// Removes the message with a dedup ID if it has not been delivered yet. Returns the number of removed messages.
+///
+/// # Errors
+/// The queue is a barrier queue, or the write fails.
+pub async fn cancel(
+    app: &App,
+    caller: Caller,
+    queue: &str,
+    dedup_id: &str,
+) -> Result<AppReply<u64>, ApiError> {
+    let done = app.run_recipe(caller, Operation::Cancel(queue.into(), dedup_id.into())).await?;
     Ok(moved(done)?.map(|(removed, _)| removed))
 }
 

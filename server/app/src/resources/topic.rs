@@ -3,6 +3,7 @@
 mod consume;
 mod messages;
 mod receive;
+mod receiver_scan;
 mod subscription;
 mod watch;
 

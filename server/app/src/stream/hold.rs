@@ -363,6 +363,6 @@ pub async fn session_end_reason(app: &App, id: SessionId) -> Option<&'static str
         Some(Cause::SessionClosed) => "session_closed",
         // A private session ends with the last thing that hangs on it.
         Some(Cause::Command | Cause::Broken) => "released",
-        Some(Cause::SessionExpired) | None => SESSION_EXPIRED,
+        Some(Cause::SessionExpired | Cause::Expired) | None => SESSION_EXPIRED,
     })
 }

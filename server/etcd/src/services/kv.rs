@@ -205,7 +205,7 @@ pub fn key_value(key: &Key, record: &Record) -> KeyValue {
         } else {
             Bytes::copy_from_slice(&record.value)
         },
-        lease: record.session.map_or(0, |id| id.0.cast_signed()),
+        lease: record.session().map_or(0, |id| id.0.cast_signed()),
     }
 }
 

@@ -86,6 +86,6 @@ fn entry((key, record): &(Key, Arc<Record>)) -> KeyEntry<&[u8]> {
         create_revision: record.create_revision.0.cast_signed(),
         mod_revision: record.mod_revision.0.cast_signed(),
         version: record.version.cast_signed(),
-        lease: record.session.map_or(0, |id| id.0.cast_signed()),
+        lease: record.session().map_or(0, |id| id.0.cast_signed()),
     }
 }

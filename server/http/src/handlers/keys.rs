@@ -2,6 +2,7 @@
 
 mod body;
 mod conditions;
+pub mod lifetime;
 mod list;
 mod read;
 mod write;

@@ -54,14 +54,14 @@ pub fn routes() -> Routes {
 }
 
 /// A transaction within the limits, and a warning about how it is written.
-pub struct TxnBody(api::Txn, Option<String>);
+pub struct TxnBody(api::TxnSpec, Option<String>);
 
 impl Payload for TxnBody {
     const KIND: BodyKind = BodyKind::Json;
-    const SCHEMA: Option<SchemaOf> = OptionalJson::<api::Txn>::SCHEMA;
+    const SCHEMA: Option<SchemaOf> = OptionalJson::<api::TxnSpec>::SCHEMA;
 
     fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
-        let txn: api::Txn = match OptionalJson::parse(bytes, headers, call) {
+        let txn: api::TxnSpec = match OptionalJson::parse(bytes, headers, call) {
             Err(error) if error.0.error_code() == ErrorCode::TooLarge => {
                 let lists: Lists = serde_json::from_slice(bytes).unwrap_or_default();
                 check_lengths(lists.compares.len(), lists.then.len() + lists.otherwise.len())?;
@@ -78,11 +78,16 @@ async fn run(
     QueryParams(comment): QueryParams<Comment>,
     Write(mut call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
 ) -> ApiResult<api::TxnResult> {
-    let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();
+    let words = |branch: &[api::TxnStep]| branch.iter().map(|it| it.operation.word()).collect::<Vec<_>>();
     let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
     check_unique_keys(&txn.then)?;
     check_unique_keys(&txn.otherwise)?;
-    if txn.then.iter().chain(&txn.otherwise).any(|it| matches!(it, api::Operation::AckSubscription { .. })) {
+    if txn
+        .then
+        .iter()
+        .chain(&txn.otherwise)
+        .any(|it| matches!(it.operation, api::Operation::AckSubscription { .. }))
+    {
         call.state.require_rule(FeatureLevel::acks_subscriptions_in_transactions, call.deadline).await?;
     }
     let conditions = txn.compares.into_iter().map(|it| parts::condition(&call.state, it));
@@ -148,10 +153,10 @@ fn check_lengths(compares: usize, operations: usize) -> HandlerResult<()> {
 }
 
 /// Rejects a branch that changes a key twice, because it would be unclear which change wins.
-fn check_unique_keys(operations: &[api::Operation]) -> HandlerResult<()> {
+fn check_unique_keys(steps: &[api::TxnStep]) -> HandlerResult<()> {
     let mut seen = HashSet::new();
-    for operation in operations {
-        let key = match operation {
+    for step in steps {
+        let key = match &step.operation {
             api::Operation::Put { key, .. } | api::Operation::Delete { key } => key,
             // Recipe operations on the same object are applied in order, so they may repeat.
             api::Operation::Get { .. }

@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 pub const EVERY_RESPONSE: &[&str] = &["Coracle-Cluster", "Coracle-Revision", "traceparent"];
 
 /// The headers of a raw response, unless the endpoint names others.
-pub const OF_KEY: &[&str] = &["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session"];
+pub const OF_KEY: &[&str] =
+    &["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session", "Coracle-Expires-At"];
 
 /// Stands for all `Coracle-Meta-*` headers, because OpenAPI has no wildcards in header names.
 const META: &str = "Coracle-Meta-Name";
@@ -47,6 +48,7 @@ pub fn definitions() -> Value {
         "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", text),
         "Coracle-Create-Revision": header("The revision at which the key was created.", number),
         "Coracle-Deliveries": header("With `format=raw`, the number of times that the message has been delivered, including this one.", number),
+        "Coracle-Expires-At": header("When the key expires (RFC 3339), if it has a deadline.", text),
         "Coracle-Message-Id": header("With `format=raw`, the message's ID.", text),
         META: header("With `format=raw`, each of the message's headers, with the prefix `Coracle-Meta-`.", text),
         "Coracle-Receipt": header("With `format=raw`, the receipt with which to settle the delivery.", text),

@@ -91,7 +91,7 @@ impl QueryString {
         Some(String::from_utf8_lossy(&self.peek_bytes(name)?).into_owned())
     }
 
-    fn peek_bytes(&self, name: &str) -> Option<Cow<'_, [u8]>> {
+    pub fn peek_bytes(&self, name: &str) -> Option<Cow<'_, [u8]>> {
         let param = self.params.iter().find(|param| param.name == name)?;
         Some(decode(&query_string(self.target.as_ref())[param.value.clone()]))
     }

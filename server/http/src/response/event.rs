@@ -45,7 +45,8 @@ fn key_event(out: &mut Vec<u8>, event: &Event, values: EventValues) {
         out.extend_from_slice(b",\"create\":true");
     }
     json::optional_field(out, "cause", wire::cause(event.cause));
-    json::session_field(out, event.record.as_ref().and_then(|r| r.session));
+    json::session_field(out, event.record.as_ref().and_then(|it| it.session()));
+    json::deadline_field(out, event.record.as_ref().and_then(|it| it.deadline()));
     out.push(b'}');
 }
 

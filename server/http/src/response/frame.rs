@@ -222,7 +222,7 @@ mod tests {
             create_revision: Revision(41),
             mod_revision: Revision(revision),
             version: revision - 40,
-            session: None,
+            lifetime: coracle_store::KeyLifetime::Permanent,
         })
     }
 

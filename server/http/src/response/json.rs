@@ -7,7 +7,7 @@ use std::io;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use coracle_api as api;
-use coracle_store::{ContentType, Key, Record, SessionId};
+use coracle_store::{ContentType, Key, Record, SessionId, Timestamp};
 
 /// Appends an unsigned number.
 pub fn number(out: &mut Vec<u8>, number: u64) {
@@ -147,6 +147,14 @@ pub fn session_field(out: &mut Vec<u8>, session: Option<SessionId>) {
     }
 }
 
+/// Appends `,"expires_at":"time"`, or nothing without a deadline.
+pub fn deadline_field(out: &mut Vec<u8>, deadline: Option<Timestamp>) {
+    if let Some(at) = deadline {
+        field(out, "expires_at");
+        to_json(out, &coracle_app::calendar::instant(at));
+    }
+}
+
 /// Returns the media type of a stored content type.
 pub fn content_type(content_type: &ContentType) -> &str {
     match content_type {
@@ -199,7 +207,8 @@ pub fn entry(out: &mut Vec<u8>, key: &Key, record: &Record, with_value: bool) {
     number_field(out, "create_revision", record.create_revision.0);
     number_field(out, "mod_revision", record.mod_revision.0);
     number_field(out, "version", record.version);
-    session_field(out, record.session);
+    session_field(out, record.session());
+    deadline_field(out, record.deadline());
     out.push(b'}');
 }
 
@@ -224,7 +233,7 @@ mod tests {
             create_revision: Revision(3),
             mod_revision: Revision(18_446_744_073_709_551_615),
             version: 10,
-            session,
+            lifetime: session.into(),
         };
         for with_value in [true, false] {
             let expect = api::Entry {

@@ -30,6 +30,7 @@ pub const WARNING: HeaderName = HeaderName::from_static("coracle-warning");
 pub const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
+const EXPIRES_AT: HeaderName = HeaderName::from_static("coracle-expires-at");
 const SESSION: HeaderName = HeaderName::from_static("coracle-session");
 /// Tells nginx to pass on a stream's frames at once.
 pub const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -142,10 +143,15 @@ pub fn item_headers(headers: &mut HeaderMap, record: &Record) {
     headers.insert(header::ETAG, etag(record.mod_revision));
     headers.insert(CREATE_REVISION, number(record.create_revision.0));
     headers.insert(VERSION, number(record.version));
-    if let Some(session) = record.session
+    if let Some(session) = record.session()
         && let Ok(value) = HeaderValue::try_from(session.to_string())
     {
         headers.insert(SESSION, value);
+    }
+    if let Some(at) = record.deadline()
+        && let Ok(value) = HeaderValue::try_from(coracle_app::calendar::instant(at).to_string())
+    {
+        headers.insert(EXPIRES_AT, value);
     }
 }
 

@@ -43,6 +43,7 @@ pub fn cause(cause: Cause) -> Option<&'static str> {
         Cause::SessionExpired => Some("session_expired"),
         Cause::SessionClosed => Some("session_closed"),
         Cause::Broken => Some("broken"),
+        Cause::Expired => Some("expired"),
     }
 }
 

@@ -320,6 +320,7 @@ macro_rules! conversations {
 
 conversations! {
     kv
+    kv_deadlines
     kv_lists
     kv_history
     versions
@@ -360,7 +361,9 @@ conversations! {
     subscriptions
     fences
     queues
+    queue_replacement
     barrier_queues
+    barrier_queue_resends
     queue_flow
     rates
     schedules

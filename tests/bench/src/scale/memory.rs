@@ -14,8 +14,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::plain_http::{Connection, repeat};
 
 /// The kinds of stored object: a label, the request with `#` in place of a number, and the body size in bytes.
-const STORED: [(&str, &str, usize); 5] = [
+const STORED: [(&str, &str, usize); 6] = [
     ("key of 256 B", "PUT /v1/kv/key-#", 256),
+    ("key of 256 B with a deadline", "PUT /v1/kv/key-#?expires_in=7d", 256),
     ("session", "POST /v1/sessions?ttl=1h", 0),
     ("held lock with its session", "POST /v1/locks/lock-#/acquire?ttl=1h", 0),
     ("queue message of 256 B", "POST /v1/queues/mail/messages", 256),

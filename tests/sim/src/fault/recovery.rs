@@ -109,7 +109,7 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
             _ => {
                 [ResourceType::KV, counter::RESOURCE_TYPE, fence::RESOURCE_TYPE]
                     .contains(&key.resource_type())
-                    && record.session.is_none()
+                    && record.session().is_none()
             }
         };
         ensure!(

@@ -32,9 +32,19 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         while load_context.is_running() {
             let send = async |app, caller| {
                 let messages = vec![message(vec![b'x'; MESSAGE_BYTES].into())];
-                app::send(&app, caller, Send { queue: NAME.into(), messages, attach: Attach::None })
-                    .await
-                    .map(drop)
+                app::send(
+                    &app,
+                    caller,
+                    Send {
+                        queue: NAME.into(),
+                        messages,
+                        attach: Attach::None,
+                        generation: None,
+                        replaces: None,
+                    },
+                )
+                .await
+                .map(drop)
             };
             if call(&producer, (NAME, "send"), &[ErrorCode::QuotaExceeded], send).await?.is_none() {
                 write(&producer, producer.rng.draw(1..=3 * MESSAGE_BYTES)).await?;
@@ -91,6 +101,8 @@ fn put(key: &str, bytes: usize) -> store::Operation {
         attach: Attach::None,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 

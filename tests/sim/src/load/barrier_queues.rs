@@ -136,7 +136,13 @@ async fn produce(
         let what = format!("{value:?} id={name:?} with_session={is_bound}");
         let wanted = move || {
             let attach = if is_bound { session::private(Epoch::FIRST, ttl).0 } else { Attach::None };
-            Send { queue: NAME.into(), messages: vec![item.clone()], attach }
+            Send {
+                queue: NAME.into(),
+                messages: vec![item.clone()],
+                attach,
+                generation: None,
+                replaces: None,
+            }
         };
         if is_bound && rng.chance(0.5) {
             let hold = HoldOptions { ttl, expire_at_once: rng.chance(0.5) };

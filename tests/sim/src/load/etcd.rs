@@ -64,7 +64,7 @@ fn leases_have_their_keys(load_context: &LoadContext) -> Verdict {
             continue;
         }
         for (key, record) in ledger.records(&all().selection(), entry.revision) {
-            let lives = record.session.is_none_or(|id| entry.leases.contains(&id));
+            let lives = record.session().is_none_or(|id| entry.leases.contains(&id));
             ensure!(lives, "S3", SUBJECT, "{key:?} outlives its lease: {entry:?}");
         }
         load_context.count("etcd: a lease ended");
@@ -154,7 +154,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         let since = call.answered_at.saturating_sub(PROMPT);
         let had_turn = |time| {
             let at = load_context.ledger().revision_before(time);
-            oldest(at).is_some_and(|(_, record)| record.session == Some(id))
+            oldest(at).is_some_and(|(_, record)| record.session() == Some(id))
         };
         let is_late = matches!(call.result, CallResult::Unknown)
             && since > call.sent_at

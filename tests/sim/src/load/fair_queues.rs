@@ -70,7 +70,8 @@ async fn produce(load_context: &LoadContext, client: &Client) {
         number += 1;
         let group: Group = rng.chance(0.8).then(|| client.name.as_str().into());
         let messages = vec![Message { group, ..message(body(client, number)) }; rng.draw(1..=4)];
-        let send = Send { queue: NAME.into(), messages, attach: Attach::None };
+        let send =
+            Send { queue: NAME.into(), messages, attach: Attach::None, generation: None, replaces: None };
         let request = async move |app, caller| app::send(&app, caller, send.clone()).await.map(drop);
         attempt(client, NAME, "send", AT_ONCE, request).await;
         rng.sleep_millis(50..=1_500).await;

@@ -74,7 +74,8 @@ async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Se
         let outlasting = |it: Message| Message { ttl: it.ttl.map(|ttl| Millis(it.delay.0 + ttl.0)), ..it };
         let messages: Vec<_> = (0..rng.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
         let (first, what) = (messages[0].value.clone(), format!("send {messages:?}"));
-        let send = Send { queue: NAME.into(), messages, attach: Attach::None };
+        let send =
+            Send { queue: NAME.into(), messages, attach: Attach::None, generation: None, replaces: None };
         let request = async move |app, caller| Ok(app::send(&app, caller, send.clone()).await?.revision);
         sends.push((first, attempt(client, NAME, what, AT_ONCE, request).await));
         rng.sleep_millis(0..=slowest).await;

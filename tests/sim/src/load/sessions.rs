@@ -142,6 +142,8 @@ async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         attach: Attach::Session(id),
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     };
     let request = async move |app, caller| Ok(kv::put(&app, caller, put).await?.revision);
     let call = client
@@ -150,7 +152,7 @@ async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     if let Some(at) = call.success() {
         let found = lease.scene.ledger().records(&Selection::Key(key), *at);
         ensure!(
-            found.iter().any(|(_, it)| it.session == Some(id)),
+            found.iter().any(|(_, it)| it.session() == Some(id)),
             "S3",
             client.name,
             "{found:?} is not attached to {id}"

@@ -72,7 +72,16 @@ async fn edit(load_context: &LoadContext, client: &Client) {
             }
             _ => {
                 let (content_type, attach) = (ContentType::Text, Attach::None);
-                let put = Put { key: target, value, content_type, attach, precondition, return_previous };
+                let put = Put {
+                    key: target,
+                    value,
+                    content_type,
+                    attach,
+                    precondition,
+                    return_previous,
+                    deadline: None,
+                    keeps_value: None,
+                };
                 kv::put(&app, caller, put).await?.revision
             }
         })

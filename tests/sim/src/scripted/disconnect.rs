@@ -128,7 +128,13 @@ fn batch_is_requeued_if_client_disconnects_before_response() {
                 queue::send(
                     &app,
                     ann(&app),
-                    Send { queue: name.as_str().into(), messages, attach: Attach::None },
+                    Send {
+                        queue: name.as_str().into(),
+                        messages,
+                        attach: Attach::None,
+                        generation: None,
+                        replaces: None,
+                    },
                 )
                 .await?;
                 let time_limit = WaitOptions { attach: Attach::None, private: None, wait: None, keep: false };

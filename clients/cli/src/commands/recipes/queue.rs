@@ -24,7 +24,7 @@ pub enum QueueCommand {
     #[command(
         after_help = "Examples:\n  coracle queue send mail hello\n  coracle queue send mail < letter.txt\n  \
                             coracle queue send mail hello --group ann --delay 5m --dedup-id 7\n  \
-                            coracle queue send gather part --id part-7 --wait 10m      send to a barrier queue, wait for its release"
+                            coracle queue send gather part --id part-7 --generation 1 --wait 10m      send to a barrier queue, wait for its release"
     )]
     Send(QueueSendArgs),
     /// Receive messages, each with a receipt for acknowledging it
@@ -58,6 +58,14 @@ pub enum QueueCommand {
         queue: String,
         /// ID of the message
         id: String,
+    },
+    /// Cancel a message that has not been delivered yet, by its deduplication ID
+    #[command(after_help = "Example:\n  coracle queue cancel mail reminder-7")]
+    Cancel {
+        /// Name of the queue
+        queue: String,
+        /// The --dedup-id with which the message was sent
+        dedup_id: String,
     },
     /// List queues
     #[command(after_help = "Examples:\n  coracle queue ls mail.\n  \
@@ -196,9 +204,15 @@ pub struct QueueSendArgs {
     /// Deduplication ID; sends with the same ID count as one message for as long as the queue's `dedup` says
     #[arg(long, value_name = "ID")]
     dedup_id: Option<String>,
+    /// Replace the undelivered message with the same --dedup-id, if there is one
+    #[arg(long, requires = "dedup_id")]
+    replace: bool,
     /// Item ID in a barrier queue; each ID counts once per generation
     #[arg(long, value_name = "ID")]
     id: Option<String>,
+    /// The only generation of a barrier queue that the item may enter, which makes an item with --id safe to resend
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    generation: Option<u64>,
     /// How long to wait until the barrier queue releases this item's generation
     #[arg(long, value_name = "DURATION")]
     wait: Option<Span>,
@@ -281,6 +295,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let done = named(&queue)?.remove(&id).await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])
         }
+        QueueCommand::Cancel { queue, dedup_id } => cancel(connection, &queue, &dedup_id).await,
         QueueCommand::Ls(args) => inspect::list(connection, args).await,
         QueueCommand::Show { queue } => inspect::show(connection, &queue).await,
         QueueCommand::Config(args) => config::run(connection, args).await,
@@ -332,7 +347,9 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
     message = apply_if_some(message, args.priority, SendMessage::priority);
     message = apply_if_some(message, args.delay.map(Into::into), SendMessage::delay);
     message = apply_if_some(message, args.ttl.map(Into::into), SendMessage::ttl);
-    message = apply_if_some(message, args.dedup_id, SendMessage::dedup_id);
+    let with_dedup_id = if args.replace { SendMessage::replace } else { SendMessage::dedup_id };
+    message = apply_if_some(message, args.dedup_id, with_dedup_id);
+    message = apply_if_some(message, args.generation, SendMessage::generation);
     message = apply_if_some(message, args.id, SendMessage::id);
     message = apply_if_some(message, args.wait.map(Into::into), SendMessage::wait);
     for text in &args.headers {
@@ -348,6 +365,15 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
     fields.extend(numbers.into_iter().filter_map(|(name, number)| Some((name, number?.to_string()))));
     fields.extend(sent.receipt.clone().map(|receipt| ("receipt", receipt)));
     connection.output().item(&sent, &fields)
+}
+
+async fn cancel(connection: &Connection, queue: &str, dedup_id: &str) -> Result<(), Failure> {
+    let done = connection.client()?.queue(queue).cancel(dedup_id).await?;
+    if done.deleted == 0 {
+        report!("coracle: no undelivered message has this ID dedup_id={dedup_id:?}");
+        return Err(Failure::Exit(crate::support::exit::NOT_FOUND));
+    }
+    connection.output().item(&done, &[("deleted", done.deleted.to_string())])
 }
 
 /// Applies an optional argument to a request builder, if it was given.

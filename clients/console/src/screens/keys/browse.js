@@ -9,7 +9,7 @@ import { h } from '../../ui/dom.js';
 import { bytes, count, plural } from '../../ui/format.js';
 import { PAGE_SIZE, scan } from '../../ui/listing.js';
 import { table } from '../../ui/table.js';
-import { answer, button, heading, hint, name, objectLink, series } from '../../ui/text.js';
+import { answer, button, heading, hint, name, objectLink, relativeTime, series } from '../../ui/text.js';
 import { SLASH, folderHref, fromWire, keyHeading, keyHref, labelOf, prefixOf, toBytes, toText } from './address.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
@@ -220,6 +220,11 @@ function rowTable(rows, shared) {
       label: 'Session',
       kind: 'tight',
       cell: ({ entry }) => entry?.session && objectLink('sessions', entry.session),
+    },
+    rows.some((row) => row.entry?.expires_at) && {
+      label: 'Expires',
+      kind: 'tight',
+      cell: ({ entry }) => entry?.expires_at && relativeTime(entry.expires_at),
     },
     hasEntries && {
       label: 'Size',

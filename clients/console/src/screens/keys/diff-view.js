@@ -57,6 +57,8 @@ function metadataChanges(before, after) {
       hint(
         after.session ? `The key was attached to session ${after.session}.` : 'The key was detached from its session.',
       ),
+    before.expires_at !== after.expires_at &&
+      hint(after.expires_at ? `The key's deadline was set to ${after.expires_at}.` : "The key's deadline was removed."),
   ];
 }
 

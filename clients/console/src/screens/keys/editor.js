@@ -141,7 +141,7 @@ export async function reviewAndSave(key, draft, current, handles) {
       {
         method: 'PUT',
         path: 'v1/kv',
-        params: { key, keep_session: Boolean(current?.session), comment: comment || null },
+        params: { key, keep_session: Boolean(current?.session ?? current?.expires_at), comment: comment || null },
         headers,
         body,
       },
@@ -157,5 +157,7 @@ function sessionNotice(base, current) {
     return hint(
       `The key stays attached to session ${current.session}, and by default is deleted when that session ends.`,
     );
+  if (current?.expires_at) return hint('The key keeps its deadline.');
+  if (base?.expires_at) return notice('warn', 'The key no longer has a deadline, so it will not expire.');
   return base?.session && notice('warn', 'The key is no longer attached to a session, so it will not expire.');
 }

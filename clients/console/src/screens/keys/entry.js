@@ -2,7 +2,7 @@
 
 import { ApiError } from '../../api/http.js';
 import { bytes, count } from '../../ui/format.js';
-import { button, facts, name, objectLink } from '../../ui/text.js';
+import { button, facts, name, objectLink, relativeTime } from '../../ui/text.js';
 import { decodeBase64, decodeText } from '../../ui/value.js';
 import { labelOf, toText } from './address.js';
 
@@ -57,6 +57,7 @@ export function entryFacts(entry) {
     ['Changed at revision', entry.mod_revision],
     ['Created at revision', entry.create_revision],
     ['Session', entry.session && objectLink('sessions', entry.session)],
+    ['Expires', entry.expires_at && relativeTime(entry.expires_at)],
   ]);
 }
 

@@ -143,7 +143,7 @@ function versionTable(versions, { scope, revision: selected }, route) {
       label: 'Key',
       cell: (it) => h('a', { href: keyHref(keyOfVersion(it), { versions: true }) }, name(labelOf(keyOfVersion(it)))),
     },
-    { label: 'Change', cell: (it) => (it.entry ? 'written' : it.cause ? 'deleted with its session' : 'deleted') },
+    { label: 'Change', cell: describeChange },
     versions.some((it) => it.principal) && { label: 'Author', cell: (it) => it.principal && name(it.principal) },
     { label: 'Comment', kind: 'wide', cell: (it) => it.comment && name(it.comment, 512) },
   ]);
@@ -185,4 +185,11 @@ function rollbackSection({ scope, revision, comparison }, route, reload) {
         ? h('div.actions', null, button('Roll back', rollBack, 'danger'))
         : hint('A rollback requires the permission to write these keys.')),
   );
+}
+
+/** @type {(version: { entry?: object | null, cause?: string | null }) => string} */
+function describeChange({ entry, cause }) {
+  if (entry) return 'written';
+  if (cause === 'expired') return 'expired';
+  return cause ? 'deleted with its session' : 'deleted';
 }

@@ -83,7 +83,7 @@ impl OpenBlock {
             };
             for event in &change.events {
                 add(&event.key, Entry::previous_of(event));
-                let [from, to] = [&event.previous, &event.record].map(|it| it.as_ref()?.session);
+                let [from, to] = [&event.previous, &event.record].map(|it| it.as_ref()?.session());
                 for id in [from, to.filter(|_| to != from)].into_iter().flatten() {
                     add(&session::key(id), Entry::ATTACHED);
                 }

@@ -93,7 +93,7 @@ impl History {
                     create_revision: previous.as_ref().map_or(revision, |it| it.create_revision),
                     mod_revision: revision,
                     version: previous.as_ref().map_or(1, |it| it.version + 1),
-                    session,
+                    lifetime: session.into(),
                 })
             });
             self.state.extend(record.clone().map(|record| (key.clone(), record)));

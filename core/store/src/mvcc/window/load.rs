@@ -71,7 +71,7 @@ impl AttachedLoad {
     pub fn undo(&mut self, change: &Change) {
         for event in &change.events {
             let then = event.previous.as_ref().filter(|record| record.mod_revision <= self.at);
-            if let Some(keys) = then.and_then(|record| self.keys.get_mut(&record.session?)) {
+            if let Some(keys) = then.and_then(|record| self.keys.get_mut(&record.session()?)) {
                 keys.insert(event.key.clone());
             }
         }

@@ -150,11 +150,11 @@ pub(crate) fn end_released_claims(state: &mut State, program: &dyn Program, spar
     for event in &change.events {
         // A plain key can be a claimed resource only if it has a lease, as a position in an etcd wait queue.
         let may_be_stake = |previous: &&Arc<Record>| {
-            event.key.resource_type() != ResourceType::KV || previous.session.is_some()
+            event.key.resource_type() != ResourceType::KV || previous.session().is_some()
         };
         let Some(previous) = event.previous.as_ref().filter(may_be_stake) else { continue };
-        if event.record.as_ref().is_none_or(|record| record.session != previous.session)
-            && let Some(resource) = state.claims.resource_of(previous.session, &event.key)
+        if event.record.as_ref().is_none_or(|record| record.session() != previous.session())
+            && let Some(resource) = state.claims.resource_of(previous.session(), &event.key)
             && !resource.exists(View::of(state), program)
         {
             end_resource(state, &resource, spared);
@@ -214,7 +214,7 @@ impl ClaimedResource {
             Some(session) if self.is_prefix => view.attached_under(session, self.key.as_bytes()).collect(),
             session => view
                 .get(&self.key)
-                .filter(|it| it.session == session)
+                .filter(|it| it.session() == session)
                 .map(|_| &self.key)
                 .into_iter()
                 .collect(),
@@ -226,7 +226,7 @@ impl ClaimedResource {
         match self.session {
             Some(session) if self.is_prefix => view.attached_under(session, self.key.as_bytes()).any(counts),
             session => {
-                view.get(&self.key).is_some_and(|record| record.session == session) && counts(&self.key)
+                view.get(&self.key).is_some_and(|record| record.session() == session) && counts(&self.key)
             }
         }
     }

@@ -47,6 +47,8 @@ fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> b
             attach: Attach::None,
             precondition: Precondition::None,
             return_previous: false,
+            deadline: None,
+            keeps_value: None,
         })));
         then.push(EtcdOp::Put(EtcdPut {
             key,

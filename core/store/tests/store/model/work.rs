@@ -6,8 +6,8 @@ use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::command::{OnExpire, OpenSession, Precondition, Put};
 use coracle_store::session;
 use coracle_store::{
-    Attach, ContentType, Key, Operation, Outcome, Principal, Record, Rejection, ResourceType, Revision,
-    Session, SessionId, Timestamp,
+    Attach, ContentType, Key, KeyLifetime, Operation, Outcome, Principal, Record, Rejection, ResourceType,
+    Revision, Session, SessionId, Timestamp,
 };
 
 use super::{Keys, appended, inside, live_bytes, size};
@@ -57,6 +57,8 @@ impl Work {
                 attach: append.attach.clone(),
                 precondition: Precondition::None,
                 return_previous: false,
+                deadline: None,
+                keeps_value: None,
             }),
             Operation::Delete(delete) => {
                 self.precondition(&delete.key, delete.precondition)?;
@@ -112,7 +114,7 @@ impl Work {
         self.precondition(&put.key, put.precondition)?;
         let session = match &put.attach {
             Attach::None => None,
-            Attach::Keep => previous.as_ref().and_then(|previous| previous.session),
+            Attach::Keep => previous.as_ref().and_then(Record::session),
             Attach::Session(id) => Some(self.session(*id).ok_or(Rejection::SessionExpired(*id))?.id),
             Attach::Private(open) => {
                 self.open(open, true)?;
@@ -127,11 +129,11 @@ impl Work {
             create_revision: self.revision,
             mod_revision: self.revision,
             version: 1,
-            session,
+            lifetime: session.into(),
         };
         let version = self.write(&put.key, record);
         let previous = previous.filter(|_| put.return_previous);
-        Ok(Outcome::Put(PutOutcome { key: put.key.clone(), version, session, previous }))
+        Ok(Outcome::Put(PutOutcome { key: put.key.clone(), version, session, previous, deadline: None }))
     }
 
     fn write(&mut self, key: &Key, mut record: Record) -> u64 {
@@ -193,7 +195,7 @@ impl Work {
             create_revision: self.revision,
             mod_revision: self.revision,
             version: 1,
-            session: None,
+            lifetime: KeyLifetime::Permanent,
         };
         self.write(&session::key(session.id), record);
     }
@@ -213,7 +215,14 @@ impl Work {
                 match session.on_expire {
                     OnExpire::Delete => drop(self.keys.remove(&key)),
                     OnExpire::Release => {
-                        self.write(&key, Record { session: None, mod_revision: self.revision, ..record });
+                        self.write(
+                            &key,
+                            Record {
+                                lifetime: KeyLifetime::Permanent,
+                                mod_revision: self.revision,
+                                ..record
+                            },
+                        );
                     }
                 }
             }
@@ -235,7 +244,7 @@ impl Work {
     pub fn attached(&self, id: SessionId) -> Vec<Key> {
         self.keys
             .iter()
-            .filter(|(_, record)| record.session == Some(id))
+            .filter(|(_, record)| record.session() == Some(id))
             .map(|(key, _)| key.clone())
             .collect()
     }

@@ -62,7 +62,13 @@ impl Generator {
     fn redrive(&mut self, time: Timestamp) -> Action {
         let overflow = queue::Overflow::DropOldest;
         let config = queue::Config { max_length: Some(1), overflow, ..queue::Config::default() };
-        let send = queue::Send { queue: "short".into(), messages: vec![message()], attach: Attach::None };
+        let send = queue::Send {
+            queue: "short".into(),
+            messages: vec![message()],
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        };
         let send = queue::Operation::Send(send);
         for operation in [queue::Operation::Configure("short".into(), Some(config)), send.clone(), send] {
             self.apply(time, &command(Principal::cluster(), queue_action(operation)));

@@ -127,7 +127,13 @@ impl Generator {
                 let group = self.chance(70).then(|| self.pick(&["g", "h"]).into());
                 let dedup_id = self.chance(30).then(|| "d".into());
                 let messages = vec![queue::Message { group, dedup_id, ..message() }];
-                queue::Operation::Send(queue::Send { queue: NAME.into(), messages, attach: Attach::None })
+                queue::Operation::Send(queue::Send {
+                    queue: NAME.into(),
+                    messages,
+                    attach: Attach::None,
+                    generation: None,
+                    replaces: None,
+                })
             }
             _ => self.receive(),
         })

@@ -161,7 +161,13 @@ impl Generator {
         if self.chance(60) {
             return one(ack);
         }
-        let result = queue::Send { queue: "results".into(), messages: vec![message()], attach: Attach::None };
+        let result = queue::Send {
+            queue: "results".into(),
+            messages: vec![message()],
+            attach: Attach::None,
+            generation: None,
+            replaces: None,
+        };
         let then = [ack, queue::Operation::Send(result)].map(|it| RecipeOperation::from(it).encode()).into();
         Action::Transaction(Transaction { conditions: Vec::new(), then, otherwise: Vec::new() })
     }
@@ -169,7 +175,13 @@ impl Generator {
 
 fn send(queue: &str, size: usize) -> Action {
     let messages = vec![queue::Message { value: vec![b'x'; size].into(), ..message() }];
-    one(queue::Operation::Send(queue::Send { queue: queue.into(), messages, attach: Attach::None }))
+    one(queue::Operation::Send(queue::Send {
+        queue: queue.into(),
+        messages,
+        attach: Attach::None,
+        generation: None,
+        replaces: None,
+    }))
 }
 
 fn redrive() -> Action {

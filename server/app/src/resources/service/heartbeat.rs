@@ -152,7 +152,7 @@ fn end_reason(event: &Event, named: &InstanceRef) -> Option<&'static str> {
         // The removal of a successor was not meant for this registration.
         _ if was.as_ref().zip(named.generation).is_some_and(|(was, own)| was.generation != own) => "replaced",
         _ if was.is_some_and(|was| was.drain.is_some()) => "drained",
-        Cause::SessionExpired => "expired",
+        Cause::SessionExpired | Cause::Expired => "expired",
         Cause::SessionClosed => "session_closed",
         Cause::Command | Cause::Broken => "deregistered",
     })

@@ -209,7 +209,7 @@ fn describe_loss(revision: Revision, event: &Event) -> Option<SessionLoss> {
                 "taken"
             }
         }
-        Cause::Command | Cause::SessionExpired | Cause::SessionClosed => return None,
+        Cause::Command | Cause::SessionExpired | Cause::SessionClosed | Cause::Expired => return None,
     };
     Some(SessionLoss { what, reason, revision })
 }

@@ -12,9 +12,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::receive::{
-    ReceiveAttempt, ReceiveReadiness, ReceiverScan, SubscriptionReceiver, local_queue_name, requeue_uncounted,
-};
+use super::receive::{ReceiveAttempt, SubscriptionReceiver, local_queue_name, requeue_uncounted};
+use super::receiver_scan::{ReceiveReadiness, ReceiverScan};
 use crate::app::generate_session_id;
 use crate::claim::WaitPosition;
 use crate::error::claim::Blocker;
@@ -48,8 +47,7 @@ pub struct SubscriptionConsumer {
     begun: bool,
     /// The wait for the front of this node's queue of receivers and, below, the front position with its watches.
     queued: Option<BoxFuture<'static, FrontGuard>>,
-    front: Option<(FrontGuard, WaiterWatches)>,
-    scan: ReceiverScan,
+    front: Option<(FrontGuard, ReceiverScan)>,
     /// The fencing token of the consumer that was last reported as the blocker, and when it was reported.
     reported_blocker: Option<(Option<Revision>, Instant)>,
 }
@@ -105,7 +103,6 @@ impl SubscriptionConsumer {
             begun: false,
             queued: None,
             front: None,
-            scan: ReceiverScan::default(),
             reported_blocker: None,
         }
     }
@@ -125,19 +122,11 @@ impl SubscriptionConsumer {
         if !std::mem::replace(&mut self.begun, true) {
             return true;
         }
-        if self.front.is_none() {
-            return false;
-        }
+        let Some((_, scan)) = &mut self.front else { return false };
         loop {
-            let receive = &self.receiving.receive;
-            let (ready, free) = self.receiving.app.node.read(|store| {
-                let view = store.view();
-                let ready = self.scan.check(view, &receive.from, &receive.attach);
-                (ready, topic::consumer(view, &receive.from).is_none())
-            });
-            match ready {
+            match scan.check(&self.receiving.receive.attach) {
                 ReceiveReadiness::Yes | ReceiveReadiness::Gone => return true,
-                ReceiveReadiness::No => return free && !granted,
+                ReceiveReadiness::No => return !granted && self.consumer().is_none(),
                 ReceiveReadiness::More => tokio::task::yield_now().await,
             }
         }
@@ -232,8 +221,12 @@ impl HoldTarget for SubscriptionConsumer {
             }
             return;
         }
-        if let Some((_, watches)) = &self.front {
-            return watches.changed().await;
+        if let Some((_, scan)) = &mut self.front {
+            tokio::select! {
+                biased;
+                () = scan.changed() => return,
+                _ = self.session_watch.changed() => return,
+            }
         }
         let name = &self.receiving.receive.from;
         let line = self.queued.get_or_insert_with(|| {
@@ -245,10 +238,6 @@ impl HoldTarget for SubscriptionConsumer {
             first = line => first,
             _ = self.session_watch.changed() => return,
         };
-        let mut watches = WaiterWatches::default();
-        let own = Selection::Key(session::key(self.session));
-        watches
-            .set(&app.node, vec![topic::message_selection(&name.subject), topic::wake_selection(name), own]);
-        (self.queued, self.front) = (None, Some((first, watches)));
+        (self.queued, self.front) = (None, Some((first, ReceiverScan::new(app, name))));
     }
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes as recipes;
 use coracle_recipes::topic::{
-    self, MessagePosition, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, Subscription,
-    SubscriptionName,
+    self, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, SubscriptionName,
 };
 use coracle_store::command::OpenSession;
-use coracle_store::{Attach, Revision, SessionId, View};
+use coracle_store::{Attach, Revision, SessionId};
 use tokio::time::Instant;
 
+use super::receiver_scan::{ReceiveReadiness, ReceiverScan};
 use crate::app::generate_session_id;
 use crate::claim::claiming_session;
 use crate::error::rejection::private_session_lost;
@@ -25,11 +25,8 @@ use crate::request::undo::{Undo, UndoGuard};
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
 use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
-use crate::wait::wakeup::{WaiterWatches, WakeReason};
+use crate::wait::wakeup::WakeReason;
 use crate::{ApiError, App, Caller};
-
-/// The number of messages scanned before the cursor is advanced past those that do not match.
-const SKIP_LIMIT: usize = 1_024;
 
 /// The result of [`receive`].
 #[derive(Debug)]
@@ -244,11 +241,9 @@ impl SubscriptionReceiver {
                 WakeReason::Evicted(why) => return Err(why.into()),
             }
         };
-        let mut watches = WaiterWatches::default();
-        watches.set(&app.node, vec![topic::message_selection(&name.subject), topic::wake_selection(&name)]);
-        let mut seen = ReceiverScan::default();
+        let mut scan = ReceiverScan::new(&app, &name);
         loop {
-            let ready = app.node.read(|store| seen.check(store.view(), &name, &self.receive.attach));
+            let ready = scan.check(&self.receive.attach);
             match ready {
                 ReceiveReadiness::Gone | ReceiveReadiness::Yes => {
                     self.waited = self.caller.received.elapsed();
@@ -268,7 +263,7 @@ impl SubscriptionReceiver {
                 ReceiveReadiness::No => {}
             }
             if let WakeReason::Evicted(why) =
-                app.wait_for_wakeup(watches.changed(), Some(self.next_wakeup(end))).await
+                app.wait_for_wakeup(scan.changed(), Some(self.next_wakeup(end))).await
             {
                 return Err(why.into());
             }
@@ -349,55 +344,4 @@ pub(super) fn requeue_uncounted(from: SubscriptionName, receipts: Vec<Receipt>) 
 /// The name of a subscription's local queue of receivers.
 pub(super) fn local_queue_name(name: &SubscriptionName) -> String {
     format!("{}\n{}", name.subject, name.name)
-}
-
-/// Whether a receive should be proposed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReceiveReadiness {
-    Yes,
-    No,
-    /// There is more to scan.
-    More,
-    /// The subscription no longer exists. A proposal will return that error.
-    Gone,
-}
-
-/// How far a waiting receiver has scanned.
-#[derive(Default)]
-pub(super) struct ReceiverScan {
-    cursor: MessagePosition,
-    upto: MessagePosition,
-    skipped: usize,
-}
-
-impl ReceiverScan {
-    /// Checks whether a receive would deliver anything. Each message is scanned only once.
-    pub fn check(&mut self, view: View<'_>, name: &SubscriptionName, attach: &Attach) -> ReceiveReadiness {
-        let Some(subscription) = topic::subscription(view, name) else { return ReceiveReadiness::Gone };
-        let session = match attach {
-            Attach::Session(id) => Some(*id),
-            Attach::Private(open) => Some(open.id),
-            Attach::None | Attach::Keep => None,
-        };
-        if topic::consumer(view, name).is_some_and(|(consumer, ..)| Some(consumer) != session) {
-            return ReceiveReadiness::No;
-        }
-        self.sync_cursor(&subscription);
-        let pending = topic::pending(view, name, &subscription, self.upto, SKIP_LIMIT);
-        self.upto = pending.upto;
-        self.skipped += pending.scanned;
-        if pending.ready || self.skipped >= SKIP_LIMIT {
-            // Either there is a message, or the cursor should be advanced past messages that do not match.
-            self.skipped = 0;
-            return ReceiveReadiness::Yes;
-        }
-        if pending.end { ReceiveReadiness::No } else { ReceiveReadiness::More }
-    }
-
-    fn sync_cursor(&mut self, subscription: &Subscription) {
-        let cursor = subscription.cursor;
-        if cursor != self.cursor || self.upto == MessagePosition::default() {
-            *self = Self { cursor, upto: cursor, skipped: 0 };
-        }
-    }
 }

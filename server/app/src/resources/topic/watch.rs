@@ -44,7 +44,7 @@ pub async fn watch_messages(
 ) -> Result<(Revision, WatchStream<TopicSource>), ApiError> {
     let slot = app.admit_stream()?;
     let what = topic::message_selection(&subject);
-    let watch = app.node.watch(what.clone());
+    let watch = app.node.watch_pattern(topic::message_pattern(&subject, None));
     app.prepare_read(caller, &what, freshness).await?;
     let (last_loss_seen, bounds, revision) = app.node.read(|store| {
         let view = store.view();

@@ -41,7 +41,7 @@ impl Digest {
     pub fn add(&mut self, event: &Event, filter: &ResourceFilter, permissions: &ReadFilter) {
         let resource_type = event.key.resource_type();
         let sessions =
-            [&event.previous, &event.record].map(|record| record.as_ref().and_then(|it| it.session));
+            [&event.previous, &event.record].map(|record| record.as_ref().and_then(|it| it.session()));
         let affects_sessions = sessions != [None, None] && self.wants(filter, ResourceType::SESSION);
         let is_wanted = self.wants(filter, resource_type);
         if !is_wanted && !affects_sessions {

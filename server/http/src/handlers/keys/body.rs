@@ -22,7 +22,8 @@ pub fn written(
     valid_for: Option<Span>,
     return_previous: bool,
 ) -> Reply<api::Put> {
-    let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, .. } } = done;
+    let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, deadline } } =
+        done;
     let mut out = Vec::with_capacity(96 + key.name().len());
     out.push(b'{');
     json::bytes_field(&mut out, "key", key.name());
@@ -33,6 +34,7 @@ pub fn written(
         json::field(&mut out, "valid_for");
         json::string(&mut out, &valid_for.to_string());
     }
+    json::deadline_field(&mut out, *deadline);
     write_previous(&mut out, key, previous.as_ref(), return_previous && *version > 1);
     out.push(b'}');
     Reply::hand_written(*revision, out).replayed(*replayed)

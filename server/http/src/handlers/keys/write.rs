@@ -9,6 +9,7 @@ use coracle_store::{Key, ResourceType, limits};
 use http::Method;
 use http::request::Parts;
 
+use super::lifetime::NewLifetime;
 use super::{EXACT, FOLDER, KEY, body, escape_key};
 use crate::endpoint::operation::Describe;
 use crate::handlers::prelude::*;
@@ -82,8 +83,12 @@ params! {
         returns: Option<&'static str> = RETURN,
         /// Keep the key attached to its current session.
         keep_session: bool,
+        /// Keep the key's current deadline or session. Otherwise a put replaces them.
+        keep_expiry: bool,
+        /// Keep the value of the key, which must exist, and change only its deadline or session. The body must be empty.
+        keep_value: bool = param().problems(&[ErrorCode::KeyNotFound]),
         comment: Comment,
-        lifetime: Lifetime,
+        lifetime: NewLifetime,
     }
 
     struct ExactKey {
@@ -96,15 +101,22 @@ async fn put(
     QueryParams(params): QueryParams<PutParams>,
     Write(call, mut caller, RawValue(value, content_type)): Write<RawValue>,
 ) -> ApiResult<api::Put> {
-    let PutParams { precondition, returns, keep_session, comment, lifetime } = params;
-    if keep_session && lifetime.is_given() {
-        return Err(bad_query("keep_session", "cannot be combined with session, ttl or hold"));
+    let PutParams { precondition, returns, keep_session, keep_expiry, keep_value, comment, lifetime } =
+        params;
+    if (keep_session || keep_expiry) && lifetime.is_given() {
+        let name = if keep_session { "keep_session" } else { "keep_expiry" };
+        return Err(bad_query(name, "cannot be combined with session, ttl, hold, expires_in or expires_at"));
     }
+    if keep_value && !value.is_empty() {
+        return Err(bad_query("keep_value", "cannot be combined with a body"));
+    }
+    let NewLifetime { session: lifetime, deadline } = lifetime;
     let (private, prepared) = (lifetime.private, holds::prepare(&call, lifetime.hold)?);
     comment.add_to(&mut caller, &call).await?;
-    let attach = if keep_session { Attach::Keep } else { lifetime.attach };
+    let attach = if keep_session || keep_expiry { Attach::Keep } else { lifetime.attach };
     let return_previous = returns == Some("previous");
-    let put = Put { key, value, content_type, attach, precondition, return_previous };
+    let keeps_value = keep_value.then_some(true);
+    let put = Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value };
     let done = app::put(&call.state, caller, put).await?;
     if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);
@@ -149,7 +161,7 @@ pub(super) async fn delete(
 params! {
     struct AppendParams {
         comment: Comment,
-        lifetime: Lifetime,
+        lifetime: NewLifetime,
     }
 }
 
@@ -170,10 +182,10 @@ async fn append(
         return Err(Problem::invalid("path", "key", detail).into());
     }
     let directory = Key::new(ResourceType::KV, directory);
-    let Lifetime { attach, private, hold } = params.lifetime;
+    let NewLifetime { session: Lifetime { attach, private, hold }, deadline } = params.lifetime;
     let prepared = holds::prepare(&call, hold)?;
     params.comment.add_to(&mut caller, &call).await?;
-    let append = Append { directory, value, content_type, attach };
+    let append = Append { directory, value, content_type, attach, deadline };
     let done = app::append(&call.state, caller, append).await?;
     if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);

@@ -39,6 +39,15 @@ pub fn routes() -> Routes {
             .summary("Delete one message, in any state.")
             .audited(Audit::InFile)
             .problems(&[ErrorCode::MessageNotFound]),
+        Endpoint::delete("/v1/queues/{name}/messages", cancel, Object(Verb::Write))
+            .summary("Cancel a waiting message by its deduplication ID.")
+            .description(
+                "`deleted` is 0 if no message with this ID waits for its first delivery. After a cancellation, the \
+                 next send with the ID is a new message. To delete all messages, use `purge`.",
+            )
+            .operation_id("queues.messages.cancel")
+            .needs(FeatureLevel::replaces_messages)
+            .problems(&[ErrorCode::QueueKindMismatch]),
     ]
 }
 
@@ -203,6 +212,19 @@ async fn remove(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     Ok(Reply::deleted(&app::remove(&call.state, caller, &name, id).await?))
+}
+
+params! { struct CancelParams {
+    /// The `dedup_id` with which the message was sent.
+    dedup_id: String = name(),
+}}
+
+async fn cancel(
+    PathParams(name): PathParams<String>,
+    QueryParams(params): QueryParams<CancelParams>,
+    Write(call, caller, ()): Write,
+) -> ApiResult<api::Deleted> {
+    Ok(Reply::deleted(&app::cancel(&call.state, caller, &name, &params.dedup_id).await?))
 }
 
 /// Builds the watch scope for one message, whose events report what happens to it.

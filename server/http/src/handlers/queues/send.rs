@@ -50,6 +50,16 @@ params! {
         /// The body is a batch, `{"items":[..]}`, which is added atomically and in order.
         _batch: bool = param().named("batch"),
         wait: Option<Span> = WAIT.when(is_single),
+        options: SendOptions,
+    }
+
+    struct SendOptions {
+        /// In a barrier queue, the only generation that the item may enter, which makes an item with an `id` safe to
+        /// resend. The first generation is 1.
+        generation: Option<u64> = positive().problems(&[ErrorCode::GenerationMismatch]),
+        /// Replace the undelivered message with the same `dedup_id`, if there is one. The new message is never a
+        /// duplicate.
+        replace: bool,
     }
 
     struct MessageParams {
@@ -71,6 +81,16 @@ params! {
     }
 }
 
+impl SendOptions {
+    fn request(self, queue: &str, messages: Vec<Message>, attach: Attach) -> HandlerResult<Send> {
+        if self.replace && messages.iter().any(|message| message.dedup_id.is_none()) {
+            return Err(bad_query("replace", "requires a dedup_id, which names the message to replace"));
+        }
+        let Self { generation, replace } = self;
+        Ok(Send { queue: queue.into(), messages, attach, generation, replaces: replace.then_some(true) })
+    }
+}
+
 async fn send(
     PathParams(name): PathParams<String>,
     QueryParams(params): QueryParams<SendParams>,
@@ -79,7 +99,7 @@ async fn send(
     let (RawValue(value, content_type), headers) = match body {
         Messages::One(value, headers) => (value, check_headers(headers)?),
         Messages::Batch(many) => {
-            let sent = Box::pin(send_many(&call, caller, name, params.session, many)).await?;
+            let sent = Box::pin(send_many(&call, caller, name, params.session, params.options, many)).await?;
             return Ok(sent.widen(SentOneOrMany::Many));
         }
     };
@@ -98,7 +118,7 @@ async fn send(
     }
     let (delay, ttl) = (delay.unwrap_or_default(), ttl.map(|ttl| Millis(ttl.as_millis())));
     let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
-    let wanted = Send { queue: name.as_str().into(), messages: vec![message], attach };
+    let wanted = params.options.request(&name, vec![message], attach)?;
     if let Some(prepared) = prepared {
         let AppReply { revision, replayed, outcome } =
             Box::pin(app::hold_item(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
@@ -186,6 +206,7 @@ async fn send_many(
     caller: Caller,
     name: String,
     session: Option<SessionId>,
+    options: SendOptions,
     many: wire::SendMany,
 ) -> ApiResult<wire::SentMany> {
     // In a barrier queue, the items are withdrawn if this session ends.
@@ -197,7 +218,7 @@ async fn send_many(
     let most = call.state.config.max_value.0;
     let messages =
         many.items.into_iter().map(|item| parse_item(item, most)).collect::<HandlerResult<Vec<_>>>()?;
-    let sent = app::send(&call.state, caller, Send { queue: name.into(), messages, attach }).await?;
+    let sent = app::send(&call.state, caller, options.request(&name, messages, attach)?).await?;
     let item = |sent: &Sent| wire::SentItem {
         id: sent.id.to_string(),
         duplicate: sent.duplicate,

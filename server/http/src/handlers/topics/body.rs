@@ -97,7 +97,7 @@ pub fn raw_message(revision: Revision, found: &LocatedMessage) -> UntypedReply {
         create_revision: found.position.revision,
         mod_revision: found.position.revision,
         version: 1,
-        session: None,
+        lifetime: coracle_store::KeyLifetime::Permanent,
     };
     respond::raw(revision, &record)
 }

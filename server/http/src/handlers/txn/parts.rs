@@ -9,7 +9,7 @@ use coracle_recipes::{self as recipes, counter, election, lock, queue, semaphore
 use coracle_store::command::{Attach, Comparison, Condition, Delete, DeleteRange, Precondition, Put};
 use coracle_store::{Key, Millis, Operation, ResourceType, Revision, SessionId, Value, limits};
 
-use crate::handlers::keys::check_key;
+use crate::handlers::keys::{check_key, lifetime};
 use crate::handlers::topics::publish::stored_value;
 use crate::handlers::{queues, topics};
 use crate::request::guards::held_condition;
@@ -61,12 +61,12 @@ fn key_condition(key: Key, comparison: Comparison, condition: api::Condition) ->
 }
 
 /// Converts the operations of one branch.
-pub fn operations(app: &App, list: Vec<api::Operation>) -> HandlerResult<Vec<Operation>> {
+pub fn operations(app: &App, list: Vec<api::TxnStep>) -> HandlerResult<Vec<Operation>> {
     list.into_iter().map(|one| operation(app, one)).collect()
 }
 
-fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
-    let (operation, headers) = match operation {
+fn operation(app: &App, step: api::TxnStep) -> HandlerResult<Operation> {
+    let (operation, headers) = match step.operation {
         api::Operation::WithHeaders { operation, headers } => (*operation, headers),
         operation => (operation, BTreeMap::new()),
     };
@@ -84,12 +84,9 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
         api::Operation::Get { key } => Operation::Get(key_of(&key)?),
         api::Operation::Put { key, value, session, keep_session } => {
             let (content_type, value) = stored_value(&value, app.config.max_value.0)?;
-            let attach = match (session, keep_session) {
-                (None, false) => Attach::None,
-                (None, true) => Attach::Keep,
-                (Some(session), false) => Attach::Session(SessionId(session.value())),
-                (Some(_), true) => return Err(bad_body("session cannot be combined with keep_session")),
-            };
+            let attach = attach(session, keep_session)?;
+            let deadline = lifetime::deadline(step.expires_in, step.expires_at, &attach);
+            let deadline = deadline.map_err(|(name, detail)| bad_body(format!("{name}: {detail}")))?;
             Operation::Put(Put {
                 key: checked_key(&key, true)?,
                 content_type,
@@ -97,6 +94,8 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
                 attach,
                 precondition: Precondition::None,
                 return_previous: false,
+                deadline,
+                keeps_value: None,
             })
         }
         api::Operation::Delete { key } => Operation::Delete(Delete {
@@ -114,11 +113,7 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
         }
         api::Operation::Add { counter, delta, min, max } => {
             let counter = object_name(app, counter::NAME, &counter)?;
-            let bounds = counter::MIN..=counter::MAX;
-            if [Some(delta), min, max].into_iter().flatten().any(|number| !bounds.contains(&number)) {
-                let (least, most) = bounds.into_inner();
-                return Err(bad_body(format!("delta, min, max: must be integers min={least} max={most}")));
-            }
+            check_counter_bounds([Some(delta), min, max])?;
             counter::add(&counter, delta, min, max).encode()
         }
         api::Operation::Send { queue: name, message } => {
@@ -135,7 +130,13 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
                 headers: queues::send::check_headers(headers)?,
                 item: None,
             };
-            let send = queue::Send { queue: name, messages: vec![message], attach: Attach::None };
+            let send = queue::Send {
+                queue: name,
+                messages: vec![message],
+                attach: Attach::None,
+                generation: None,
+                replaces: None,
+            };
             recipes::Operation::Queue(queue::Operation::Send(send)).encode()
         }
         api::Operation::Ack { queue: name, receipt } => {
@@ -153,6 +154,23 @@ fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
             recipes::Operation::Topic(topic::Operation::Publish(publish)).encode()
         }
     })
+}
+
+fn attach(session: Option<api::SessionId>, keep_session: bool) -> HandlerResult<Attach> {
+    match (session, keep_session) {
+        (None, false) => Ok(Attach::None),
+        (None, true) => Ok(Attach::Keep),
+        (Some(session), false) => Ok(Attach::Session(SessionId(session.value()))),
+        (Some(_), true) => Err(bad_body("session cannot be combined with keep_session")),
+    }
+}
+
+fn check_counter_bounds(numbers: [Option<i64>; 3]) -> HandlerResult<()> {
+    let (least, most) = (counter::MIN, counter::MAX);
+    if numbers.into_iter().flatten().any(|number| !(least..=most).contains(&number)) {
+        return Err(bad_body(format!("delta, min, max: must be integers min={least} max={most}")));
+    }
+    Ok(())
 }
 
 /// Builds the operation that releases `session`'s claim. With a `token`, it releases only that grant.

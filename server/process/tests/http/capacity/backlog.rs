@@ -1,4 +1,4 @@
-//! Tests of what still works when messages fill the quota.
+//! Tests of what still works when messages or other data fill the quota.
 
 use serde_json::{Value, json};
 
@@ -145,4 +145,40 @@ async fn the_reserve_is_bounded_and_independent_of_how_far_the_backlog_exceeds_t
     running.session().await;
     running.expect(201, "PUT", "/v1/queues/jobs", r#"{"max_length":5}"#).await;
     assert!(used(&running) - before < RESERVE);
+}
+
+#[tokio::test]
+async fn claims_work_whatever_fills_the_quota() {
+    let cases = [
+        ("PUT", "/v1/kv/team/results/#", MESSAGE_BYTES, r#"Keys under "team/results/" take"#),
+        ("PUT", "/v1/kv/#?ttl=1h", MESSAGE_BYTES, "Keys take"),
+        ("POST", &*format!("/v1/counters/{}#/add", "c".repeat(400)), 0, "The counters take"),
+    ];
+    for (method, path, bytes, cause) in cases {
+        let running = start(|_| {}).await;
+        set_quota(&running, QUOTA).await;
+        fill(&running, method, |n| path.replace('#', &n.to_string()), bytes).await;
+        // The data then exceeds the quota by more than the claims need.
+        set_quota(&running, QUOTA / 2).await;
+        let session = running.session().await;
+        for (method, path, body) in [
+            ("POST", &*format!("/v1/locks/a/acquire?session={session}"), ""),
+            ("POST", "/v1/locks/b/acquire?ttl=1h", ""),
+            ("POST", "/v1/semaphores/a/acquire?ttl=1h&limit=2", ""),
+            ("POST", "/v1/elections/a/campaign?ttl=1h", "me"),
+            ("PUT", "/v1/services/a/instances/a?ttl=1h", r#"{"address":"10.0.0.7","port":80}"#),
+            ("PUT", "/v1/groups/a/members/a?ttl=1h", "me"),
+            ("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#),
+            ("POST", "/v3/kv/put", r#"{"key":"YQ==","lease":7}"#),
+        ] {
+            let response =
+                Client::connect(running.address).await.call(method, path, &[], body.as_bytes()).await;
+            assert!(response.status < 300, "{cause}: {method} {path}: {}", response.text());
+        }
+        running.expect(507, "PUT", "/v1/kv/more", "x").await;
+        running.expect(507, "POST", "/v1/counters/more/add", "").await;
+        let items = running.expect(200, "GET", "/v1/summary", "").await.json()["attention"].take();
+        let item = items.as_array().unwrap().iter().find(|it| it["kind"] == "quota").unwrap();
+        assert!(item["message"].as_str().unwrap().contains(cause), "{item}");
+    }
 }

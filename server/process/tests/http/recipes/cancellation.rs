@@ -198,7 +198,13 @@ async fn an_item_released_between_reads_is_reported() {
         headers: Vec::new(),
         item: None,
     };
-    let wanted = Send { queue: "parts".into(), messages: vec![message], attach: Attach::Private(private()) };
+    let wanted = Send {
+        queue: "parts".into(),
+        messages: vec![message],
+        attach: Attach::Private(private()),
+        generation: None,
+        replaces: None,
+    };
     let (hold, place) = (HoldOptions { ttl: TTL, expire_at_once: false }, app.admit_stream().unwrap());
     let answer = hold_item(&app, caller(&app, None), hold, place, wanted).await.unwrap();
     let HoldItemResult::Held(mut stream) = answer.outcome else { panic!("it lives with the stream") };

@@ -1,7 +1,13 @@
 //! Tests of durable subscriptions: their lag, and deliveries when their mode changes.
 
-use crate::support::client::{Client, Frames};
-use crate::support::server::start;
+use std::time::Duration;
+
+use coracle_recipes::topic::{self, SubscriptionName};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::server::{TestServer, start};
 
 /// A list reports the same lag for each subscription as a single read, also on pages of past revisions.
 #[tokio::test]
@@ -69,4 +75,50 @@ async fn closing_a_stream_requeues_without_counting_a_delivery() {
         assert_eq!(got["items"][0]["deliveries"], 1, "{got}");
         assert_eq!(client.call("DELETE", &format!("/v1/sessions/{session}"), &[], b"").await.status, 200);
     }
+}
+
+/// Receives with a long wait in another task, and returns the response.
+fn wait_for_message(running: &TestServer, subscription: &'static str) -> JoinHandle<serde_json::Value> {
+    let address = running.address;
+    tokio::spawn(async move {
+        Client::connect(address).await.post(&format!("{subscription}/receive?wait=5m"), b"").await.json()
+    })
+}
+
+#[tokio::test]
+async fn a_waiting_receiver_follows_a_change_of_its_filter() {
+    let running = start(|_| {}).await;
+    let subscription = "/v1/topics/t/subscriptions/s";
+    running.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
+    let received = wait_for_message(&running, subscription);
+    running.until_parked(1).await;
+    running.expect(200, "PUT", subscription, r#"{"filter":"bob.*"}"#).await;
+    running.expect(201, "POST", "/v1/topics/t/messages?key=bob.1", "hello").await;
+    assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
+}
+
+/// Otherwise retention would overtake the cursor, and the subscription would report a gap of unrelated messages.
+#[tokio::test]
+async fn a_waiting_receiver_keeps_its_cursor_ahead_of_retention() {
+    let running = start(|_| {}).await;
+    let subscription = "/v1/topics/t/subscriptions/s";
+    running.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
+    let received = wait_for_message(&running, subscription);
+    running.until_parked(1).await;
+    let items = vec![serde_json::json!({ "value": "x", "key": "bob" }); 600];
+    let items = serde_json::json!({ "items": items }).to_string();
+    for _ in 0..2 {
+        running.expect(201, "POST", "/v1/topics/t/messages?batch=true", items.clone()).await;
+    }
+    let name = SubscriptionName { subject: "t".into(), name: "s".into() };
+    let cursor =
+        || running.server.node().read(|store| topic::subscription(store.view(), &name).unwrap().cursor.seq);
+    let deadline = Instant::now() + PATIENCE;
+    while cursor() < 1_200 {
+        assert!(Instant::now() < deadline, "the cursor stays at {}", cursor());
+        running.expect(201, "POST", "/v1/topics/t/messages?key=bob", "x").await;
+        sleep(Duration::from_millis(100)).await;
+    }
+    running.expect(201, "POST", "/v1/topics/t/messages?key=ann", "hello").await;
+    assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
 }

@@ -45,7 +45,7 @@ pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a
                     .iter()
                     .rposition(|it| (it.session, &it.name, &it.id) == (session, &name, &id) && is_open(it))
             };
-            let [before, after] = [&event.previous, &event.record].map(|record| record.as_ref()?.session);
+            let [before, after] = [&event.previous, &event.record].map(|record| record.as_ref()?.session());
             if let Some(at) =
                 before.filter(|_| before != after).and_then(|session| find(&logged_claims, session))
             {

@@ -75,9 +75,22 @@ impl Draft {
                 let (was, mod_revision, session) = (self.take(&key, precondition)?, self.revision, None);
                 let (create_revision, version) =
                     was.as_ref().map_or((mod_revision, 1), |was| (was.create_revision, was.version + 1));
-                let record = Record { value, content_type, create_revision, mod_revision, version, session };
+                let record = Record {
+                    value,
+                    content_type,
+                    create_revision,
+                    mod_revision,
+                    version,
+                    lifetime: session.into(),
+                };
                 self.keys.insert(key.clone(), record);
-                Outcome::Put(PutOutcome { key, version, session, previous: was.filter(|_| return_previous) })
+                Outcome::Put(PutOutcome {
+                    key,
+                    version,
+                    session,
+                    previous: was.filter(|_| return_previous),
+                    deadline: None,
+                })
             }
             Operation::Delete(Delete { key, precondition, return_previous }) => {
                 let was = self.take(&key, precondition)?;

@@ -85,7 +85,16 @@ impl WriteGenerator<'_> {
         }
         let value = self.rng.draw(0..1_000_000).to_string().into_bytes().into();
         let (content_type, attach) = (ContentType::Text, Attach::None);
-        Operation::Put(Put { key, value, content_type, attach, precondition, return_previous })
+        Operation::Put(Put {
+            key,
+            value,
+            content_type,
+            attach,
+            precondition,
+            return_previous,
+            deadline: None,
+            keeps_value: None,
+        })
     }
 
     /// Generates a branch. Each operation gets its own two keys, because a transaction may not write a key twice.

@@ -244,7 +244,13 @@ mod tests {
             app::send(
                 &app,
                 caller.clone(),
-                queue::Send { queue: queue.clone(), messages, attach: Attach::None },
+                queue::Send {
+                    queue: queue.clone(),
+                    messages,
+                    attach: Attach::None,
+                    generation: None,
+                    replaces: None,
+                },
             )
             .await?;
             let terms =

@@ -51,7 +51,7 @@ pub fn check(load_context: &LoadContext) -> Verdict {
                 );
                 load_context.count("sessions: attached keys deleted or released");
             }
-            owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session?))));
+            owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session()?))));
         }
         for (key, owner) in &owners {
             ensure!(

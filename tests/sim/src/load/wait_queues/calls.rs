@@ -121,6 +121,8 @@ impl HolderAction {
                     attach: Attach::None,
                     precondition,
                     return_previous: false,
+                    deadline: None,
+                    keeps_value: None,
                 };
                 kv::put(app, Caller { guards, ..caller }, put).await.map(drop)
             }

@@ -52,6 +52,8 @@ pub fn put(key: &str, value: Vec<u8>, attach: Attach) -> Operation {
         attach,
         precondition: Precondition::None,
         return_previous: false,
+        deadline: None,
+        keeps_value: None,
     })
 }
 
@@ -178,6 +180,8 @@ impl Dataset {
                 queue,
                 messages,
                 attach: Attach::None,
+                generation: None,
+                replaces: None,
             }))
         };
         self.recipes((0..self.many).map(|n| send(name("q", n), 64))).await;

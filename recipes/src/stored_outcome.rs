@@ -1,0 +1,69 @@
+//! Stores the outcome of a receive for retries without the bodies of its messages, which the state has anyway.
+//!
+//! Otherwise a drained queue would keep a copy of every body for an hour. A retry gets the bodies from the state, and
+//! omits the messages that are gone. Messages that a queue deletes on delivery are stored whole.
+
+use coracle_store::{Txn, Value, View};
+use minicbor::{Decode, Encode};
+
+use crate::{Outcome, encoded, queue, topic};
+
+/// Bodies of this total size, in bytes, are not worth omitting.
+const SHORT_BYTES: usize = 64;
+
+/// An outcome without bodies. Its numbers are distinct from those of [`Outcome`].
+#[derive(Encode, Decode)]
+enum StoredOutcome {
+    #[n(100)]
+    Queue(#[n(0)] Box<str>, #[n(1)] queue::Delivered),
+    #[n(101)]
+    Topic(#[n(0)] topic::Received),
+}
+
+/// Shortens the stored outcome of a receive or collect from the queue `name`.
+pub(crate) fn shorten_delivered(txn: &mut Txn<'_>, name: &str, outcome: &queue::Outcome) {
+    let queue::Outcome::Delivered(delivered) = outcome else { return };
+    let in_flight = delivered.messages.iter().filter(|it| it.since.is_some());
+    if txn.level().replies_omit_bodies() && in_flight.map(|it| it.value.len()).sum::<usize>() > SHORT_BYTES {
+        let mut short = delivered.clone();
+        for message in short.messages.iter_mut().filter(|it| it.since.is_some()) {
+            message.value = Value::from(&[][..]);
+        }
+        txn.store_outcome_as(encoded(StoredOutcome::Queue(name.into(), short)));
+    }
+}
+
+/// Shortens the stored outcome of a receive from a subscription.
+pub(crate) fn shorten_received(txn: &mut Txn<'_>, received: &topic::Received) {
+    let bytes: usize = received.deliveries.iter().map(|it| it.message.body.len()).sum();
+    if txn.level().replies_omit_bodies() && bytes > SHORT_BYTES {
+        let mut short = received.clone();
+        for delivery in &mut short.deliveries {
+            delivery.message.body = Value::from(&[][..]);
+        }
+        txn.store_outcome_as(encoded(StoredOutcome::Topic(short)));
+    }
+}
+
+/// See [`coracle_store::Program::complete_outcome`].
+pub(crate) fn complete(view: View<'_>, stored: &[u8]) -> Option<Outcome> {
+    Some(match minicbor::decode(stored).ok()? {
+        StoredOutcome::Queue(name, mut delivered) => {
+            let complete = |message: queue::Delivery| match message.since {
+                Some(_) => Some(queue::Delivery { value: queue::value(view, &name, message.id)?, ..message }),
+                None => Some(message),
+            };
+            delivered.messages = delivered.messages.into_iter().filter_map(complete).collect();
+            Outcome::Queue(queue::Outcome::Delivered(delivered))
+        }
+        StoredOutcome::Topic(mut received) => {
+            let complete = |delivery: topic::Delivery| {
+                let found = topic::message(view, &delivery.topic, delivery.receipt.position.seq)?;
+                let is_same = found.position == delivery.receipt.position;
+                is_same.then_some(topic::Delivery { message: found.message, ..delivery })
+            };
+            received.deliveries = received.deliveries.into_iter().filter_map(complete).collect();
+            Outcome::Topic(topic::Outcome::Received(received))
+        }
+    })
+}

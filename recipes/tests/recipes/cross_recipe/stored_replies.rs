@@ -1,0 +1,99 @@
+//! Tests that the stored reply of a receive keeps no copy of its messages, and that a retry still returns them.
+
+use coracle_recipes::queue::{self, Message, QueueReceiveOptions, Receipt, Receipts, Send};
+use coracle_recipes::topic::{self, NewTopicMessage, Publish, Settings, Start, SubscriptionName};
+use coracle_recipes::{Operation, Outcome};
+use coracle_store::{Action, Attach, Command, ContentType, IdempotencyKey, Principal, Table};
+
+use crate::driver::{Driver, message};
+
+const BODY_BYTES: usize = 10_000;
+
+/// Runs an operation with the same idempotency key each time.
+fn run_once(driver: &mut Driver, operation: &Operation) -> Outcome {
+    let idempotency = Some(IdempotencyKey { key: "k".into(), fingerprint: 1 });
+    let (principal, action) = (Principal("ann".into()), Action::One(operation.encode()));
+    let reply = driver.command(&Command { principal, idempotency, guards: Vec::new(), action });
+    let Ok(coracle_store::Outcome::Program(bytes)) = reply.result else { panic!("{reply:?}") };
+    Outcome::decode(&bytes).unwrap()
+}
+
+fn stored_reply_bytes(driver: &Driver) -> usize {
+    let rows = driver.store.rows();
+    rows.iter().filter(|row| row.table == Table::Replies).flat_map(|row| &row.value).map(Vec::len).sum()
+}
+
+/// Sends two messages, and returns the operation that receives them.
+fn receive_two(driver: &mut Driver, at_most_once: bool) -> Operation {
+    let messages =
+        [b'a', b'b'].map(|byte| Message { value: vec![byte; BODY_BYTES].into(), ..message() }).into();
+    let send = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces: None };
+    driver.run(&Operation::Queue(queue::Operation::Send(send))).unwrap();
+    let terms = QueueReceiveOptions { max: 2, visibility: None, bound: false, at_most_once, node: None };
+    let receive = queue::Receive {
+        queue: "q".into(),
+        terms,
+        attach: Attach::None,
+        wait: false,
+        acks: Vec::new(),
+        owner: None,
+    };
+    Operation::Queue(queue::Operation::Receive(receive))
+}
+
+#[test]
+fn a_retried_receive_gets_the_unsettled_bodies_from_the_queue() {
+    let mut driver = Driver::new();
+    let receive = receive_two(&mut driver, false);
+    let first = run_once(&mut driver, &receive);
+    assert!(stored_reply_bytes(&driver) < 500);
+    driver.restart();
+    assert_eq!(run_once(&mut driver, &receive), first);
+
+    let Outcome::Queue(queue::Outcome::Delivered(mut delivered)) = first else { panic!("{first:?}") };
+    let acked = delivered.messages.remove(0);
+    let receipts = vec![Receipt { id: acked.id, delivery: acked.delivery }];
+    driver
+        .run(&Operation::Queue(queue::Operation::Ack(Receipts { queue: "q".into(), receipts, all: true })))
+        .unwrap();
+    assert_eq!(run_once(&mut driver, &receive), Outcome::Queue(queue::Outcome::Delivered(delivered)));
+}
+
+#[test]
+fn messages_that_are_deleted_on_delivery_are_stored_whole() {
+    let mut driver = Driver::new();
+    let receive = receive_two(&mut driver, true);
+    let first = run_once(&mut driver, &receive);
+    assert!(stored_reply_bytes(&driver) > 2 * BODY_BYTES);
+    assert_eq!(run_once(&mut driver, &receive), first);
+}
+
+#[test]
+fn a_retried_receive_gets_the_bodies_from_the_topic() {
+    let mut driver = Driver::new();
+    let from = SubscriptionName { subject: "t".into(), name: "s".into() };
+    let subscribe = topic::Operation::Subscribe {
+        name: from.clone(),
+        settings: Settings::default(),
+        start: Start::First,
+    };
+    driver.run(&Operation::Topic(subscribe)).unwrap();
+    let message = NewTopicMessage {
+        key: None,
+        ttl: None,
+        headers: Vec::new(),
+        content_type: ContentType::Text,
+        body: vec![b'a'; BODY_BYTES].into(),
+        dead: None,
+    };
+    let publish = Publish { topic: "t".into(), messages: vec![message], expect_last_seq: None };
+    driver.run(&Operation::Topic(topic::Operation::Publish(publish))).unwrap();
+    let receive =
+        topic::Receive { from, attach: Attach::None, max: 1, visibility: None, acks: Vec::new(), ack: true };
+    let receive = Operation::Topic(topic::Operation::Receive(receive));
+
+    let first = run_once(&mut driver, &receive);
+    assert!(matches!(&first, Outcome::Topic(topic::Outcome::Received(it)) if it.deliveries.len() == 1));
+    assert!(stored_reply_bytes(&driver) < 500);
+    assert_eq!(run_once(&mut driver, &receive), first);
+}

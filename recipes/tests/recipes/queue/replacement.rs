@@ -1,0 +1,52 @@
+//! Tests that a dedup ID names its message for as long as it waits, in any state and beyond the deduplication window.
+
+use coracle_recipes::queue::{self, Config, FlowChange, Message, Operation, Outcome, Send};
+use coracle_store::{Attach, Millis};
+
+use crate::driver::{Driver, message};
+
+fn run(driver: &mut Driver, operation: Operation) -> Outcome {
+    let outcome = driver.run(&coracle_recipes::Operation::Queue(operation)).unwrap();
+    let coracle_recipes::Outcome::Queue(outcome) = outcome else { panic!("{outcome:?}") };
+    outcome
+}
+
+fn send(driver: &mut Driver, message: Message, replaces: bool) -> queue::Sent {
+    let (messages, replaces) = (vec![message], replaces.then_some(true));
+    let request = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces };
+    let Outcome::Sent(sent) = run(driver, Operation::Send(request)) else { panic!("not sent") };
+    sent[0]
+}
+
+#[test]
+fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window() {
+    let named = Message { dedup_id: Some("u".into()), ..message() };
+    let delayed = Message { delay: Millis(86_400_000), ..named.clone() };
+    let blocked = Message { group: Some("g".into()), ..named.clone() };
+    for while_waiting in [false, true] {
+        for job in [&named, &delayed, &blocked] {
+            let mut driver = Driver::new();
+            // The queue is full with two messages, so a replacement must not need space of its own.
+            let config = Box::new(Config { max_length: Some(2), ..Config::default() });
+            let flow = FlowChange { dedup_while_waiting: Some(while_waiting), ..FlowChange::default() };
+            run(&mut driver, Operation::Reconfigure("q".into(), config, flow));
+            send(&mut driver, Message { group: Some("g".into()), ..message() }, false);
+            let first = send(&mut driver, job.clone(), false);
+            driver.wait(3_600_000);
+            let second = send(&mut driver, job.clone(), true);
+            let exists = |driver: &Driver, id| queue::find(driver.store.view(), "q", id).is_some();
+            assert!(!second.duplicate && !exists(&driver, first.id) && exists(&driver, second.id));
+            assert!(send(&mut driver, job.clone(), false).duplicate);
+
+            driver.wait(3_600_000);
+            let cancel = Operation::Cancel("q".into(), "u".into());
+            assert_eq!(run(&mut driver, cancel.clone()), Outcome::Moved(1, false));
+            assert_eq!(run(&mut driver, cancel), Outcome::Moved(0, false));
+            assert!(!exists(&driver, second.id) && !send(&mut driver, job.clone(), false).duplicate);
+
+            run(&mut driver, Operation::Delete("q".into()));
+            driver.wait(30 * 86_400_000);
+            assert_eq!(driver.store.live_bytes(), 0);
+        }
+    }
+}
