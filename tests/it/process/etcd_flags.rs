@@ -6,7 +6,7 @@ use coracle_tests::certificates::TestCa;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::wait::{self, TIMEOUT};
-use coracle_tests::{ports, program};
+use coracle_tests::{ports, program, raw};
 use serde_json::{Value, json};
 
 /// A node whose timeouts outlast a stall of the machine.
@@ -126,6 +126,33 @@ async fn each_client_port_has_the_scheme_of_its_url() {
         let reply = client.get("/version").timeout(TIMEOUT).send().await;
         assert_eq!(reply.is_ok(), is_accepted, "{has_certificate} {version:?}: {reply:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_host_whitelist_is_exact_for_every_api_and_with_authentication() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = etcd("a", &folder).with_args(&["--host-whitelist=127.0.0.1,etcd.example"]);
+    node.restart().await;
+    let http = node.http();
+    let check_hosts = async |path: &str, accepted: u16| {
+        let get = |host| http.get(path).header("Host", host).timeout(TIMEOUT);
+        get("etcd.example:2379").expect(accepted).await;
+        // `--allowed-host` would accept `localhost` and any address.
+        for host in ["other.example", "localhost", "127.0.0.2:2379"] {
+            let text = get(host).expect(421).await.text();
+            assert!(text.contains("--host-whitelist"), "{path} {host}: {text}");
+        }
+    };
+    for path in ["/v1/cluster", "/version", "/metrics"] {
+        check_hosts(path, 200).await;
+    }
+    let without_host =
+        raw::exchange(&node.address(), b"GET /v1/cluster HTTP/1.0\r\n\r\n", TIMEOUT).await.text();
+    assert!(without_host.contains(" 400 ") && without_host.contains("host"), "{without_host}");
+
+    let token = json!({"token": format!("cor_{}", "0".repeat(43))});
+    http.post("/v1/auth/init", token.to_string()).timeout(TIMEOUT).expect_success().await;
+    check_hosts("/v1/cluster", 401).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ mod browsers;
 mod delegation;
 mod dry_run;
 mod etcd;
+mod frames;
 mod identity;
 mod jwt;
 mod limits;

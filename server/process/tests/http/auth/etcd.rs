@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::{TestPrincipal, start_with_auth};
+use super::{TestPrincipal, start_with_auth, start_with_auth_config};
 use crate::support::client::{Frames, RawResponse};
 
 fn key(name: &str) -> String {
@@ -119,6 +119,33 @@ async fn a_watch_needs_read_permission_for_as_long_as_it_lasts() {
     admin.expect_ok("PUT /v1/kv/a.x", "secret").await;
     let frame = allowed.frame().await;
     assert!(is_denied(&frame), "{frame}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_discards_the_queued_fragments_of_a_watch() {
+    // Changes on disk would be read one at a time, and not form one fragmented response.
+    let (running, admin) =
+        start_with_auth_config(|config| config.history_memory = "16MiB".parse().unwrap()).await;
+    let team = admin.token_with_rules("team", &["read kv/a"]).await;
+    let from = running.state().0.next().0;
+    // Each value becomes a fragment that is larger than the connection's buffers.
+    for _ in 0..3 {
+        admin.expect_ok("PUT /v1/kv/a", &"x".repeat(1 << 20)).await;
+    }
+    let create = json!({"create_request": {"key": key("a"), "start_revision": from, "fragment": true}});
+    let mut client = team.send("POST /v3/watch", &[], &create.to_string()).await;
+    assert_eq!(client.head().await.unwrap().status, 200);
+    while !String::from_utf8_lossy(&client.buffer).contains("\"events\"") {
+        assert!(client.fill().await > 0, "the watch ended before its first event");
+    }
+    admin.allow("team", &["read kv/b"]).await;
+
+    let mut text = String::new();
+    while !text.contains("permission denied") {
+        text += str::from_utf8(&client.chunk().await.expect("the watch is canceled")).unwrap();
+    }
+    let last = text.lines().rfind(|line| line.contains("\"events\"")).unwrap();
+    assert!(last.contains("\"fragment\":true"), "the last fragment was sent after the revocation");
 }
 
 #[tokio::test(flavor = "multi_thread")]

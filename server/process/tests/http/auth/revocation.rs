@@ -122,6 +122,26 @@ async fn enabling_authentication_ends_waits_and_streams() {
     );
 }
 
+/// No revocation watcher observes a read that waits for `min_revision`, so only the check of its response protects it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_is_denied_if_its_permission_ends_before_its_response() {
+    let (running, admin) = start_with_auth().await;
+    let team = admin.token_with_rules("team", &["read kv/a"]).await;
+    let in_flight = async || {
+        let metrics = admin.call("GET /metrics", "").await.text();
+        let count = metrics.lines().find_map(|line| line.strip_prefix("coracle_requests_in_flight "));
+        count.unwrap().parse::<u64>().unwrap()
+    };
+    let idle = in_flight().await;
+    let after_both_writes = running.state().0.next().next();
+    let mut read = team.send(&format!("GET /v1/kv/a?min_revision={after_both_writes}"), &[], "").await;
+    eventually("the read is admitted", async || in_flight().await > idle).await;
+    admin.allow("team", &["read kv/b"]).await;
+    admin.expect_ok("PUT /v1/kv/a", "secret").await;
+    let response = read.response(false).await;
+    assert_eq!(response.status, 403, "{}", response.text());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn token_expiry_ends_idle_waits_and_streams() {
     let (_running, admin) = start_with_auth().await;

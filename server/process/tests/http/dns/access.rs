@@ -1,5 +1,10 @@
 //! Tests that DNS obeys the role in `--dns-role`.
 
+use std::sync::atomic::Ordering::Relaxed;
+
+use coracle_app::App;
+use coracle_app::dns::{self, LookupError, Selector};
+use coracle_server::Config;
 use hickory_proto::op::ResponseCode::{NXDomain, NoError, ServFail};
 use hickory_proto::rr::RecordType::A;
 use serde_json::json;
@@ -18,6 +23,27 @@ async fn lookups_fail_with_a_reason_once_authentication_is_enabled_without_a_rol
         assert_eq!((response.response_code, response.answers.len()), (ServFail, 0));
         assert!(reason(&response).contains("without --dns-role"), "{response}");
     }
+}
+
+#[tokio::test]
+async fn lookups_wait_while_a_new_cluster_is_enabling_authentication() {
+    let server = DnsServer::start(|_| {}).await;
+    server.register("web/a", json!({"address": "10.0.0.1"})).await;
+    server.anonymous.expect_ok("POST /v1/elections/web/campaign?ttl=1h", "10.0.0.1").await;
+    // A real node is in this state only briefly, so the test sets the flag in an `App` of its own.
+    let app = App::new(server.http.server.node().clone(), Config::default());
+    let errors = async || {
+        let client = server.address.ip();
+        let service = dns::service(&app, client, "web", &Selector::default()).await;
+        [service.err(), dns::leader(&app, client, "web").await.err()]
+    };
+    assert_eq!(errors().await, [None, None]);
+    app.auth.is_enabling.store(true, Relaxed);
+    assert_eq!(errors().await, [Some(LookupError::Loading), Some(LookupError::Loading)]);
+
+    server.anonymous.enable_auth().await;
+    let errors = errors().await;
+    assert!(errors.iter().all(|error| matches!(error, Some(LookupError::NoRole(_)))), "{errors:?}");
 }
 
 #[tokio::test]
