@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coracle_tests::check;
 use coracle_tests::cluster::Cluster;
+use coracle_tests::http::TestRequest;
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
 use coracle_tests::wait;
@@ -98,14 +99,30 @@ async fn paused_follower_does_not_affect_clients() {
 /// With three voters, a follower's request is enough to confirm the leader. With five, it is not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_serves_reads_only_if_it_and_the_leader_are_a_majority() {
-    for (voters, status) in [(3, 200), (5, 503)] {
+    for voters in [3, 5] {
         let mut cluster = Cluster::start(voters).await;
+        until_served(|| cluster.nodes[0].http().put("/v1/kv/register", "value")).await;
         let leader = cluster.leader().await;
-        let follower = cluster.nodes[(leader + 1) % voters].http().clone();
-        follower.put("/v1/kv/register", "value").expect(201).await;
+        let follower = cluster.nodes[(leader + 1) % voters].http();
+        let read = || follower.get("/v1/kv/register").timeout(wait::TIMEOUT);
+        assert_eq!(until_served(read).await, "value");
         for offset in 2..voters {
             cluster.nodes[(leader + offset) % voters].pause();
         }
-        follower.get("/v1/kv/register").timeout(wait::TIMEOUT).expect(status).await;
+        if voters == 3 {
+            assert_eq!(until_served(read).await, "value");
+        } else {
+            read().expect(503).await;
+        }
     }
+}
+
+/// Repeats a request until it succeeds, because a stalled node can fail one. Returns the response's body.
+async fn until_served(request: impl Fn() -> TestRequest) -> String {
+    wait::until("the request succeeds", wait::TIMEOUT, || async {
+        let reply = request().send().await?;
+        anyhow::ensure!(reply.status < 300, "{reply:?}");
+        Ok(reply.text())
+    })
+    .await
 }
