@@ -58,6 +58,17 @@ impl SmallDisk {
         assert!(resized.is_ok_and(|status| status.success()));
     }
 
+    /// Shrinks a tmpfs in one step, so that less than 1 MiB is free. A node never sees it half full, as it can during
+    /// [`Self::fill`].
+    ///
+    /// # Panics
+    /// If the resize fails.
+    pub fn shrink_to_fit(&self) {
+        let space = rustix::fs::statvfs(&self.0).expect("a mounted file system");
+        let used = (space.f_blocks - space.f_bfree) * space.f_frsize;
+        self.resize(usize::try_from(used.div_ceil(1 << 20)).expect("a small disk"));
+    }
+
     /// Writes files until not even 4 KiB fit.
     pub fn fill(&self) {
         let (mut size, mut count) = (16 << 20, 0);

@@ -104,12 +104,14 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
     let reader = stalled(node).await;
     // Write more than the reserved disk space. This data is in the log but not yet in a checkpoint.
     BackupBenchmark { bytes: 4 << 20, ..BULK }.load(node.http()).await.unwrap();
+    // On a disk that fills gradually, the node would write that checkpoint while it still fits.
+    disk.shrink_to_fit();
     disk.fill();
     node.http().delete("/v1/kv/bulk/00000000").timeout(wait::TIMEOUT).expect(200).await;
     wait_for_abort(node, 1, "running out of disk space").await;
     is_cut(reader).await;
     fails(folder, &node.url(), "snapshot save a.snap", 1, "enough disk space for the checkpoint").await;
-    disk.free();
+    disk.resize(96);
     printed(folder, &node.url(), "snapshot save a.snap").await;
 }
 
