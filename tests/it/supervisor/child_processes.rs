@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::fixture::{Scene, gone, is_gone, send};
+use super::fixture::{Scene, gone, is_gone, namesakes, send};
 
 /// Starts a child that ignores `SIGTERM`, and then runs its argument.
 const LEAVE: &str = "(trap '' TERM; exec ./step) & until [ -s step.pid ]; do sleep 0.05; done; eval \"$1\"";
@@ -21,6 +21,7 @@ async fn a_command_that_exits_by_itself_may_leave_processes() {
     let (_watch, step) = fixture.start_job("coracle service watch web --no-retry -- ./leave false").await;
     fixture.has("said", "the command failed").await;
     assert!(!steps.into_iter().chain([step]).any(is_gone));
+    assert_eq!(fixture.read("said").matches("--stop-background").count(), 1, "only the lock warns");
 }
 
 #[tokio::test]
@@ -44,22 +45,66 @@ async fn killed_stopped_or_preempted_command_leaves_no_process() {
     gone(step).await;
 }
 
-/// `timeout` creates its own process group.
-#[tokio::test]
-async fn child_outside_the_process_group_is_killed_but_a_daemon_survives() {
+/// Starts processes that leave the command's group, session, environment and parent, and lists them in `hidden`.
+const HIDE: &str = "rm -f hidden
+    setsid ./hide &
+    env -i timeout 600 ./hide &
+    (env -i setsid ./hide &)
+    coracle lock inner$$ -- sh -c '(env -i setsid ./hide &); ./hide' &
+    until [ \"$(cat hidden | wc -l)\" = 5 ]; do sleep 0.05; done 2>/dev/null
+    echo $$ >job.pid; ./step; exit";
+
+async fn hiding_scene() -> Scene {
     let fixture = Scene::new().await;
-    fixture.script("daemon", "echo $$ >daemon.pid; while [ -e step ]; do sleep 0.05; done");
-    fixture.script("job", "echo $$ >job.pid; rm -f daemon.pid; setsid ./daemon & timeout 600 ./step; exit");
-    for end in ["broken", "stopped", "supervisor", "command"] {
-        let (lock, step) = fixture.start_job(&format!("coracle lock {end} --ttl 5s -- ./job")).await;
-        let daemon = fixture.pid("daemon.pid").await;
+    fixture.script("hide", "echo $$ >>hidden; while [ -e step ]; do sleep 0.05; done");
+    fixture.script("job", HIDE);
+    fixture
+}
+
+fn hidden(fixture: &Scene) -> Vec<i32> {
+    fixture.read("hidden").lines().map(|line| line.parse().expect("a process id")).collect()
+}
+
+#[tokio::test]
+async fn no_hidden_subprocess_outlives_a_stopped_command() {
+    let fixture = hiding_scene().await;
+    for end in ["broken", "stopped", "command", "exit", "supervisor", "namesakes"] {
+        let line = format!("coracle lock {end} --ttl 10m --stop-background -- ./job");
+        let (mut lock, _) = fixture.start_job(&line).await;
+        let hidden = hidden(&fixture);
+        assert!(!hidden.iter().copied().any(is_gone), "{end}");
         match end {
-            "broken" => fixture.run("coracle lock break broken --reason test").await,
+            "broken" => fixture.run("coracle lock break broken").await,
             "stopped" => lock.signal(Signal::TERM),
+            "command" => send(fixture.pid("job.pid").await, Signal::KILL),
+            "exit" => fixture.run("touch go").await,
             "supervisor" => lock.signal(Signal::KILL),
-            _ => send(fixture.pid("job.pid").await, Signal::KILL),
+            _ => {
+                let victims = namesakes(lock.pid());
+                for signal in [Signal::STOP, Signal::KILL] {
+                    victims.iter().for_each(|pid| send(*pid, signal));
+                }
+            }
         }
-        gone(step).await;
-        assert!(!is_gone(daemon), "{end}");
+        // A supervisor that is alive releases the lock and exits only after all of them.
+        let is_killed = lock.code().await.is_none();
+        for pid in hidden {
+            assert!(is_killed || is_gone(pid), "{end}");
+            gone(pid).await;
+        }
     }
+}
+
+#[tokio::test]
+async fn a_worker_kills_only_the_subprocesses_of_the_lost_delivery() {
+    let fixture = Scene::new().await;
+    fixture.script("hide", "echo $$ >$1.pid; while [ -e step ]; do sleep 0.05; done");
+    fixture.script("job", "n=$(cat); echo $$ >job-$n.pid; (env -i setsid ./hide $n &); ./step");
+    fixture.run("coracle queue send q a").await;
+    fixture.run("coracle queue send q b").await;
+    let _worker = fixture.start("coracle queue work q --parallel 2 -- ./job");
+    let (first, second) = (fixture.pid("a.pid").await, fixture.pid("b.pid").await);
+    send(fixture.pid("job-a.pid").await, Signal::KILL);
+    gone(first).await;
+    assert!(!is_gone(second));
 }

@@ -28,7 +28,12 @@ pub struct SupervisedCommand<'a> {
 
 impl<'a> SupervisedCommand<'a> {
     pub fn new(argv: &[OsString]) -> Self {
-        let rules = StopPolicy { lease: None, grace: DEFAULT_GRACE, mark: ProcessMarker::new() };
+        let rules = StopPolicy {
+            lease: None,
+            grace: DEFAULT_GRACE,
+            mark: ProcessMarker::new(),
+            stops_background: false,
+        };
         let mut process = std::process::Command::new(executable::running());
         crate::support::child_env::apply_to(&mut process);
         Self { argv: argv.to_vec(), process, input: None, rules }
@@ -59,12 +64,19 @@ impl<'a> SupervisedCommand<'a> {
     /// Lets the command run only for as long as `lease` is valid.
     pub fn lease(mut self, lease: RunLease<'a>) -> Self {
         self.rules.lease = Some(lease);
+        self.rules.mark.is_leased = true;
         self.mark_descendants()
     }
 
     /// Makes a kill also reach the descendants that leave the command's process group.
     pub fn mark_descendants(mut self) -> Self {
         self.process.env(self.rules.mark.variable(), "1");
+        self
+    }
+
+    /// Sets whether the command's background processes are stopped even if it exits by itself.
+    pub fn stop_background(mut self, stops: bool) -> Self {
+        self.rules.stops_background = stops;
         self
     }
 
@@ -89,7 +101,8 @@ impl<'a> SupervisedCommand<'a> {
             Some(bytes) => pipe_of(bytes)?,
             None => io::stdin().as_fd().try_clone_to_owned()?,
         };
-        let (gate, child) = ExecGate::spawn(self.process, &self.argv, self.rules.lease.is_some())?;
+        let leased = self.rules.lease.map(|_| self.rules.mark.id);
+        let (gate, child) = ExecGate::spawn(self.process, &self.argv, leased)?;
         let watchdog = Watchdog::start(child.pid(), self.rules.mark).await?;
         child.join_job(is_interactive);
         RunningCommand::begin(child, gate, watchdog, self.rules, input.as_fd())

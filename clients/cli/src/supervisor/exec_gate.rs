@@ -26,13 +26,14 @@ pub(super) struct ExecGate(UnixStream);
 
 impl ExecGate {
     /// Spawns `this_program`, which has the command's environment and output streams, as a waiting `__exec` process.
+    /// `leased` is the marker's ID of a command that has a lease.
     pub fn spawn(
         mut this_program: std::process::Command,
         argv: &[OsString],
-        is_leased: bool,
+        leased: Option<u64>,
     ) -> io::Result<(Self, ChildProcess)> {
         let (ours, theirs) = UnixStream::pair()?;
-        this_program.arg("__exec").args(is_leased.then_some("--leased")).arg("--").args(argv);
+        this_program.arg("__exec").args(leased.map(|id| format!("--leased={id}"))).arg("--").args(argv);
         this_program.stdin(OwnedFd::from(theirs));
         Ok((Self(ours), ChildProcess::spawn(this_program)?))
     }
@@ -51,12 +52,13 @@ impl ExecGate {
     }
 }
 
-/// The arguments of `__exec [--leased] -- CMD...`.
+/// The arguments of `__exec [--leased=MARK] -- CMD...`.
 #[derive(Debug, clap::Parser)]
 pub struct Args {
-    /// Die when the supervisor dies, even if the watchdog is killed at the same time.
+    /// Mark all descendants with this ID. Also die when the supervisor dies, even if the watchdog is killed with it.
     #[arg(long)]
-    leased: bool,
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux can do either"))]
+    leased: Option<u64>,
     #[arg(required = true, last = true)]
     command: Vec<OsString>,
 }
@@ -66,8 +68,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let Some((program, arguments)) = args.command.split_first() else {
         return Err(Failure::Usage("no command".into()));
     };
-    if args.leased {
-        #[cfg(target_os = "linux")]
+    #[cfg(target_os = "linux")]
+    if let Some(id) = args.leased {
+        super::process_marker::set_limit(id);
         let _ = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
     }
     reset_signals()?;

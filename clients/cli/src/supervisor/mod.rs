@@ -45,7 +45,7 @@ pub fn run_as_helper() -> Option<Result<(), Failure>> {
     let mut words = std::env::args_os().skip(1).peekable();
     match words.peek()?.to_str()? {
         "__exec" => Some(exec_gate::run(&exec_gate::Args::parse_from(words))),
-        "__watchdog" => Some(watchdog::run(&watchdog::Args::parse_from(words))),
+        watchdog::SUBCOMMAND => Some(watchdog::run(&watchdog::Args::parse_from(words))),
         _ => None,
     }
 }

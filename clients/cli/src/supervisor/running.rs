@@ -33,6 +33,8 @@ pub struct StopPolicy<'a> {
     pub grace: Duration,
     /// Identifies the command's descendants. It is in the environment only for a leased command or a health check.
     pub mark: ProcessMarker,
+    /// Whether background processes are stopped even if the command exits by itself.
+    pub stops_background: bool,
 }
 
 /// The outcome of a supervised command.
@@ -52,6 +54,11 @@ impl CommandExit {
     /// The exit code as a shell reports it: 128 plus the signal number if the command was killed.
     pub fn code(self) -> u8 {
         code(self.status)
+    }
+
+    /// Whether any of the command's background processes is still running.
+    pub fn has_leftovers(self) -> bool {
+        self.group.is_some_and(|group| killpg(group, None).is_ok()) || self.mark.is_in_use()
     }
 
     /// Kills the command's remaining background processes. Call it if the lease turns out to have been lost earlier.
@@ -201,7 +208,7 @@ impl SupervisedGroup<'_> {
         self.send_sigterm_if_due();
 
         let status = status?;
-        self.is_finished = self.has_exited_by_itself(status)
+        self.is_finished = (self.has_exited_by_itself(status) && !self.rules.stops_background)
             || (is_empty && !self.rules.mark.kill())
             || self.killed_for().is_some_and(|time| time > KILL_TIMEOUT);
         if !self.is_finished {
@@ -221,7 +228,7 @@ impl SupervisedGroup<'_> {
         })
     }
 
-    /// Whether the command exited without being stopped. If so, its background processes are meant to keep running.
+    /// Whether the command exited without being stopped. If so, its background processes may be meant to keep running.
     fn has_exited_by_itself(&self, status: ExitStatus) -> bool {
         // A shell script exits with 128 plus the signal number when one of its steps is killed.
         let is_signal_code = |code| Signal::try_from(code - 128).is_ok();

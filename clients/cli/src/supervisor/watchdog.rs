@@ -22,6 +22,9 @@ use super::terminal::Terminal;
 use super::witness::Witness;
 use crate::support::exit::Failure;
 
+/// The first argument of a watchdog process.
+pub const SUBCOMMAND: &str = "__watchdog";
+
 /// The watchdog's messages to the supervisor, one byte each.
 const READY: u8 = b'r';
 const DEADLINE_PASSED: u8 = b'd';
@@ -46,13 +49,13 @@ pub(super) struct Watchdog {
 impl Watchdog {
     /// Starts a watchdog and a witness for a process group, and waits until both are ready.
     pub async fn start(group: Pid, mark: ProcessMarker) -> io::Result<Self> {
-        let witness = Witness::spawn(group)?;
+        let witness = Witness::spawn(group, mark)?;
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let mut command = std::process::Command::new(executable::running());
         // Use another process name, so that `pkill coracle` does not match the watchdog.
-        command.arg0("supervisor").args(["__watchdog", &getpgrp().to_string(), &group.to_string()]);
-        command.arg(mark.0.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
+        command.arg0("supervisor").args([SUBCOMMAND, &getpgrp().to_string(), &group.to_string()]);
+        command.arg(mark.id.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
         // The child inherits the signal mask, so it is immune to signals from the start.
         let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let process = ChildProcess::spawn(command);
@@ -109,7 +112,7 @@ pub struct Args {
     #[arg(value_parser = clap::value_parser!(i32).range(2..))]
     group: i32,
     /// The marker that identifies descendants that have left the group.
-    mark: u128,
+    mark: u64,
 }
 
 /// Runs the watchdog process.
@@ -128,7 +131,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         terminal.take_back();
     }
     if is_leased {
-        ProcessMarker(args.mark).kill_all();
+        ProcessMarker { id: args.mark, is_leased }.kill_all();
     } else {
         let _ = killpg(group, SIGCONT);
         let end = now() + ORPHAN_GRACE;

@@ -3,7 +3,7 @@
 //!
 //! This has two uses. If the witness gets SIGTERM, the signal was sent to all processes, as systemd does, so the
 //! command got it too. And if the supervisor and the watchdog are killed together, the witness kills the command's
-//! group.
+//! group and its marked descendants.
 
 use std::ffi::OsString;
 use std::io;
@@ -19,9 +19,12 @@ use tokio::io::AsyncReadExt;
 use super::children::ChildProcess;
 use super::exec_gate::ExecGate;
 use super::executable;
+use super::process_marker::{LIMIT_LABEL, ProcessMarker, can_inspect_processes};
 
 /// The shell's standard input is a socket that receives no data, so `read` returns only when the other end is closed.
-const SCRIPT: &str = "trap '' HUP INT QUIT USR1 USR2; echo >&0; read _; kill -9 -$1";
+/// `$1` is the command's group. `$2`, unless it is empty, matches the limit that marks the command's descendants.
+const SCRIPT: &str = r#"trap '' HUP INT QUIT USR1 USR2; echo >&0; read _; kill -9 -$1
+[ -z "$2" ] || for round in 1 2 3; do kill -9 $(grep -ls "$2" /proc/[0-9]*/limits | cut -d/ -f3); done"#;
 
 /// The supervisor's handle to a witness. Dropping it kills the shell, but not the command.
 pub(super) struct Witness {
@@ -31,16 +34,18 @@ pub(super) struct Witness {
 
 impl Witness {
     /// Starts the shell. If there is no `/bin/sh`, the process exits immediately and provides no protection.
-    pub fn spawn(group: Pid) -> io::Result<Self> {
+    pub fn spawn(group: Pid, mark: ProcessMarker) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let socket = tokio::net::UnixStream::from_std(socket)?;
         let mut command = std::process::Command::new(executable::running());
         // In bash, TMOUT would make `read` time out.
         command.env_remove("TMOUT").stdout(Stdio::null()).stderr(Stdio::null());
-        let argv = ["/bin/sh", "-c", SCRIPT, "witness", &group.to_string()].map(OsString::from);
+        let is_marked = mark.is_leased && can_inspect_processes();
+        let limit = if is_marked { format!("^{LIMIT_LABEL} *{} ", mark.id) } else { String::new() };
+        let argv = ["/bin/sh", "-c", SCRIPT, "witness", &group.to_string(), &limit].map(OsString::from);
         // Start through the exec gate, which unblocks SIGTERM.
-        let (gate, process) = ExecGate::spawn(command, &argv, false)?;
+        let (gate, process) = ExecGate::spawn(command, &argv, None)?;
         gate.open(theirs.as_fd())?;
         Ok(Self { process, socket })
     }

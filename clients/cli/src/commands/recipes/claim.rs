@@ -39,6 +39,9 @@ pub struct ClaimArgs {
     /// Free-form name of this client, visible to clients that inspect the claim [default: host name and process ID]
     #[arg(long, value_name = "TEXT")]
     pub owner: Option<String>,
+    /// Stop the command's background processes before releasing the claim, even if the command exits by itself
+    #[arg(long, requires = "command")]
+    pub stop_background: bool,
     /// Command to run while the claim is held; without one, the claim is held until interrupted
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
@@ -132,7 +135,13 @@ async fn hold_once(
         report!("coracle: {lost}");
         return Ok(HoldEnd::Lost);
     }
-    match end?.code() {
+    let end = end?;
+    if end.has_leftovers() {
+        report!(
+            "coracle: warning: the command left background processes, which keep running without the claim; add --stop-background to stop them"
+        );
+    }
+    match end.code() {
         0 => Ok(HoldEnd::Released),
         code => Err(Failure::Exit(code)),
     }
@@ -163,6 +172,7 @@ async fn run(
         .env(format!("CORACLE_{kind}_SESSION"), guard.session().id().to_string())
         .lease(RunLease { valid_for: &valid_for, ttl: guard.session().ttl(), warning: grace })
         .grace(grace)
+        .stop_background(args.stop_background)
         .start()
         .await?;
     Ok(running.wait_forwarding(signals).await)
