@@ -33,12 +33,32 @@ async fn a_closed_standard_error_does_not_save_the_command() {
     assert!(is_gone(step));
 }
 
+/// The next renewal is hours away.
+#[tokio::test]
+async fn a_break_stops_the_command_and_prints_its_reason() {
+    let fixture = Scene::new().await;
+    for (verb, options) in [("lock", ""), ("semaphore", "--limit 1")] {
+        let (mut holder, step) =
+            fixture.start_job(&format!("coracle {verb} x {options} --ttl 12h -- ./job")).await;
+        fixture.run(&format!("coracle {verb} break x --reason 'stuck {verb}'")).await;
+        assert_eq!(holder.code().await, Some(125), "{verb}");
+        assert!(is_gone(step));
+        assert!(fixture.read("said").contains(&format!("reason=stuck {verb}")));
+    }
+    let mut idle = fixture.start("coracle lock y --ttl 12h");
+    fixture.has("said", "held until interrupted").await;
+    fixture.run("coracle lock break y --reason forgotten").await;
+    assert_eq!(idle.code().await, Some(125));
+    assert!(fixture.read("said").contains("reason=forgotten"));
+}
+
 /// The command exits long before the next renewal could reveal the loss.
 #[tokio::test]
 async fn broken_lock_never_exits_with_0() {
     let fixture = Scene::new().await;
     let mut lock = fixture.start("coracle lock x --ttl 10m -- coracle lock break x --reason test");
     assert_eq!(lock.code().await, Some(125));
+    assert!(fixture.read("said").contains("reason=test"));
 }
 
 #[tokio::test]

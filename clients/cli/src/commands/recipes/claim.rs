@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use coracle_client::api::Span;
-use coracle_client::{Acquire, ClaimGuard, Error, Session};
+use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session};
 use serde::Serialize;
 
 use crate::supervisor::{CommandExit, RunLease, Signal, Signals, SupervisedCommand};
@@ -19,6 +19,8 @@ use crate::support::exit::{CLAIM_LOST, CONDITION_FAILED, Failure, INTERRUPTED, W
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
 const RELEASE_LOST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to search the history for the reason of a break.
+const BREAK_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The variable that lists, as a JSON array, the claims that the enclosing `coracle` commands hold.
 const ENCLOSING: &str = "CORACLE_ENCLOSING_CLAIMS";
 /// A nested claim that is granted within this time, such as a shared lock, causes no warning.
@@ -114,8 +116,10 @@ async fn hold_once(
     if args.command.is_empty() {
         return hold_until_interrupted(connection, guard, signals).await;
     }
+    let grant = Grant::of(&guard);
     let end = tokio::select! {
         end = run(&guard, args, grace, signals) => end,
+        never = detect_loss(&guard) => match never {},
         never = report_rejected_renewal(guard.session()) => match never {},
     };
     if end.as_ref().is_ok_and(|end| end.is_lost) {
@@ -126,6 +130,7 @@ async fn hold_once(
         }
         if let Err(Error::ClaimLost { reason, .. }) = guard.check() {
             report!("coracle: reason: {reason}");
+            grant.report_break(connection, reason).await;
         }
         let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
         return Ok(HoldEnd::Lost);
@@ -133,6 +138,9 @@ async fn hold_once(
     if let Err(lost) = release(guard).await {
         end?.kill_leftovers();
         report!("coracle: {lost}");
+        if let Error::ClaimLost { reason, .. } = lost {
+            grant.report_break(connection, reason).await;
+        }
         return Ok(HoldEnd::Lost);
     }
     let end = end?;
@@ -144,6 +152,42 @@ async fn hold_once(
     match end.code() {
         0 => Ok(HoldEnd::Released),
         code => Err(Failure::Exit(code)),
+    }
+}
+
+/// Makes the guard notice a break or transfer within about a second, instead of at the next renewal. Its validity then
+/// drops to zero, on which the supervisor acts. Never returns.
+async fn detect_loss(guard: &ClaimGuard) -> Infallible {
+    guard.lost().await;
+    std::future::pending().await
+}
+
+/// Identifies a grant, also after its guard has been released.
+struct Grant {
+    /// The resource type, such as `locks`.
+    family: String,
+    name: String,
+    token: u64,
+}
+
+impl Grant {
+    fn of(guard: &ClaimGuard) -> Self {
+        let family = guard.fence().claim().split('/').next().unwrap_or_default().to_owned();
+        Self { family, name: guard.name().to_owned(), token: guard.token() }
+    }
+
+    /// Reports who broke the claim and why. Only the history records that, so nothing is printed if it cannot be read.
+    async fn report_break(&self, connection: &Connection, loss: LossReason) {
+        let (LossReason::Revoked, Ok(client)) = (loss, connection.client()) else { return };
+        let search = client.history().families(&[&self.family]).name(&self.name).ops(&["broken"]).limit(1);
+        let Ok(Ok(found)) = tokio::time::timeout(BREAK_LOOKUP_TIMEOUT, search).await else { return };
+        // A fencing token is the revision of its grant. An earlier break ended another hold.
+        let Some(broken) = found.items.iter().find(|item| item.revision >= self.token) else { return };
+        let field = |name: &str, text: Option<&str>| {
+            text.map(|text| format!(" {name}={}", readable(text.as_bytes()))).unwrap_or_default()
+        };
+        let by = field("by", broken.event.principal.as_deref());
+        report!("coracle: the claim was broken{by}{}", field("reason", broken.event.reason.as_deref()));
     }
 }
 
@@ -162,8 +206,7 @@ async fn run(
     signals: &Signals,
 ) -> Result<CommandExit, Failure> {
     // LOCK, SEMAPHORE or ELECTION: the resource type in the singular.
-    let family = guard.fence().claim();
-    let kind = family.split('/').next().unwrap_or_default().trim_end_matches('s').to_uppercase();
+    let kind = Grant::of(guard).family.trim_end_matches('s').to_uppercase();
     let valid_for = || guard.valid_for();
     let mut running = SupervisedCommand::new(&args.command)
         .env(ENCLOSING, serde_json::to_string(&[enclosing_claims(), vec![args.object.clone()]].concat())?)
@@ -272,6 +315,7 @@ async fn hold_until_interrupted(
         never = report_rejected_renewal(guard.session()) => match never {},
         reason = guard.lost() => {
             report!("coracle: claim lost: {reason}");
+            Grant::of(&guard).report_break(connection, reason).await;
             Ok(HoldEnd::Lost)
         }
         () = signals.stop() => signals.unless_stopped(guard.release()).await.map(|()| HoldEnd::Released),
