@@ -7,7 +7,7 @@
 //! 2. `router` is the axum router. It is built from the `endpoint`s, as is the OpenAPI document.
 //! 3. `middleware` has the tower layers, such as admission control and authentication.
 //! 4. `handlers` has the endpoints, with one module per resource type. Their extractors are in `request`, and their
-//!    responses in `response`.
+//!    responses in `response`. `hints` names the right call for a request that is probably a guess.
 //!
 //! Below these modules are `state`, which all requests share, `message` with the types of a connection's requests and
 //! responses, and `socket`, which detects dead clients. `metrics` renders `/metrics`.
@@ -15,6 +15,7 @@
 #[cfg_attr(not(debug_assertions), expect(dead_code, reason = "only the generator reads the documentation"))]
 mod endpoint;
 mod handlers;
+mod hints;
 mod listener;
 mod message;
 mod metrics;

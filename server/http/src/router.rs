@@ -16,6 +16,7 @@ use tower::{Layer, ServiceBuilder, service_fn};
 
 use crate::endpoint::Endpoint;
 use crate::handlers::{self, keys};
+use crate::hints::routes;
 use crate::middleware::{InnerService, admission, auth, browser, event_source, origin, prepare, report};
 use crate::response::problem::HttpError;
 
@@ -82,8 +83,16 @@ fn rejecting(label: &'static str, reject: fn(&Request, &str) -> Problem) -> impl
 
 fn route_not_found(request: &Request, _: &str) -> Problem {
     let path = request.uri().path();
-    let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
-    Problem::from_code(ErrorCode::RouteNotFound, detail)
+    let not_found = |advice: &str| {
+        Problem::from_code(
+            ErrorCode::RouteNotFound,
+            format!("no endpoint at this path; {advice} path={path:?}"),
+        )
+    };
+    match routes::for_unknown_path(request.method(), path) {
+        Some(advice) => not_found(&advice.text).with("routes", advice.routes),
+        None => not_found("see /docs for the API reference"),
+    }
 }
 
 fn wrong_method(request: &Request, path: &str) -> Problem {
@@ -93,6 +102,8 @@ fn wrong_method(request: &Request, path: &str) -> Problem {
     let endpoints = handlers::endpoints().filter(|it| it.path == path);
     let allowed = endpoints.map(|it| if it.method == Method::GET { "GET, HEAD" } else { it.method.as_str() });
     let detail = format!("this path does not support the method method={} path={path}", request.method());
-    Problem::from_code(ErrorCode::MethodNotAllowed, detail)
-        .with("allowed", allowed.collect::<Vec<_>>().join(", "))
+    let problem = Problem::from_code(ErrorCode::MethodNotAllowed, detail)
+        .with("allowed", allowed.collect::<Vec<_>>().join(", "));
+    let below = routes::below(path);
+    if below.is_empty() { problem } else { problem.with("routes", below) }
 }

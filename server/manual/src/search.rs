@@ -108,6 +108,29 @@ mod tests {
     }
 
     #[test]
+    fn finds_recipes_by_their_common_names() {
+        for words in [
+            "pub/sub",
+            "pubsub",
+            "pub-sub",
+            "fan-out",
+            "mutex",
+            "rwlock",
+            "distributed lock",
+            "compare-and-swap",
+            "task queue",
+            "dlq",
+            "throttling",
+            "singleton",
+            "sharding",
+            "waitgroup",
+            "feature flags",
+        ] {
+            assert!(search(words).iter().any(|section| section.page.contains("recipes")), "{words}");
+        }
+    }
+
+    #[test]
     fn words_beyond_the_limit_are_ignored() {
         let many = "lock ".repeat(MAX_WORDS) + "nosuchwordanywhere";
         assert!(!search(&many).is_empty());

@@ -8,9 +8,8 @@ use coracle_api::ErrorCode::{
     TooManyWaiters,
 };
 use coracle_app::resources::barrier::{self as app, BARRIERS, BarrierClaim, BarrierLeft, BarrierSnapshot};
-use coracle_recipes::barrier::{Config, Create, Kind, MAX_PARTIES, MAX_TIMEOUT_MS};
+use coracle_recipes::barrier::{Barrier, Config, Create, Kind, MAX_PARTIES, MAX_TIMEOUT_MS};
 
-use crate::endpoint::operation::documented_as;
 use crate::handlers::latches;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::{self, ClaimBody, ClaimOptions, WaitParams};
@@ -95,24 +94,26 @@ async fn show(
     OBJECTS.show(name, query, call, app::not_found).await
 }
 
-/// The body is `null` if another request has deleted the barrier before it could be read. Generated clients depend on the
-/// released schema, which omits that.
-#[derive(serde::Serialize)]
-#[serde(transparent)]
-struct CreatedBarrier(Option<api::Barrier>);
-
-documented_as!(CreatedBarrier, api::Barrier);
+/// The most missing members that a response lists.
+const MAX_MISSING: usize = 100;
 
 async fn create(
     PathParams(name): PathParams<String>,
     Write(call, caller, JsonPayload(params)): Write<JsonPayload<api::NewBarrier>>,
-) -> ApiResult<CreatedBarrier> {
+) -> ApiResult<api::Barrier> {
     let members = latches::members(call.part_names(&name, &params.members))?;
     let (ttl, config) = (latches::ttl(params.ttl)?, config(&params, members.len() as u64)?);
+    let missing = members.iter().take(MAX_MISSING).map(ToString::to_string).collect();
     let create = Create { barrier: name.as_str().into(), config, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
-    let body = done.outcome.barrier.clone().map(|snapshot| body::barrier(&name, snapshot));
-    Ok(Reply::written(&done, &CreatedBarrier(body)).created_if(done.outcome.is_new))
+    // If another request has already deleted the barrier, describe it as this request would have created it.
+    let snapshot = done.outcome.barrier.clone().unwrap_or_else(|| {
+        let generation = done.revision.0;
+        let barrier =
+            Barrier { config, generation, open: false, waiting: 0, inside: 0, leaving: 0, due: None };
+        BarrierSnapshot { barrier, present: Vec::new(), missing, ttl }
+    });
+    Ok(Reply::written(&done, &body::barrier(&name, snapshot)).created_if(done.outcome.is_new))
 }
 
 /// Validates a barrier's configuration. Fields that do not apply to its kind are rejected, not ignored.

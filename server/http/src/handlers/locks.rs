@@ -11,10 +11,12 @@ use coracle_recipes::lock::{
     MAX_LOCKS_PER_CLAIM, Mode,
 };
 
+use crate::endpoint::operation::documented_as;
 use crate::handlers::prelude::*;
 use crate::handlers::shared::claims::{
     self, ClaimBody, ClaimOptions, ClaimRef, NOTE, OWNER, REASON, WaitParams,
 };
+use crate::hints;
 use crate::request::names;
 
 pub fn group() -> RouteGroup {
@@ -44,6 +46,10 @@ fn routes() -> Routes {
             .problems(&[LockNotFound]),
         Endpoint::put("/v1/locks/{name}", configure, Object(Verb::Configure))
             .summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
+            .description(
+                "This does not acquire the lock. The response to a request without a body has a `warning`.",
+            )
+            .warning()
             .audited(Audit::InFile)
             .example_body(r#"{"lock_delay":"5s","min_hold":"1s","max_hold":"1h"}"#)
             .statuses(&[200, 201]),
@@ -208,12 +214,27 @@ async fn break_all(
     Ok(Reply::written(&done, &api::Broken { broken, more: done.outcome.more, revision: done.revision.0 }))
 }
 
+/// A lock, and a warning for the user of curl, who does not see headers.
+#[derive(serde::Serialize)]
+struct ConfiguredLock {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+    #[serde(flatten)]
+    lock: api::Lock,
+}
+
+documented_as!(ConfiguredLock, api::Lock);
+
 async fn configure(
     PathParams(name): PathParams<String>,
     Write(call, caller, body): Write<OptionalJson<api::LockConfig>>,
-) -> ApiResult<api::Lock> {
-    let body =
-        body.settings(&call, |view| lock::read(view, &name, 0).is_some_and(|it| it.config.is_some())).await?;
+) -> ApiResult<ConfiguredLock> {
+    // Without a body this changes nothing, and its success looks like a grant.
+    let warning = body.is_empty().then_some(hints::ACQUIRE_LOCK);
+    let body = body
+        .settings(&call, |view| lock::read(view, &name, 0).is_some_and(|it| it.config.is_some()))
+        .await
+        .map_err(|error| hints::for_rejected_input(call.endpoint, error))?;
     let time = |what: &str, span: Option<Span>, most: u64| match span {
         Some(span) if span.as_millis() > most => {
             let most = Span::from_millis_saturating(most);
@@ -227,7 +248,8 @@ async fn configure(
         max_hold: time("max_hold", body.max_hold, MAX_HOLD_MS)?,
     };
     let done = app::configure(&call.state, caller, &name, config).await?;
-    let body = body::configured(&name, &done.outcome);
-    let created = done.outcome.is_new && body.config.is_some();
-    Ok(Reply::written(&done, &body).created_if(created))
+    let lock = body::configured(&name, &done.outcome);
+    let created = done.outcome.is_new && lock.config.is_some();
+    let reply = Reply::written(&done, &ConfiguredLock { warning, lock });
+    Ok(reply.created_if(created).header(respond::WARNING, warning))
 }

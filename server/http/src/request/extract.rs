@@ -12,6 +12,7 @@ use http::HeaderMap;
 use http::request::Parts;
 
 use crate::endpoint::operation::{Describe, LastExtractor, Operation};
+use crate::hints;
 use crate::request::body::{self, Payload};
 use crate::request::call::{Call, Context};
 use crate::request::field::{Input, Parsed, QueryField};
@@ -83,7 +84,7 @@ impl FromRequest<()> for Call {
             return Ok(Box::pin(WithBody::<()>::from_request(request, &())).await?.0);
         }
         let call = Context::take(request.extensions_mut());
-        call.query.finish()?;
+        call.query.finish().map_err(|error| hints::for_rejected_input(call.endpoint, error))?;
         Ok(call)
     }
 }
@@ -121,8 +122,10 @@ impl<B: Payload> FromRequest<()> for Write<B> {
 
     async fn from_request(request: Request, (): &()) -> HandlerResult<Self> {
         let (mut call, headers, bytes) = body::read(request, B::KIND).await?;
-        let body = B::parse(&bytes, &headers, &call)?;
-        let caller = call.write_caller(&headers, &body.fingerprinted(&bytes))?;
+        let endpoint = call.endpoint;
+        let with_hint = |error| hints::for_rejected_input(endpoint, error);
+        let body = B::parse(&bytes, &headers, &call).map_err(with_hint)?;
+        let caller = call.write_caller(&headers, &body.fingerprinted(&bytes)).map_err(with_hint)?;
         Ok(Self(call, caller, body))
     }
 }

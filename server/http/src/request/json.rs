@@ -54,6 +54,10 @@ impl<T: DeserializeOwned + JsonSchema + Send> Payload for OptionalJson<T> {
 }
 
 impl<T> OptionalJson<T> {
+    pub fn is_empty(&self) -> bool {
+        self.value.is_none()
+    }
+
     /// Rejects an empty body. The error message shows `example`.
     pub fn required(self, example: &str) -> HandlerResult<T> {
         self.value.ok_or_else(|| bad_body(format!("the body is empty; send a JSON object such as {example}")))

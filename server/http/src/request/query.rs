@@ -12,8 +12,8 @@ use percent_encoding::percent_decode;
 
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
 
-/// A query with more parameters than this is rejected.
-const MAX_PARAMETERS: usize = 64;
+/// A query with more parameters than this is rejected. It fits a full batch of 100 `acks` and all other parameters.
+const MAX_PARAMETERS: usize = 128;
 /// Initial capacity of [`QueryString::known`], enough for most handlers.
 const KNOWN_CAPACITY: usize = 16;
 
@@ -140,10 +140,11 @@ impl QueryString {
 
     /// Returns a boolean without consuming it. An invalid value is true until [`Self::flag`] rejects it.
     pub fn peek_flag(&self, name: &str) -> Option<bool> {
-        Some(!matches!(&*self.peek_bytes(name)?, b"false" | b"0"))
+        Some(boolean(&self.peek_bytes(name)?).unwrap_or(true))
     }
 
-    /// Consumes a boolean. `?name`, `?name=true` and `?name=1` are true; `false` and `0` are false.
+    /// Consumes a boolean. `?name`, `?name=true` and `?name=1` are true; `false` and `0` are false. Case is
+    /// ignored, because Python writes `True`.
     ///
     /// # Errors
     /// Fails on any other value. That includes `?name=`, which usually comes from an unset shell variable.
@@ -152,9 +153,8 @@ impl QueryString {
         match self.take(name).as_deref() {
             None => Ok(None),
             Some(b"") if !is_bare => Err(bad_query(name, "must be true or false, not empty")),
-            Some(b"" | b"true" | b"1") => Ok(Some(true)),
-            Some(b"false" | b"0") => Ok(Some(false)),
-            Some(_) => Err(bad_query(name, "must be true or false")),
+            Some(b"") => Ok(Some(true)),
+            Some(text) => boolean(text).map(Some).ok_or_else(|| bad_query(name, "must be true or false")),
         }
     }
 
@@ -222,6 +222,11 @@ impl QueryString {
         all.sort_unstable();
         all
     }
+}
+
+fn boolean(text: &[u8]) -> Option<bool> {
+    let is = |word: &[u8], digit: &[u8]| text.eq_ignore_ascii_case(word) || text == digit;
+    if is(b"true", b"1") { Some(true) } else { is(b"false", b"0").then_some(false) }
 }
 
 /// Parses `text` as the duration of the parameter `name`.
@@ -350,10 +355,10 @@ mod tests {
     }
 
     #[test]
-    fn at_most_64_parameters_are_accepted() {
+    fn at_most_128_parameters_are_accepted() {
         let many = |n: usize| (0..n).map(|i| format!("p{i}=1")).collect::<Vec<_>>().join("&");
-        assert!(parse(&many(64)).is_ok());
-        assert!(detail(parse(&many(65))).contains("max=64"));
+        assert!(parse(&many(128)).is_ok());
+        assert!(detail(parse(&many(129))).contains("max=128"));
         assert!(parse("&&&").unwrap().finish().is_ok());
     }
 

@@ -207,6 +207,14 @@ pub fn interruptible(
     UntypedReply(response)
 }
 
+/// Returns a `warning` frame, which explains why a stream is probably not the one that the client meant.
+pub fn warning(sse: bool, detail: &str) -> Bytes {
+    let mut frames = FrameBuffer::new(sse);
+    json::string_field(frames.begin("warning", None), "detail", detail);
+    frames.end();
+    frames.take()
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -5,6 +5,7 @@ mod browsers;
 mod connections;
 mod console;
 mod framing;
+mod guesses;
 mod host_names;
 mod http2;
 mod routing;

@@ -58,7 +58,8 @@ pub fn deleted(key: &Key, done: &AppReply<DeleteOutcome>, return_previous: bool)
     json::number_field(&mut out, "revision", revision.0);
     write_previous(&mut out, key, previous.as_ref(), return_previous && *deleted > 0);
     out.push(b'}');
-    Reply::hand_written(*revision, out).replayed(*replayed)
+    let warning = crate::hints::for_prefix("kv", key.name()).filter(|_| *deleted == 0);
+    Reply::hand_written(*revision, out).replayed(*replayed).header(respond::WARNING, warning)
 }
 
 fn comma(out: &mut Vec<u8>) {

@@ -14,6 +14,7 @@ use super::conditions::ReadConditions;
 use super::list::{self, HistoryParams};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::list::REVISION;
+use crate::hints;
 use crate::request::read::formats;
 use crate::state::HttpState;
 
@@ -98,7 +99,8 @@ pub(super) async fn get(
     call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
     // The rare paths are boxed, so that the future of a plain read stays small.
     if let Some(watch) = params.watch {
-        let scope = watch::HttpWatchScope::kv(Selection::Key(key));
+        let warning = hint_if_missing(&call.state, &key);
+        let scope = watch::HttpWatchScope::kv(Selection::Key(key)).with_warning(warning);
         return Box::pin(watch::open(call, watch, scope)).await.map(Reply::from);
     }
     if let Some(history) = params.history {
@@ -113,7 +115,8 @@ pub(super) async fn get(
         Some(poll) => {
             let selection = Selection::Key(wanted.key.clone());
             let answer = move |state: &HttpState, quiet: Option<Revision>| match quiet {
-                Some(revision) => Ok(respond::not_modified(revision).into()),
+                Some(revision) => Ok(Reply::from(respond::not_modified(revision))
+                    .header(respond::WARNING, hint_if_missing(state, &wanted.key))),
                 None => wanted.response(app::read_current(state, &wanted.key)),
             };
             Box::pin(call.respond_on_change(poll, selection, freshness, answer)).await
@@ -129,6 +132,11 @@ pub(super) async fn get(
     Ok(reply?.widen(One::Entry))
 }
 
+/// Returns a hint if the key looks like a prefix, and does not exist.
+fn hint_if_missing(state: &HttpState, key: &Key) -> Option<String> {
+    hints::for_prefix("kv", key.name()).filter(|_| app::read_current(state, key).0.is_none())
+}
+
 /// The parameters of a single-key read, which is performed once this node is fresh enough.
 struct KeyReadParams {
     key: Key,
@@ -139,7 +147,13 @@ struct KeyReadParams {
 impl KeyReadParams {
     fn response(&self, (found, revision): (Option<Arc<Record>>, Revision)) -> ApiResult<api::Entry> {
         let key = &self.key;
-        let Some(record) = found else { return Err(key_not_found(key, revision).into()) };
+        let Some(record) = found else {
+            let error = HttpError::from(key_not_found(key, revision));
+            return Err(match hints::for_prefix("kv", key.name()) {
+                Some(hint) => hints::add(error, &hint),
+                None => error,
+            });
+        };
         if self.conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
             // This is the same error as for a write.
             let mismatch = Rejection::RevisionMismatch(key.clone(), record.mod_revision);

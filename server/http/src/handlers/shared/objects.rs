@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::list::{ListPage, PageParams, Pagination};
 use crate::handlers::prelude::*;
 use crate::handlers::shared::filter::{FilterParams, ListFilter};
+use crate::hints;
 use crate::response::{json, values};
 
 pub const PREFIX: Param =
@@ -132,8 +133,9 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     ) -> HandlerResult<UntypedReply> {
         let selection = self.resource.selection(name.as_deref().unwrap_or_default())?;
         let write_event = watch::object_event_writer(name.clone(), prefix.clone());
+        let warning = name.as_ref().and_then(|name| hints::for_prefix(self.resource.recipe, name.as_bytes()));
         let objects = self.resource.lister(name, prefix, self.to_json);
-        let scope = watch::HttpWatchScope::objects(selection, objects, write_event);
+        let scope = watch::HttpWatchScope::objects(selection, objects, write_event).with_warning(warning);
         watch::open(call, params, scope).await
     }
 

@@ -9,6 +9,7 @@ use coracle_app::request::body_budget::Packer;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::stream::watch::{self, OnGap, SerializeFn, ServiceProtection, WatchStart};
 use coracle_store::{Event, Selection, View};
+use futures::StreamExt as _;
 use serde::Serialize;
 
 use self::feed::WatchFeed;
@@ -122,6 +123,7 @@ pub struct HttpWatchScope {
     keys: watch::WatchScope,
     write_event: EventWriter,
     service: Option<Arc<ServiceProtection>>,
+    warning: Option<String>,
 }
 
 /// Appends an event as JSON if it is within the scope, and returns whether it did.
@@ -166,8 +168,13 @@ impl HttpWatchScope {
         Self { service: Some(service), ..self }
     }
 
+    /// Makes the stream start with a `warning` frame, which unlike the header is visible with `curl -N`.
+    pub fn with_warning(self, warning: Option<String>) -> Self {
+        Self { warning, ..self }
+    }
+
     fn new(selection: Selection, snapshot: watch::WatchSnapshotKind, write_event: EventWriter) -> Self {
-        Self { keys: watch::WatchScope { selection, snapshot }, write_event, service: None }
+        Self { keys: watch::WatchScope { selection, snapshot }, write_event, service: None, warning: None }
     }
 }
 
@@ -183,7 +190,7 @@ pub fn object_event_writer(name: Option<String>, prefix: String) -> EventWriter 
 /// Opens the watch. Any error that prevents it from starting is returned before the first byte of the stream.
 pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> HandlerResult<UntypedReply> {
     let (begin, params) = (watch.start(), watch.stream);
-    let HttpWatchScope { keys, write_event, service } = scope;
+    let HttpWatchScope { keys, write_event, service, warning } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, watch::WatchSnapshotKind::Records);
     let (revision, mut stream) =
@@ -195,5 +202,10 @@ pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> Hand
     let feed = WatchFeed::new(call.state.clone(), stream, &params, write_event, shares);
     let pieces =
         futures::stream::unfold(feed, |mut feed| async move { feed.next().await.map(|bytes| (bytes, feed)) });
-    Ok(frame::interruptible(sse, revision, pieces))
+    let first = warning.as_deref().map(|detail| Ok(frame::warning(sse, detail)));
+    let mut reply = frame::interruptible(sse, revision, futures::stream::iter(first).chain(pieces));
+    if let Some(Ok(warning)) = warning.map(http::HeaderValue::try_from) {
+        reply.headers_mut().insert(respond::WARNING, warning);
+    }
+    Ok(reply)
 }
