@@ -2,6 +2,7 @@
 //!
 //! Doc comments on clap types are the `--help` text, here and in every command's module.
 
+pub mod guesses;
 mod help;
 #[cfg(test)]
 mod reference;
@@ -52,7 +53,7 @@ pub struct Args {
 impl Args {
     /// The definition of the command line, with its help arranged under headings.
     pub fn definition() -> clap::Command {
-        help::arrange(Self::command())
+        help::arrange(guesses::add_aliases(Self::command()))
     }
 
     /// Parses this process's arguments. Exits the process after printing help or a usage error.
@@ -65,7 +66,12 @@ impl Args {
             let is_serve = matches!(args.command, Command::Serve(_));
             serve::client_flag_error(&words).filter(|_| is_serve).map_or(Ok(args), Err)
         });
-        parsed.unwrap_or_else(|error| serve::exit_with_usage_error(&words, &error))
+        parsed.unwrap_or_else(|error| {
+            if let Some(call) = guesses::for_usage_error(&words).filter(|_| error.use_stderr()) {
+                report!("coracle: {call}");
+            }
+            serve::exit_with_usage_error(&words, &error)
+        })
     }
 }
 
@@ -256,5 +262,6 @@ impl Command {
                 | Self::Schedule(schedule::ScheduleCommand::Run(_))
                 | Self::Kv(kv::KvCommand::Edit(_))
         ) || matches!(self, Self::Kv(kv::KvCommand::Watch(watch)) if !watch.command.is_empty())
+            || matches!(self, Self::Barrier(barrier::BarrierCommand::Enter(enter)) if !enter.command.is_empty())
     }
 }

@@ -40,6 +40,25 @@ fn usage_errors_exit_with_2_and_print_to_stderr() {
     }
 }
 
+#[test]
+fn a_guessed_command_names_the_right_one() {
+    for (line, exit, expected) in [
+        ("lock list --curl", 0, "`coracle lock ls`"),
+        ("semaphore status --curl", 0, "`coracle semaphore show NAME`"),
+        ("elect ls --curl", 0, "`coracle election ls`"),
+        ("lock acquire deploy", 2, "`coracle lock NAME -- CMD`"),
+        ("lock release deploy", 2, "`coracle lock break NAME`"),
+        ("kv watch app/ --curl", 0, "--prefix app/"),
+    ] {
+        let output = coracle(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(code(&output), Some(exit), "{line}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{line}: {output:?}");
+    }
+    let released = coracle(&["lock", "list", "--curl"]);
+    assert!(String::from_utf8_lossy(&released.stdout).contains("/v1/locks/list/acquire"));
+    assert!(coracle(&["lock", "hold", "list", "--curl"]).stderr.is_empty());
+}
+
 /// URL normalization would remove `..` and the segment before it, which turns this into removing a cluster member.
 #[test]
 fn dot_segment_names_are_rejected() {

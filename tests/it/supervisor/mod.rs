@@ -1,6 +1,7 @@
 //! Tests the commands that run other programs, with real processes, signals and terminals. The tests read `/proc`.
 #![cfg(target_os = "linux")]
 
+mod barriers;
 mod child_processes;
 mod containers;
 mod file_watchers;

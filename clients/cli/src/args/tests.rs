@@ -115,6 +115,18 @@ fn released_spellings_are_aliases_of_the_standard_names() {
 }
 
 #[test]
+fn guessed_subcommands_are_aliases_unless_they_can_be_names() {
+    let root = Args::definition();
+    for path in ["kv", "queue", "election", "session", "topic subscription"] {
+        assert_eq!(find(&root, &format!("{path} list")).get_name(), "ls", "{path}");
+    }
+    assert_eq!(find(&root, "queue get").get_name(), "show");
+    for parent in ["lock", "semaphore"] {
+        assert!(find(&root, parent).find_subcommand("list").is_none(), "{parent}");
+    }
+}
+
+#[test]
 fn valid_command_lines_parse() {
     for line in [
         "coracle serve",
@@ -131,6 +143,7 @@ fn valid_command_lines_parse() {
         "coracle barrier create job --kind double --parties 5 --at-least",
         "coracle barrier enter step w1 --wait 10m --ttl 1m",
         "coracle barrier enter step w1 --durable",
+        "coracle barrier enter job w1 --ttl 1m -- ./work.sh --fast",
         "coracle barrier leave job w1 --wait 0",
         "coracle latch create deploy --members api,db,web",
         "coracle latch await nightly --wait 2h",
@@ -218,6 +231,7 @@ fn invalid_command_lines_are_usage_errors() {
         "coracle kv get a -o yaml",
         "coracle lock",
         "coracle lock deploy --wait soon",
+        "coracle barrier enter job w1 --durable -- ./work.sh",
         "coracle compact",
         "coracle compact --keep 1 --revision 2",
         "coracle snapshot save dir --keep 0",

@@ -173,7 +173,18 @@ async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
 /// Reports that a key does not exist, and returns the matching exit code.
 pub fn not_found(key: &[u8]) -> Failure {
     report!("coracle: key not found key={}", readable(key));
+    hint_if_prefix(key);
     Failure::Exit(NOT_FOUND)
+}
+
+/// Prints a hint if a key that selects only itself looks like a prefix: `app/` or `app/*`.
+fn hint_if_prefix(key: &[u8]) {
+    if let Some(prefix) = key.strip_suffix(b"*").or_else(|| key.ends_with(b"/").then_some(key)) {
+        let prefix = coracle_client::curl::quote(&readable(prefix));
+        report!(
+            "coracle: this selects one exact key; for all keys that start with it, give `kv ls`, `kv watch` or `kv delete` the option --prefix {prefix}"
+        );
+    }
 }
 
 fn fields(entry: &Entry) -> Vec<(&'static str, String)> {

@@ -129,8 +129,7 @@ impl<'a> SupervisedCommand<'a> {
         };
         signals.close();
         let Some(signal) = ending else { return Ok(end) };
-        signals::raise_default(signal);
-        Err(Failure::Exit(128 + signal as u8))
+        Err(signals::die_of(signal))
     }
 }
 

@@ -34,6 +34,13 @@ pub(super) fn raise_default(signal: Signal) {
     let _ = only.thread_block();
 }
 
+/// Ends this process with a signal that it had deferred. Unlike an exit code, that also ends a calling shell script.
+/// Returns the equivalent exit code if the signal is ignored.
+pub fn die_of(signal: Signal) -> Failure {
+    raise_default(signal);
+    Failure::Exit(128 + signal as u8)
+}
+
 /// Returns the signals that this process ignores. This works only on Linux, which is also the only system that
 /// delivers ignored signals to `sigwait`.
 pub(super) fn ignored() -> SigSet {
@@ -77,6 +84,16 @@ impl Signals {
         while !TERMINATING.contains(&self.next().await) {}
     }
 
+    /// Waits for a signal that would have ended this process if nothing had listened.
+    pub async fn fatal(&self) -> Signal {
+        loop {
+            let signal = self.next().await;
+            if !ignored().contains(signal) {
+                return signal;
+            }
+        }
+    }
+
     /// Waits for `call`, or fails with [`INTERRUPTED`] if a termination signal arrives first.
     pub async fn unless_stopped<T>(
         &self,
@@ -90,7 +107,7 @@ impl Signals {
     }
 
     /// Stops listening, and performs the default action of any signals that were received but not handled.
-    pub(super) fn close(self) {
+    pub fn close(self) {
         let mut received = self.received.into_inner();
         received.close();
         while let Ok(signal) = received.try_recv() {

@@ -73,7 +73,10 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
     let (key, is_prefix) = (args.keys.bytes()?, args.keys.prefix.is_some());
     let watch = match (is_prefix, key.is_empty()) {
         (true, _) => kv.watch_prefix(key),
-        (false, false) => kv.watch(key),
+        (false, false) => {
+            super::hint_if_prefix(key);
+            kv.watch(key)
+        }
         (false, true) => {
             return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
         }

@@ -1,10 +1,11 @@
 //! The `barrier` command, which creates, enters and inspects barriers.
 
+mod enter;
+
 use std::time::Duration;
 
 use clap::Subcommand;
-use coracle_client::Error;
-use coracle_client::api::{Barrier as BarrierInfo, BarrierConfig, BarrierKind, ErrorCode, SessionId, Span};
+use coracle_client::api::{Barrier as BarrierInfo, BarrierConfig, BarrierKind, ErrorCode, Span};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -21,10 +22,9 @@ pub enum BarrierCommand {
                             coracle barrier create job --kind double --parties 5 --at-least\n  \
                             coracle barrier create go --kind gate")]
     Create(BarrierCreateArgs),
-    /// Arrive at a barrier, and wait until all participants have arrived
-    #[command(after_help = "Examples:\n  coracle barrier enter step w1 --wait 10m\n  \
-                            coracle barrier enter step w1 --durable      the arrival counts even if this process exits")]
-    Enter(BarrierEnterArgs),
+    /// Arrive at a barrier, and wait until all participants have arrived, optionally to run a command
+    #[command(after_help = enter::EXAMPLES)]
+    Enter(enter::BarrierEnterArgs),
     /// Leave a double barrier, and wait until all participants have left
     #[command(after_help = "Example:\n  coracle barrier leave job w1 --wait 10m")]
     Leave {
@@ -109,26 +109,6 @@ pub enum BarrierKindArg {
     Double,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct BarrierEnterArgs {
-    /// Name of the barrier
-    pub name: String,
-    /// ID of this participant
-    pub id: String,
-    /// How long to wait; with 0, arrive only if this is the last participant [default: no limit]
-    #[arg(long, value_name = "DURATION")]
-    pub wait: Option<Span>,
-    /// How long the arrival remains valid after this process dies
-    #[arg(long, value_name = "DURATION", default_value = "15s", conflicts_with_all = ["session", "durable"])]
-    pub ttl: Span,
-    /// Existing session to attach the arrival to
-    #[arg(long, value_name = "SESSION", conflicts_with = "durable")]
-    pub session: Option<SessionId>,
-    /// Keep the arrival until the barrier releases it, without attaching it to a session
-    #[arg(long)]
-    pub durable: bool,
-}
-
 pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(), Failure> {
     let client = connection.client()?;
     match barrier {
@@ -159,7 +139,7 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             let barrier = if let Some(ttl) = ttl { barrier.ttl(ttl.into()) } else { barrier };
             print_barrier(connection, &barrier.create(&config).await?)
         }
-        BarrierCommand::Enter(args) => enter(connection, args).await,
+        BarrierCommand::Enter(args) => enter::run(connection, args).await,
         BarrierCommand::Leave { name, id, wait } => {
             let wait = wait.map_or(Duration::MAX, Duration::from);
             let leaving = client.barrier(name).leave(&id, wait).await?;
@@ -205,36 +185,6 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             };
             connection.output().item(&deleted, &[("deleted", deleted.deleted.to_string())])
         }
-    }
-}
-
-async fn enter(connection: &Connection, args: BarrierEnterArgs) -> Result<(), Failure> {
-    if connection.curl {
-        return CurlRequest::new("POST", &["barriers", &args.name, "enter"])
-            .with("id", Some(args.id))
-            .with("session", args.session)
-            .with("ttl", (args.session.is_none() && !args.durable).then_some(args.ttl))
-            .wait_or_longest(args.wait)
-            .show(connection);
-    }
-    let wait = args.wait.map_or(Duration::MAX, Duration::from);
-    let mut enter = connection.client()?.barrier(args.name).enter(args.id).wait(wait);
-    match args.session {
-        Some(session) => enter = enter.session_id(session),
-        None if !args.durable => enter = enter.ttl(args.ttl.into()),
-        None => {}
-    }
-    match enter.wait_for_all().await {
-        Ok(entered) => {
-            let index = entered.index.map(|index| index.to_string()).unwrap_or_default();
-            let fields = [("generation", entered.generation.to_string()), ("index", index)];
-            connection.output().item(&entered, &fields)
-        }
-        Err(error @ Error::NotAcquired { .. }) => {
-            report!("coracle: {error}");
-            Err(Failure::Exit(WAIT_TIMED_OUT))
-        }
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -8,6 +8,7 @@ use coracle_client::api::Span;
 use coracle_client::{Acquire, ClaimGuard, Error, LossReason, Session};
 use serde::Serialize;
 
+use crate::args::guesses;
 use crate::supervisor::{CommandExit, RunLease, Signal, Signals, SupervisedCommand};
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
@@ -55,6 +56,13 @@ pub struct ClaimArgs {
 impl ClaimArgs {
     pub fn of(self, family: &str, name: &str) -> Self {
         Self { object: format!("{family}/{name}"), ..self }
+    }
+
+    /// Warns if the name in `coracle VERB NAME` was probably meant as a subcommand, as in `coracle lock list`.
+    pub fn warn_if_guessed(&self, verb: &str, name: &str) {
+        if let Some(call) = guesses::meant_call(verb, name).filter(|_| self.command.is_empty()) {
+            report!("coracle: warning: `{name}` is not a subcommand, so it is used as the name; {call}");
+        }
     }
 }
 
@@ -239,7 +247,7 @@ async fn release(guard: ClaimGuard) -> Result<(), Error> {
 }
 
 /// Returns the grace period. It may be at most a third of the TTL, because a healthy renewal can be that late.
-fn grace_period(requested: Option<Span>, ttl: Span) -> Result<Duration, Failure> {
+pub fn grace_period(requested: Option<Span>, ttl: Span) -> Result<Duration, Failure> {
     let most = ttl.as_duration() / 3;
     match requested.map(Duration::from) {
         None => Ok(most.min(Duration::from_secs(5))),

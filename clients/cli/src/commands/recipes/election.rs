@@ -91,6 +91,7 @@ pub enum ElectionCommand {
 }
 
 pub async fn elect(connection: &Connection, args: ElectArgs) -> Result<(), Failure> {
+    args.claim.warn_if_guessed("elect", &args.name);
     let value = input::value(&args.value.unwrap_or_else(claim::default_owner))?;
     if connection.curl {
         if args.rejoin {

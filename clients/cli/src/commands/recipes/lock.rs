@@ -98,7 +98,10 @@ pub struct LockHoldArgs {
 
 pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure> {
     match lock.action {
-        None => hold(connection, lock.hold).await,
+        None => {
+            lock.hold.claim.warn_if_guessed("lock", lock.hold.name.as_deref().unwrap_or_default());
+            hold(connection, lock.hold).await
+        }
         Some(LockCommand::Hold(args)) => hold(connection, args).await,
         Some(LockCommand::Ls(args)) => list(connection, &args).await,
         Some(LockCommand::Show { name }) => show(connection, &name).await,

@@ -14,6 +14,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND, WAIT_TIMED_OUT};
+use crate::support::interrupt::undo_on_signal;
 use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
 use crate::support::value_arg::{ValueArg, parse_header};
@@ -368,12 +369,13 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
             .wait(args.wait)
             .show(connection);
     }
-    let queue = connection.client()?.queue(&args.queue);
+    let client = connection.client()?;
+    let queue = client.queue(&args.queue);
     let mut receive = queue.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
     if let Some(visibility) = args.visibility {
         receive = receive.visibility(visibility.into());
     }
-    let jobs = apply_if_some(receive, args.owner, Receive::<Queue>::owner).await?;
+    let jobs = undo_on_signal(&client, apply_if_some(receive, args.owner, Receive::<Queue>::owner)).await??;
     if jobs.is_empty() {
         report!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_TIMED_OUT));

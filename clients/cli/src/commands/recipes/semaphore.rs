@@ -96,7 +96,13 @@ pub struct SemaphoreHoldArgs {
 
 pub async fn run(connection: &Connection, semaphore: SemaphoreArgs) -> Result<(), Failure> {
     match semaphore.action {
-        None => hold(connection, semaphore.hold).await,
+        None => {
+            semaphore
+                .hold
+                .claim
+                .warn_if_guessed("semaphore", semaphore.hold.name.as_deref().unwrap_or_default());
+            hold(connection, semaphore.hold).await
+        }
         Some(SemaphoreCommand::Hold(args)) => hold(connection, args).await,
         Some(SemaphoreCommand::Ls(args)) => {
             let query = connection.client()?.semaphores().query();

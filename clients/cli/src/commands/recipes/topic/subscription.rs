@@ -11,6 +11,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{Failure, WAIT_TIMED_OUT};
+use crate::support::interrupt::undo_on_signal;
 use crate::support::output::{self, OutputFormat};
 
 #[derive(Debug, Subcommand)]
@@ -210,7 +211,8 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
             .wait(args.wait)
             .show(connection);
     }
-    let subscription = connection.client()?.topic(&args.topic).subscription(&args.name);
+    let client = connection.client()?;
+    let subscription = client.topic(&args.topic).subscription(&args.name);
     let mut receive = subscription.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
     if let Some(visibility) = args.visibility {
         receive = receive.visibility(visibility.into());
@@ -218,7 +220,7 @@ async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Resu
     if let Some(session) = args.session {
         receive = receive.session(session);
     }
-    let received = receive.batch().await?;
+    let received = undo_on_signal(&client, receive.batch()).await??;
     let deliveries: Vec<_> = received.items.into_iter().map(|item| item.delivery).collect();
     if let Some(gap) = received.gap {
         report!("coracle: messages after {} up to {} are no longer retained", gap.from, gap.to);
