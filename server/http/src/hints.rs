@@ -5,6 +5,7 @@
 pub mod routes;
 
 use coracle_api::ErrorCode;
+use http::Method;
 
 use crate::endpoint::Endpoint;
 use crate::handlers::keys::escape_key;
@@ -47,9 +48,10 @@ fn other_call(endpoint: &Endpoint) -> Option<&'static str> {
 
 /// Adds a hint to the error for a parameter or body that `endpoint` does not accept.
 pub fn for_rejected_input(endpoint: &Endpoint, error: HttpError) -> HttpError {
-    let is_body = error.0.extra.get("errors").is_some_and(|errors| errors[0]["in"] == "body");
+    let is_settings = endpoint.method == Method::PUT
+        && error.0.extra.get("errors").is_some_and(|errors| errors[0]["in"] == "body");
     match other_call(endpoint) {
-        Some(hint) if is_body || error.0.error_code() == ErrorCode::UnknownParameter => add(error, hint),
+        Some(hint) if is_settings || error.0.error_code() == ErrorCode::UnknownParameter => add(error, hint),
         _ => error,
     }
 }

@@ -145,7 +145,8 @@ async fn configure(
     Write(call, caller, JsonPayload(config)): Write<JsonPayload<api::SemaphoreConfig>>,
 ) -> ApiResult<api::Semaphore> {
     if !(1..=MAX_PERMITS).contains(&config.limit) {
-        return Err(bad_body(format!("limit: must be 1 to {MAX_PERMITS} actual={}", config.limit)));
+        let error = bad_body(format!("limit: must be 1 to {MAX_PERMITS} actual={}", config.limit));
+        return Err(crate::hints::for_rejected_input(call.endpoint, error));
     }
     let done = app::configure(&call.state, caller, &name, config.limit).await?;
     let (snapshot, is_new) = &done.outcome;

@@ -105,7 +105,8 @@ async fn a_receive_acknowledges_a_full_batch() {
     let path = [path].into_iter().chain(receipts).collect::<Vec<_>>().join("&acks=");
     let next = running.expect(200, "POST", &path, "").await.json();
     assert_eq!(next["acks"].as_array().unwrap().len(), 100);
-    assert_eq!(running.expect(200, "GET", "/v1/queues/q", "").await.json()["length"], 0);
+    // A queue without messages and settings does not exist.
+    running.expect(404, "GET", "/v1/queues/q", "").await;
 }
 
 /// A replayed request reads the barrier after the delete, as one that races with it does.

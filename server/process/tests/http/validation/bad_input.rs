@@ -27,7 +27,7 @@ async fn populated() -> (TestServer, String) {
 async fn invalid_key_requests_are_rejected() {
     let (running, _) = populated().await;
     let long = "k".repeat(513);
-    let parameters: Vec<String> = (0..65).map(|n| format!("p{n}=1")).collect();
+    let parameters: Vec<String> = (0..129).map(|n| format!("p{n}=1")).collect();
     let session = "7000000000000001";
     let table = vec![
         bad("GET", "/v1/kv/a?if_match=77&if_none_match=x", "", 400, "invalid_argument"),
