@@ -73,6 +73,7 @@ async fn no_hidden_subprocess_outlives_a_stopped_command() {
         let (mut lock, _) = fixture.start_job(&line).await;
         let hidden = hidden(&fixture);
         assert!(!hidden.iter().copied().any(is_gone), "{end}");
+        eprintln!("ending it: {end}");
         match end {
             "broken" => fixture.run("coracle lock break broken").await,
             "stopped" => lock.signal(Signal::TERM),
@@ -82,7 +83,9 @@ async fn no_hidden_subprocess_outlives_a_stopped_command() {
             _ => {
                 let victims = namesakes(lock.pid());
                 for signal in [Signal::STOP, Signal::KILL] {
-                    victims.iter().for_each(|pid| send(*pid, signal));
+                    for pid in &victims {
+                        send(*pid, signal);
+                    }
                 }
             }
         }

@@ -1,10 +1,13 @@
 //! Tests which signals reach the supervised command, and how often.
 
 use std::os::unix::process::ExitStatusExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::fixture::{Scene, children, is_gone, namesakes, send};
+use super::fixture::{Scene, children, eventually, is_gone, namesakes, send};
 
 /// A script that records the signals it receives. After SIGTERM it drains for a second.
 const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
@@ -94,4 +97,49 @@ async fn a_watch_ends_its_command_and_then_itself() {
     watch.signal(Signal::TERM);
     assert_eq!(watch.status().await.signal(), Some(15));
     assert!(is_gone(step));
+}
+
+/// Starts a proxy that loses the first response with a receipt, and sets `is_lost`. Returns its URL.
+async fn start_lossy_proxy(node: String, is_lost: Arc<AtomicBool>) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let server = tokio::net::TcpStream::connect(&node).await.expect("the node");
+            let (mut requests, mut to_client) = client.into_split();
+            let (mut responses, mut to_node) = server.into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_node).await });
+            let is_lost = Arc::clone(&is_lost);
+            tokio::spawn(async move {
+                let mut bytes = Vec::with_capacity(4096);
+                while let Ok(1..) = responses.read_buf(&mut bytes).await {
+                    let is_delivery = String::from_utf8_lossy(&bytes).contains("receipt");
+                    if !is_delivery || is_lost.swap(true, Ordering::Relaxed) {
+                        let _ = to_client.write_all(&bytes).await;
+                    }
+                    bytes.clear();
+                }
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn an_interrupted_receive_requeues_a_message_that_was_on_its_way() {
+    let fixture = Scene::new().await;
+    fixture.run("coracle topic subscription set t s").await;
+    for (receive, send) in
+        [("queue receive q", "queue send q x"), ("topic subscription receive t s", "topic pub t x")]
+    {
+        let is_lost = Arc::new(AtomicBool::new(false));
+        let proxy = start_lossy_proxy(fixture.cluster.nodes[0].address(), Arc::clone(&is_lost)).await;
+        fixture.run(&format!("coracle {send}")).await;
+        let mut receiver =
+            fixture.start(&format!("coracle {receive} --wait 10m --visibility 1h --url {proxy}"));
+        eventually("the delivery is on its way", || is_lost.load(Ordering::Relaxed)).await;
+        receiver.signal(Signal::INT);
+        assert_eq!(receiver.status().await.signal(), Some(Signal::INT.as_raw()));
+        fixture.run(&format!("coracle {receive} --wait 20s")).await;
+    }
 }

@@ -22,9 +22,11 @@ use super::executable;
 use super::process_marker::{LIMIT_LABEL, ProcessMarker, can_inspect_processes};
 
 /// The shell's standard input is a socket that receives no data, so `read` returns only when the other end is closed.
-/// `$1` is the command's group. `$2`, unless it is empty, matches the limit that marks the command's descendants.
+/// `$1` is the command's group. `$2`, unless it is empty, matches the limit that marks the command's descendants. The
+/// watchdog of a nested command is spared, so that it can kill that command's descendants.
 const SCRIPT: &str = r#"trap '' HUP INT QUIT USR1 USR2; echo >&0; read _; kill -9 -$1
-[ -z "$2" ] || for round in 1 2 3; do kill -9 $(grep -ls "$2" /proc/[0-9]*/limits | cut -d/ -f3); done"#;
+[ -z "$2" ] || for round in 1 2 3; do for pid in $(grep -ls "$2" /proc/[0-9]*/limits | cut -d/ -f3); do
+grep -qs __watchdog /proc/$pid/cmdline || kill -9 $pid; done; done"#;
 
 /// The supervisor's handle to a witness. Dropping it kills the shell, but not the command.
 pub(super) struct Witness {

@@ -1,6 +1,6 @@
 //! Lets a waiting command undo its request before a signal ends the process.
 //!
-//! A closed connection is not enough. A request that keeps its position outlasts it, and a proxy may not pass it on.
+//! A closed connection is not enough. A request that keeps its position outlasts it, and a response may be on its way.
 
 use coracle_client::Coracle;
 
