@@ -96,6 +96,12 @@ pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
     Some(Barrier { config, generation, open, waiting, inside, leaving, due })
 }
 
+/// Returns why a generation of a double barrier did not end with all its parties having left, or `None` if it did.
+#[must_use]
+pub fn why_incomplete(view: View<'_>, name: &str, generation: u64) -> Option<BreakReason> {
+    BarrierHandle::new(name).state(view).why_incomplete(generation)
+}
+
 /// Returns the first `limit` parties: those inside, sorted by ID, and then those waiting, in arrival order.
 #[must_use]
 pub fn parties(view: View<'_>, name: &str, limit: usize) -> Vec<Party> {

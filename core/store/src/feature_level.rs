@@ -316,5 +316,7 @@ rules! {
         skips_unrelated_messages,
         /// The stored reply of a receive omits the bodies that the state has. Below, it copies them.
         replies_omit_bodies,
+        /// A double barrier remembers the generations in which a party was removed instead of leaving. Below, it does not.
+        records_removed_parties,
     }
 }

@@ -242,6 +242,9 @@ impl BarrierHandle {
         txn.delete(&self.queue_key(party.arrival), Cause::Command);
         if state.is_entering(party) {
             state.inside -= 1;
+            if txn.level().records_removed_parties() {
+                state.record_incomplete();
+            }
             self.finish_if_empty(txn, config, &mut state);
         } else if !InjectedBug::BarrierCountsWithdrawn.is_on() {
             state.waiting -= 1;
@@ -276,6 +279,7 @@ impl BarrierHandle {
         let Some(config) = self.config(txn.view()) else { return };
         let mut state = self.state(txn.view());
         let was_running = state.is_running();
+        let inside_before = state.inside;
         let mut waited = false;
         for (key, record) in gone {
             let party: PartyRecord = decoded(record);
@@ -296,6 +300,9 @@ impl BarrierHandle {
         }
         if waited && config.kind == Kind::Cyclic {
             self.break_generation(txn, &mut state, BreakReason::Lost);
+        }
+        if state.inside < inside_before && txn.level().records_removed_parties() {
+            state.record_incomplete();
         }
         if was_running {
             self.finish_if_empty(txn, config, &mut state);

@@ -44,6 +44,9 @@ pub(super) struct State {
     /// For a double barrier: the part of the wait queue that is being admitted.
     #[n(11)]
     pub entering: Option<PendingAdmission>,
+    /// For a double barrier: the most recent generations from which a party was removed while inside, oldest first.
+    #[n(12)]
+    pub incomplete: Option<Vec<u64>>,
 }
 
 /// Consecutive generations that broke for the same reason.
@@ -149,6 +152,28 @@ impl State {
         let forgotten = self.broken.len() == MAX_BROKEN_RUNS
             && self.broken.first().is_some_and(|it| generation < it.generation);
         Some(if forgotten { Err(BreakReason::Forgotten) } else { Ok(()) })
+    }
+
+    /// Records that a party inside was removed, so that the current generation cannot end with all having left.
+    pub fn record_incomplete(&mut self) {
+        let incomplete = self.incomplete.get_or_insert_default();
+        if incomplete.last() != Some(&self.generation) {
+            incomplete.push(self.generation);
+            incomplete.drain(..incomplete.len().saturating_sub(MAX_BROKEN_RUNS));
+        }
+    }
+
+    /// Returns why not all parties of a double barrier's generation have left, if that is so or no longer known.
+    pub fn why_incomplete(&self, generation: u64) -> Option<BreakReason> {
+        let incomplete = self.incomplete.as_deref().unwrap_or_default();
+        if self.generation == 0 || generation < self.first {
+            Some(BreakReason::Deleted)
+        } else if incomplete.contains(&generation) {
+            Some(BreakReason::Lost)
+        } else {
+            (incomplete.len() == MAX_BROKEN_RUNS && generation < incomplete[0])
+                .then_some(BreakReason::Forgotten)
+        }
     }
 
     /// Records that the current generation broke. With `runs`, consecutive breaks for the same reason share one record.

@@ -126,3 +126,16 @@ async fn a_command_that_does_not_finish_is_removed() {
     fixture.run("coracle barrier create b --parties 1").await;
     assert_eq!(fixture.start(&format!("{enter} sh -c 'exit 7'")).code().await, Some(7));
 }
+
+#[tokio::test]
+async fn a_command_that_fails_also_fails_the_other_parties() {
+    let fixture = Scene::new().await;
+    fixture.run("coracle barrier create b --kind double --parties 2").await;
+    let mut good = fixture.start("coracle barrier enter b good -- true");
+    assert_eq!(fixture.start("coracle barrier enter b bad -- sh -c 'exit 7'").code().await, Some(7));
+    assert_ne!(good.code().await, Some(0));
+
+    let mut good = fixture.start("coracle barrier enter b good -- true");
+    fixture.run("coracle barrier enter b bad -- true").await;
+    assert_eq!(good.code().await, Some(0));
+}

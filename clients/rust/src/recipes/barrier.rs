@@ -62,12 +62,23 @@ impl Barrier {
     /// Leaves a double barrier and waits up to `wait` for the others to leave. If the wait times out, the result is
     /// `Ok` with [`api::Leaving::inside`] above 0.
     pub async fn leave(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
+        self.leave_and_wait(id, wait, false).await
+    }
+
+    /// Like [`Self::leave`], but fails with `barrier_broken` if another participant was removed with its session instead
+    /// of leaving. Requires feature level 10.
+    pub async fn leave_strict(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
+        self.leave_and_wait(id, wait, true).await
+    }
+
+    async fn leave_and_wait(&self, id: &str, wait: Duration, is_strict: bool) -> Result<api::Leaving, Error> {
         let end = Instant::now().checked_add(wait);
         let mut generation = None;
         loop {
             let left = end.map_or(MAX_LONG_POLL, |end| end.saturating_duration_since(Instant::now()));
             let call = self
                 .leave_call(id, None)
+                .flag("strict", is_strict)
                 .waiting(left.min(MAX_LONG_POLL))
                 .query_some("generation", generation);
             let response = self.client.send(call).await?;

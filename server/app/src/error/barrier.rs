@@ -59,6 +59,17 @@ pub fn broken(generation: u64, why: BreakReason) -> ApiError {
     ApiError::new(ErrorCode::BarrierBroken, detail).with("generation", generation).with("reason", reason)
 }
 
+/// The error of a party that has left a double barrier whose other parties have not all done so.
+pub fn not_all_left(generation: u64, why: BreakReason) -> ApiError {
+    let reason = why.name();
+    let detail = format!(
+        "the party has left, but another may not have finished generation={generation} reason={reason}"
+    );
+    let error =
+        ApiError::new(ErrorCode::BarrierBroken, detail).with("generation", generation).with("reason", reason);
+    error.with_unknown_effect()
+}
+
 /// The API name of a kind of barrier.
 fn kind_name(kind: Kind) -> &'static str {
     match kind {

@@ -232,6 +232,8 @@ params! { struct LeaveParams {
     session: Option<SessionId>,
     wait: Option<Span> = WAIT,
     generation: Option<u64> = GENERATION,
+    /// Once no party is inside, fail with `barrier_broken` if one was removed with its session instead of leaving.
+    strict: bool = param().problems(&[ErrorCode::BarrierBroken]),
     claim: ClaimName,
 }}
 
@@ -244,7 +246,7 @@ async fn leave(
     let id = params.id.map(|id| call.party_id(&barrier, &id)).transpose()?;
     let claim = app::leave_claim(barrier, id, params.session, params.generation)?;
     let (caller, wait) = (params.claim.add_to(caller), params.wait.unwrap_or_default());
-    let deferred = app::leave(&call.state, caller, claim, wait).await?;
+    let deferred = app::leave(&call.state, caller, claim, wait, params.strict).await?;
     Ok(Reply::deferred(deferred, |done: AppReply<BarrierLeft>| {
         let BarrierLeft { generation, inside, all_left: all_are_out } = done.outcome;
         let status = if all_are_out { StatusCode::OK } else { StatusCode::ACCEPTED };

@@ -348,6 +348,7 @@ conversations! {
     latches
     delete_by_prefix
     barrier_retries
+    barrier_removed_party
     barrier_removed_waiter
     parameters_in_body
     undeliverable_messages

@@ -215,7 +215,8 @@ impl ClaimKind for Barrier {
             let generation = proof.token.map(|token| token.0);
             let leaving = barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation)?;
             let left =
-                barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
+                barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into(), false)
+                    .await?;
             match awaited(left).await {
                 // The participant has left, and a retry would get the same error.
                 Err(fault) if matches!(fault.code, ErrorCode::SessionExpired | ErrorCode::ClaimEnded) => {
@@ -312,7 +313,7 @@ mod tests {
                 enter(id).await?;
             }
             let leaving = barrier::leave_claim(NAME.into(), None, Some(ids[0]), None)?;
-            let left = barrier::leave(&app, caller.clone(), leaving, wait).await?;
+            let left = barrier::leave(&app, caller.clone(), leaving, wait, false).await?;
             enter(ids[0]).await?;
             Ok(awaited(left).await.err().map(|fault| fault.code))
         };

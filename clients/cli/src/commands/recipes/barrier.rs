@@ -35,6 +35,9 @@ pub enum BarrierCommand {
         /// How long to wait for the other participants [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
+        /// Fail if another participant was removed instead of leaving, for example because it crashed
+        #[arg(long)]
+        strict: bool,
     },
     /// List barriers
     #[command(after_help = "Example:\n  coracle barrier ls -o ndjson")]
@@ -115,9 +118,13 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
         BarrierCommand::Await { name, wait } if connection.curl => {
             CurlRequest::new("POST", &["barriers", &name, "await"]).wait_or_longest(wait).show(connection)
         }
-        BarrierCommand::Leave { name, id, wait } if connection.curl => {
+        BarrierCommand::Leave { name, id, wait, strict } if connection.curl => {
             let request = CurlRequest::new("POST", &["barriers", &name, "leave"]);
-            request.with("id", Some(id)).wait_or_longest(wait).show(connection)
+            request
+                .with("id", Some(id))
+                .with("strict", strict.then_some(true))
+                .wait_or_longest(wait)
+                .show(connection)
         }
         BarrierCommand::Create(BarrierCreateArgs {
             name,
@@ -140,9 +147,11 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             print_barrier(connection, &barrier.create(&config).await?)
         }
         BarrierCommand::Enter(args) => enter::run(connection, args).await,
-        BarrierCommand::Leave { name, id, wait } => {
+        BarrierCommand::Leave { name, id, wait, strict } => {
             let wait = wait.map_or(Duration::MAX, Duration::from);
-            let leaving = client.barrier(name).leave(&id, wait).await?;
+            let barrier = client.barrier(name);
+            let leaving =
+                if strict { barrier.leave_strict(&id, wait).await } else { barrier.leave(&id, wait).await }?;
             connection.output().item(&leaving, &[("inside", leaving.inside.to_string())])?;
             if leaving.inside > 0 { Err(Failure::Exit(WAIT_TIMED_OUT)) } else { Ok(()) }
         }

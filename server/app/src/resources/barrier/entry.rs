@@ -1,13 +1,15 @@
 //! Entering and leaving a barrier. An entry is a claim that is granted when all parties have arrived.
 
 use coracle_api::{ErrorCode, Span};
-use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Outcome, Rejection};
+use coracle_recipes::barrier::{
+    self, BarrierPassage, BreakReason, Enter, Kind, Operation, Outcome, Rejection,
+};
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Attach, Event, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Attach, Cause, Event, FeatureLevel, Revision, Selection, SessionId, Store, Timestamp};
 
 use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
-use crate::error::barrier::broken;
+use crate::error::barrier::{broken, not_all_left};
 use crate::error::claim::ClaimConflict;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
@@ -252,13 +254,18 @@ pub fn leave_claim(
 /// Leaves a double barrier and waits until all parties have left. A party that is still waiting to enter stops waiting.
 ///
 /// # Errors
-/// The party is not at the barrier, or its session ends while it waits for the others.
+/// The party is not at the barrier, or its session ends or the barrier is deleted while it waits for the others. With
+/// `is_strict`, also if another party was removed instead of leaving.
 pub async fn leave(
     app: &App,
     caller: Caller,
     claim: barrier::PartyRef,
     wait: Span,
+    is_strict: bool,
 ) -> Result<Deferred<AppReply<BarrierLeft>>, ApiError> {
+    if is_strict {
+        app.require_rule(FeatureLevel::records_removed_parties, caller.deadline).await?;
+    }
     let (name, id, session) = (claim.barrier.clone(), claim.id.clone(), claim.session);
     let end = caller.received + wait.as_duration();
     let (resource, requested_generation) = (barrier::claimed_resource(&name, &id, session), claim.generation);
@@ -284,6 +291,10 @@ pub async fn leave(
     let generation = match done.outcome {
         Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
         Outcome::Left { generation, inside: 0 } => {
+            if is_strict {
+                app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
+                app.node.read(|store| check_all_left(store, &name, generation, done.revision))?;
+            }
             return Ok(Deferred::Ready(done.map(|_| left(Some(generation), 0))));
         }
         Outcome::Left { generation, .. } => generation,
@@ -299,8 +310,21 @@ pub async fn leave(
         let (now, is_gone) =
             app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));
         let outcome = match now.filter(|it| it.generation == generation) {
-            // If the barrier no longer exists, all parties have left.
-            None => left(Some(generation), 0),
+            None => {
+                app.node.read(|store| {
+                    let removal = store.key_history(&way_out).find(|(_, _, event)| event.record.is_none());
+                    match removal {
+                        Some((at, _, event)) if event.cause == Cause::Broken => {
+                            Err(not_all_left(generation, BreakReason::Deleted).at_revision(at))
+                        }
+                        _ if is_strict => {
+                            check_all_left(store, &name, generation, removal.map_or(revision, |(at, ..)| at))
+                        }
+                        _ => Ok(()),
+                    }
+                })?;
+                left(Some(generation), 0)
+            }
             Some(_) if is_gone && session.is_some() => {
                 // The party did leave, but its session has ended since, or it has entered again.
                 let ended = app.grant_ended_error(session.unwrap_or(NO_SESSION));
@@ -310,4 +334,12 @@ pub async fn leave(
         };
         Ok(AppReply { revision, replayed, outcome })
     })
+}
+
+/// Checks that no party was removed from a generation that ended by `revision`. The barrier may have been deleted since.
+fn check_all_left(store: &Store, name: &str, generation: u64, revision: Revision) -> Result<(), ApiError> {
+    let is_same_barrier = |why: &Option<BreakReason>| *why != Some(BreakReason::Deleted);
+    let now = Some(barrier::why_incomplete(store.view(), name, generation)).filter(is_same_barrier);
+    let then = || barrier::why_incomplete(store.view_at(revision).unwrap_or(store.view()), name, generation);
+    now.unwrap_or_else(then).map_or(Ok(()), |why| Err(not_all_left(generation, why).at_revision(revision)))
 }

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coracle_client::api::ErrorCode;
 use coracle_client::api::{Entered, SessionId, Span};
 use coracle_client::{Barrier, Coracle, Error, Session};
 use futures::StreamExt as _;
@@ -164,7 +165,23 @@ async fn work_and_leave(
         return Err(Failure::Exit(INTERRUPTED));
     }
     drop(listener);
-    let leaving = undo_on_signal(client, barrier.leave(&args.id, args.wait())).await??;
+    let leave = async {
+        match barrier.leave_strict(&args.id, args.wait()).await {
+            Err(error)
+                if matches!(
+                    error.error_code(),
+                    Some(ErrorCode::UnknownParameter | ErrorCode::NotImplemented)
+                ) =>
+            {
+                report!(
+                    "coracle: warning: this cluster cannot tell whether the other participants succeed; upgrade it"
+                );
+                barrier.leave(&args.id, args.wait()).await
+            }
+            leaving => leaving,
+        }
+    };
+    let leaving = undo_on_signal(client, leave).await??;
     if leaving.inside > 0 {
         let detail =
             format!("timed out waiting for the other participants to leave inside={}", leaving.inside);
