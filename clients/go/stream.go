@@ -107,6 +107,8 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	request := s.request.Clone()
 	s.handler.resume(request)
+	ctx, finish := s.transport.whileResponsive(ctx, route)
+	defer finish()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(min(attemptTimeout, s.transport.timeout), func() { cancel(nil) })
@@ -142,6 +144,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			}
 			return connectionFailure(ctx, route, request, err, true), nil
 		}
+		route.liveness.noteHeard()
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}

@@ -69,6 +69,8 @@ func (t *transport) exchange(
 ) (*response, *failure) {
 	limited, cancel := context.WithTimeoutCause(ctx, timeout+request.Wait, errNoResponse)
 	defer cancel()
+	limited, finish := t.whileResponsive(limited, route)
+	defer finish()
 	if request.Wait > 0 {
 		var stop context.CancelFunc
 		limited, stop = t.routes.affinity.untilSwitch(limited)
@@ -200,6 +202,7 @@ func (t *transport) roundTrip(
 
 func (t *transport) noteResponse(route *route, request *wire.Request, status int) {
 	route.silence.noteResponse()
+	route.liveness.noteHeard()
 	if status < http.StatusBadGateway || status > http.StatusGatewayTimeout {
 		t.routes.contact.isSettled.Store(true)
 	}

@@ -23,6 +23,7 @@ type route struct {
 	// certificate is the client certificate with which the connections started, if any.
 	certificate atomic.Pointer[tls.Certificate]
 	silence     silence
+	liveness    liveness
 	routes      *routes
 }
 
@@ -33,6 +34,11 @@ type routes struct {
 	affinity  affinity
 	contact   firstContact
 	active    atomic.Pointer[route]
+	// silentAt has, for each endpoint, when its node was last judged silent.
+	silentAt []atomic.Pointer[time.Time]
+	// open is done when the client has closed its connections.
+	open context.Context
+	stop context.CancelFunc
 
 	mu sync.Mutex
 	// sockets has every open connection. It is nil once the client is closed.
@@ -42,8 +48,16 @@ type routes struct {
 func newRoutes(endpoints []*url.URL, tls *tlsSettings, log *slog.Logger) *routes {
 	r := &routes{endpoints: endpoints, tls: tls, sockets: map[*socket]struct{}{}}
 	r.affinity.log, r.affinity.sightings = log, make([]sighting, len(endpoints))
-	r.active.Store(&route{base: endpoints[0].String(), routes: r})
+	r.silentAt = make([]atomic.Pointer[time.Time], len(endpoints))
+	r.open, r.stop = context.WithCancel(context.Background())
+	r.active.Store(r.newRoute(0, 0))
 	return r
+}
+
+func (r *routes) newRoute(number, index int) *route {
+	route := &route{number: number, index: index, base: r.endpoints[index].String(), routes: r}
+	route.liveness.usable, route.liveness.abandon = context.WithCancelCause(context.Background())
+	return route
 }
 
 // current returns the route for the next request.
@@ -56,16 +70,39 @@ func (r *routes) current() *route {
 
 // following returns a new route to the endpoint after that of previous.
 func (r *routes) following(previous *route) *route {
-	index := (previous.index + 1) % len(r.endpoints)
-	return &route{number: previous.number + 1, index: index, base: r.endpoints[index].String(), routes: r}
+	return r.newRoute(previous.number+1, (previous.index+1)%len(r.endpoints))
 }
 
 // failOver leaves a route. Several calls that fail on the same route move the client only once.
-func (r *routes) failOver(failed *route) { r.replace(failed, r.following(failed)) }
+func (r *routes) failOver(failed *route) {
+	next := r.following(failed)
+	// While the others elect a leader, their errors must not lead back to the frozen one.
+	for next.index != failed.index && r.wasSilent(next.index) {
+		next = r.following(next)
+	}
+	r.replace(failed, next)
+}
+
+func (r *routes) wasSilent(index int) bool {
+	at := r.silentAt[index].Load()
+	return at != nil && time.Since(*at) < avoidSilent
+}
+
+// leaveSilent ends all attempts on a route, so that they are repeated on next or on the route that has replaced it.
+func (r *routes) leaveSilent(silent, next *route) {
+	now := time.Now()
+	r.silentAt[silent.index].Store(&now)
+	if next.index == silent.index {
+		next.liveness.trustedUntil = now.Add(reconnectInterval)
+	}
+	r.replace(silent, next)
+	r.discard(next)
+	silent.liveness.abandon(errNodeSilent)
+}
 
 // reconnect replaces a route's connections, and stays with its endpoint.
 func (r *routes) reconnect(old *route) {
-	r.replace(old, &route{number: old.number, index: old.index, base: old.base, routes: r})
+	r.replace(old, r.newRoute(old.number, old.index))
 }
 
 func (r *routes) replace(old, next *route) {
@@ -137,6 +174,7 @@ func (r *routes) dial(ctx context.Context, network, address string) (net.Conn, e
 }
 
 func (r *routes) close() {
+	r.stop()
 	r.contact.isSettled.Store(true)
 	// This also cancels dials that no request is waiting for.
 	if pool := r.active.Load().connections.Load(); pool != nil {

@@ -1,0 +1,178 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+const (
+	// probeInterval is how long a node with pending requests may be quiet before it is probed, and how long that probe
+	// may take before the other nodes are probed too.
+	probeInterval = time.Second
+	// verdictDelay lets responses that arrive together count together, as after a pause of this process.
+	verdictDelay = 200 * time.Millisecond
+	// avoidSilent is how long failovers skip the endpoint of a silent node.
+	avoidSilent = 5 * time.Second
+	// reconnectInterval is the least time between two verdicts on a single URL. Behind a load balancer with one frozen
+	// node, some probes go unanswered for as long as the node is frozen.
+	reconnectInterval = 30 * time.Second
+)
+
+var errNodeSilent = errors.New("the node is silent, and another one responds")
+
+// liveness tracks whether a route's node still responds, for all calls, waits and streams together.
+type liveness struct {
+	// usable is done once the node is judged silent.
+	usable  context.Context
+	abandon context.CancelCauseFunc
+	// trustedUntil postpones the first probe.
+	trustedUntil time.Time
+
+	mu          sync.Mutex
+	pending     int
+	isMonitored bool
+	// heard is when the node last sent anything, and busySince is when pending last rose from 0.
+	heard, busySince time.Time
+}
+
+func (l *liveness) noteHeard() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.heard = time.Now()
+}
+
+func (l *liveness) wasHeardSince(start time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.heard.After(start)
+}
+
+// untilProbe returns how long the node may stay quiet. If nothing is pending, the monitor must end.
+func (l *liveness) untilProbe() (left time.Duration, isPending bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isMonitored = l.pending > 0
+	quiet := min(time.Since(l.heard), time.Since(l.busySince))
+	return max(probeInterval-quiet, time.Until(l.trustedUntil)), l.isMonitored
+}
+
+// whileResponsive counts a request as pending until finish is called. Its context ends if the node is judged silent.
+func (t *transport) whileResponsive(ctx context.Context, route *route) (_ context.Context, finish func()) {
+	l := &route.liveness
+	ctx, cancel := either(ctx, l.usable)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.pending++; l.pending == 1 {
+		l.busySince = time.Now()
+	}
+	if !l.isMonitored {
+		l.isMonitored = true
+		go t.monitor(route)
+	}
+	return ctx, func() {
+		cancel()
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.pending--
+	}
+}
+
+// monitor probes a quiet node while requests are pending. If it is silent, they all move to a node that responds.
+func (t *transport) monitor(route *route) {
+	for t.routes.open.Err() == nil {
+		left, isPending := route.liveness.untilProbe()
+		if !isPending {
+			return
+		} else if left > 0 {
+			sleep(t.routes.open, left)
+		} else if next := t.judge(route); next != nil {
+			t.log.Warn("coracle: a node is silent, so its requests move", "from", route.base, "to", next.base)
+			t.routes.leaveSilent(route, next)
+			return
+		}
+	}
+}
+
+// judge returns a route to a node that responds although the suspect does not, or nil. Silence alone is no reason to
+// move: if every node is slow, or this process is, repeating the requests elsewhere would only add load.
+func (t *transport) judge(suspect *route) (next *route) {
+	started := time.Now()
+	ctx, cancel := context.WithTimeout(t.routes.open, attemptTimeout)
+	var probes sync.WaitGroup
+	var others []*route
+	defer func() {
+		cancel()
+		probes.Wait()
+		for _, route := range append(others, suspect) {
+			if route != next {
+				t.routes.discard(route)
+			}
+		}
+	}()
+	probes.Add(1)
+	go func() {
+		defer probes.Done()
+		if t.probe(ctx, suspect) != nil {
+			suspect.liveness.noteHeard()
+			cancel()
+		}
+	}()
+	if !sleep(ctx, probeInterval) || suspect.liveness.wasHeardSince(started) {
+		return nil
+	}
+
+	// A single URL may be a load balancer, where a new connection can reach another node.
+	responsive := make(chan *route, len(t.routes.endpoints))
+	for other := suspect; len(others) < max(len(t.routes.endpoints)-1, 1); {
+		other = t.routes.following(other)
+		others = append(others, other)
+	}
+	for _, other := range others {
+		probes.Add(1)
+		go func() {
+			defer probes.Done()
+			// A proxy or web server can respond too, but not with a revision.
+			head := t.probe(ctx, other)
+			if head != nil && head.StatusCode == http.StatusOK && head.Header.Get("Coracle-Revision") != "" &&
+				!t.routes.affinity.hasLeft(clusterOf(head.Header)) {
+				responsive <- other
+			}
+		}()
+	}
+	select {
+	case other := <-responsive:
+		if sleep(ctx, verdictDelay) && !suspect.liveness.wasHeardSince(started) {
+			return other
+		}
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// probe returns the head of any response to a request that needs neither credentials nor a leader, or nil.
+func (t *transport) probe(ctx context.Context, route *route) *http.Response {
+	pool, err := route.pool()
+	if err != nil {
+		return nil
+	}
+	request := wire.New("GET", "/livez")
+	outgoing, err := http.NewRequestWithContext(ctx, request.Method, route.base+request.Path, nil)
+	if err != nil {
+		return nil
+	}
+	t.setHeaders(outgoing, request, "", "")
+	head, err := pool.RoundTrip(outgoing)
+	if err != nil {
+		return nil
+	}
+	defer head.Body.Close()
+	// Reading the body keeps the connection.
+	_, _ = io.CopyN(io.Discard, head.Body, 4096)
+	return head
+}
