@@ -161,6 +161,23 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if isLast {
 			return nil, nil, b.abandon(ctx, notAcquired(b.label, b.busy, *s.wait, state.Position, nil))
 		}
+		// A barrier can open without changing the sessions of its parties.
+		if b.busy != ErrBarrierWaiting {
+			b.awaitSessionChange(waiting, response.revision(), steps)
+		}
+	}
+}
+
+// awaitSessionChange continues a wait by reading, because each repeated acquire is a log entry. A grant or removal
+// changes the session. It also returns before the wait's last step and after any error: only an acquire decides.
+func (b *bid) awaitSessionChange(ctx context.Context, after int64, steps waitSteps) {
+	for wait, isLast := steps.next(); !isLast && after > 0; wait, isLast = steps.next() {
+		request := wire.New("GET", "/v1/sessions/{id}", b.session.id).Param("after", after).Param("wait", wait)
+		response, err := b.client.transport.send(ctx, request)
+		if err != nil || !response.isEmpty() {
+			return
+		}
+		after = max(after, response.revision())
 	}
 }
 

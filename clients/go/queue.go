@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -59,8 +60,8 @@ func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Opti
 // delay, until it becomes a dead letter; see also [Permanent]. A handler that fails after the shutdown has canceled it
 // does not count as a failure.
 //
-// It takes [Concurrency], [Visibility], [TimeLimit], [ShutdownGrace], [Owner] and [InSession], which a queue with a
-// single active consumer needs.
+// It takes [Concurrency], [Visibility], [TimeLimit], [ShutdownGrace], [Owner] and [InSession]. Without
+// [InSession], the worker opens a session of its own.
 func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
 	source := deliverySource[Job]{
 		label:   q.label(),
@@ -75,6 +76,10 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 				return 0, err
 			}
 			return queue.Config.Visibility, nil
+		},
+		hasBacklog: func(ctx context.Context, session string) bool {
+			queue, err := q.Get(ctx)
+			return err == nil && queue.Ready > 0 && queue.WaitingFor == "" && cmp.Or(queue.Consumer, session) == session
 		},
 		hasRetryPolicy: func(ctx context.Context) bool {
 			queue, err := q.Get(ctx)

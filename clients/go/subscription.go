@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -32,8 +33,7 @@ func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionCon
 	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
 }
 
-// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner]. An
-// exclusive subscription needs [InSession].
+// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner].
 func (s *Subscription) Work(
 	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
 ) error {
@@ -50,6 +50,10 @@ func (s *Subscription) Work(
 				return 0, err
 			}
 			return subscription.Visibility, nil
+		},
+		hasBacklog: func(ctx context.Context, session string) bool {
+			state, err := s.Get(ctx)
+			return err == nil && state.Lag+state.Returned > 0 && cmp.Or(state.Consumer, session) == session
 		},
 	}
 	return work(ctx, s.topic.client, source, handle, options, " OnGap InSession")

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"coracle.invalid/client/internal/clock"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -30,6 +31,8 @@ type transport struct {
 	keysExpiredUntil atomic.Int64
 	// hedges has one element per renewal that is trying further nodes.
 	hedges chan struct{}
+	// waitLimit is set once a proxy has cut off a long wait.
+	waitLimit atomic.Pointer[waitLimit]
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -70,9 +73,15 @@ func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key 
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
+		waits.shorten(t.waitLimit.Load())
+		started := clock.Now()
 		response, failed := t.attempt(ctx, waits.next(), *key, timeout)
 		if failed == nil {
 			return response, nil
+		}
+		if lasted := -started.Remaining(); request.IsOverdue != nil && lasted >= maxWaitStep {
+			t.learnWaitLimit(failed, lasted)
+			delays = backoff{}
 		}
 		if waits.fallBack(failed) {
 			continue

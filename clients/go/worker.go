@@ -16,11 +16,8 @@ import (
 )
 
 const (
-	receiveWait = 20 * time.Second
 	// defaultVisibility applies if the queue does not exist yet, or the worker may not read its settings.
 	defaultVisibility = 30 * time.Second
-	// recoveryTimeout limits how long a shutdown looks for the messages of a receive that it has canceled.
-	recoveryTimeout = 2 * time.Second
 	// maxBatch is the server's limit for the messages of a receive and the receipts of a renewal.
 	maxBatch       = 100
 	maxReasonBytes = 250
@@ -61,6 +58,8 @@ type deliverySource[M any] struct {
 	prepare func(*M) delivered
 	// configuredVisibility reads the setting of the queue or subscription.
 	configuredVisibility func(context.Context) (api.Duration, error)
+	// hasBacklog reports whether there are messages that a waiting receive of the session should get.
+	hasBacklog func(ctx context.Context, session string) bool
 	// hasRetryPolicy reports whether the server delays failed messages by itself.
 	hasRetryPolicy func(context.Context) bool
 }
@@ -75,9 +74,14 @@ type worker[M any] struct {
 	leases *leases
 	// receiving is done when the shutdown starts, and handling when it cancels the handlers.
 	receiving, handling context.Context
+	// waiting is done once the shutdown has no open delivery left.
+	waiting context.Context
+	// ownSession is nil while the worker has none. It does not try to open one before nextSession.
+	ownSession  *Session
+	nextSession time.Time
 	// busy has one element per open delivery.
 	busy     chan struct{}
-	handlers sync.WaitGroup
+	handlers taskGroup
 }
 
 func work[M any](
@@ -111,9 +115,17 @@ func work[M any](
 		}
 	}()
 
+	var stopWaiting context.CancelFunc
+	w.waiting, stopWaiting = context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(w.receiving, func() {
+		w.handlers.waitUntil(context.Background())
+		stopWaiting()
+	})
+
 	err := w.receiveAll()
 	stopReceiving()
-	w.handlers.Wait()
+	w.handlers.waitUntil(context.Background())
+	w.closeOwnSession()
 	if c.open.Err() != nil && ctx.Err() == nil {
 		return interrupted(c.open, "the worker")
 	}
@@ -142,8 +154,8 @@ func (w *worker[M]) receiveAll() error {
 		case err == nil:
 			delays = backoff{}
 			continue
-		case w.session == nil && isAny(err, ErrSessionExpired):
-			// Servers before 0.1.4 report the end of the session that they opened for the wait.
+		case w.session == nil && isAny(err, ErrSessionExpired, ErrSessionLost):
+			// The next receive has a new session.
 		case !w.client.transport.mayPass(err) && !isTemporary(err) && !isAny(err, ErrNotConsumer):
 			w.client.log.Warn("coracle: a worker has stopped", "from", w.label, "error", err)
 			return err
@@ -176,24 +188,13 @@ type batch[M any] struct {
 // receive makes one call, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
 	visibility := w.leases.visibility
-	request := w.request("/receive").Param("max", limit).Param("visibility", visibility).Param("wait", receiveWait)
+	session, err := w.receiveSession()
+	if err != nil {
+		return err
+	}
+	request := w.request("/receive").Param("max", limit).Param("visibility", visibility)
 	w.applyParams(request)
-	if w.session != nil {
-		if err := w.session.Check(); err != nil {
-			return err
-		}
-		request.Param("session", w.session.id)
-	}
-	key := w.client.transport.newKey()
-	response, err := w.client.transport.sendWithKey(w.receiving, request, &key)
-	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown && w.receiving.Err() != nil {
-		// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
-		ctx, cancel := context.WithTimeout(w.client.cleanup, recoveryTimeout)
-		defer cancel()
-		if response, err = w.client.transport.sendWithKey(ctx, request.WithWait(0), &key); isOutage(err) || ctx.Err() != nil {
-			w.client.log.Warn("coracle: any messages of a canceled receive are left to time out", "from", w.label, "error", err)
-		}
-	}
+	response, err := w.wait(request, session)
 	received, err := decoded[batch[M]](response, err)
 	if isAny(err, ErrSubscriptionBusy) {
 		// Another session was the exclusive consumer for the whole wait.
@@ -212,7 +213,7 @@ func (w *worker[M]) receive(limit int) error {
 			d.validFor = visibility
 		}
 		// Without valid_for, a replayed delivery is of unknown age, so it counts as expired until it is renewed.
-		leases[i] = newLease(d, since.Add(d.validFor))
+		leases[i] = newLease(d, session, since.Add(d.validFor))
 		if leases[i].validUntil.Remaining() < visibility/2 {
 			doubtful = append(doubtful, leases[i])
 		}
@@ -220,9 +221,12 @@ func (w *worker[M]) receive(limit int) error {
 	err = w.leases.confirm(w.receiving, doubtful)
 	for i, lease := range leases {
 		w.busy <- struct{}{}
-		w.handlers.Add(1)
+		finish := w.handlers.enter()
 		w.leases.add(lease)
-		w.client.tasks.start(func() { w.process(received.Items[i], lease) })
+		w.client.tasks.start(func() {
+			defer finish()
+			w.process(received.Items[i], lease)
+		})
 	}
 	if gap := received.Gap; gap != nil && w.onGap != nil {
 		w.onGap(*gap)
@@ -234,22 +238,27 @@ func (w *worker[M]) receive(limit int) error {
 
 // process runs the handler and settles the delivery, however the handler ends.
 func (w *worker[M]) process(message *M, lease *lease) {
-	if w.session != nil {
+	session := lease.session
+	if session != nil {
 		// Closing the session ends its deliveries, so it has to wait for their handlers.
-		defer w.session.blocks.enter()()
+		defer session.blocks.enter()()
 	}
 	settlement := w.requeueUncounted()
 	defer func() {
 		w.settle(lease, settlement)
 		w.leases.remove(lease)
 		<-w.busy
-		w.handlers.Done()
 	}()
-	if w.receiving.Err() != nil || lease.valid.Err() != nil || w.session != nil && w.session.Check() != nil {
+	if w.receiving.Err() != nil || lease.valid.Err() != nil || session != nil && session.Check() != nil {
 		return
 	}
-	if w.session != nil {
-		defer context.AfterFunc(w.session.alive, func() { lease.end(claimLost(w.leases.label, context.Cause(w.session.alive))) })()
+	if session != nil {
+		defer context.AfterFunc(session.alive, func() {
+			// Closing the client is a shutdown of the worker, and not a loss.
+			if session == w.session || !isClosed(session.alive) {
+				lease.end(claimLost(w.leases.label, context.Cause(session.alive)))
+			}
+		})()
 	}
 	ctx, cancel := either(w.handling, lease.valid)
 	defer cancel()

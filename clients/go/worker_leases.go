@@ -17,6 +17,8 @@ import (
 // lease is the time for which a delivery belongs to this worker. The mutex of its leases guards validUntil and expiry.
 type lease struct {
 	delivered
+	// session is the one that the delivery is attached to, or nil.
+	session *Session
 	// valid is done when the delivery is lost.
 	valid      context.Context
 	end        context.CancelCauseFunc
@@ -26,9 +28,9 @@ type lease struct {
 	isAbandoned atomic.Bool
 }
 
-func newLease(d delivered, validUntil clock.Instant) *lease {
+func newLease(d delivered, session *Session, validUntil clock.Instant) *lease {
 	valid, end := context.WithCancelCause(context.Background())
-	return &lease{delivered: d, valid: valid, end: end, validUntil: validUntil}
+	return &lease{delivered: d, session: session, valid: valid, end: end, validUntil: validUntil}
 }
 
 // leases renews all open deliveries of a worker together.
