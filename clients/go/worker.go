@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -18,7 +19,7 @@ import (
 const (
 	// defaultVisibility applies if the queue does not exist yet, or the worker may not read its settings.
 	defaultVisibility = 30 * time.Second
-	// maxBatch is the server's limit for the messages of a receive and the receipts of a renewal.
+	// maxBatch is the server's limit for the messages of a receive and the receipts of a renewal or ack.
 	maxBatch       = 100
 	maxReasonBytes = 250
 )
@@ -79,9 +80,11 @@ type worker[M any] struct {
 	// ownSession is nil while the worker has none. It does not try to open one before nextSession.
 	ownSession  *Session
 	nextSession time.Time
-	// busy has one element per open delivery.
-	busy     chan struct{}
+	// busy counts the open deliveries, and freed is signaled when that falls.
+	busy     atomic.Int64
+	freed    chan struct{}
 	handlers taskGroup
+	acks     pendingAcks
 }
 
 func work[M any](
@@ -102,7 +105,7 @@ func work[M any](
 	case s.visibility != nil && *s.visibility < time.Second:
 		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
-	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, busy: make(chan struct{}, s.concurrency)}
+	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, freed: make(chan struct{}, 1)}
 	var stopReceiving, stopHandling, unlink context.CancelFunc
 	w.receiving, stopReceiving = either(ctx, c.open)
 	w.handling, stopHandling = outlasting(context.WithoutCancel(ctx), w.receiving, s.grace)
@@ -135,18 +138,21 @@ func work[M any](
 func (w *worker[M]) receiveAll() error {
 	var delays backoff
 	for {
-		select {
-		case w.busy <- struct{}{}:
-			// Only this goroutine fills the channel, so the slot stays free.
-			<-w.busy
-		case <-w.receiving.Done():
+		// Only this goroutine raises the count, so the handlers stay free.
+		for w.freeHandlers() == 0 && w.receiving.Err() == nil {
+			select {
+			case <-w.freed:
+			case <-w.receiving.Done():
+			}
+		}
+		if w.receiving.Err() != nil {
 			return nil
 		}
 		var err error
 		if w.leases == nil {
 			err = w.prepareLeases()
 		} else {
-			err = w.receive(min(cap(w.busy)-len(w.busy), maxBatch))
+			err = w.receive(min(w.freeHandlers(), maxBatch))
 		}
 		switch {
 		case w.receiving.Err() != nil:
@@ -163,6 +169,17 @@ func (w *worker[M]) receiveAll() error {
 		w.client.log.Warn("coracle: a worker cannot receive, and keeps trying", "from", w.label, "error", err)
 		sleep(w.receiving, delays.after(err))
 	}
+}
+
+func (w *worker[M]) freeHandlers() int { return w.concurrency - int(w.busy.Load()) }
+
+// release frees the handlers of settled deliveries together, so that one receive replaces them all.
+func (w *worker[M]) release(settled ...*lease) {
+	for _, lease := range settled {
+		w.leases.remove(lease)
+	}
+	w.busy.Add(-int64(len(settled)))
+	signal(w.freed)
 }
 
 func (w *worker[M]) prepareLeases() error {
@@ -220,7 +237,7 @@ func (w *worker[M]) receive(limit int) error {
 	}
 	err = w.leases.confirm(w.receiving, doubtful)
 	for i, lease := range leases {
-		w.busy <- struct{}{}
+		w.busy.Add(1)
 		finish := w.handlers.enter()
 		w.leases.add(lease)
 		w.client.tasks.start(func() {
@@ -243,11 +260,16 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		// Closing the session ends its deliveries, so it has to wait for their handlers.
 		defer session.blocks.enter()()
 	}
-	settlement := w.requeueUncounted()
+	nack, isDone := w.requeueUncounted(), false
 	defer func() {
-		w.settle(lease, settlement)
-		w.leases.remove(lease)
-		<-w.busy
+		if isDone {
+			w.acknowledge(lease)
+			return
+		}
+		if nack != nil {
+			w.requeue(lease, nack)
+		}
+		w.release(lease)
 	}()
 	if w.receiving.Err() != nil || lease.valid.Err() != nil || session != nil && session.Check() != nil {
 		return
@@ -272,14 +294,14 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		}
 		switch {
 		case err == nil:
-			settlement = w.request("/ack")
+			isDone = true
 		case lease.valid.Err() != nil:
 			// The server counts the timeout itself.
-			settlement = nil
+			nack = nil
 		case overrun != nil:
-			settlement = w.requeueFailed(lease, fmt.Errorf("%w: %w", overrun, err))
+			nack = w.requeueFailed(lease, fmt.Errorf("%w: %w", overrun, err))
 		case !w.isCuttingOff():
-			settlement = w.requeueFailed(lease, err)
+			nack = w.requeueFailed(lease, err)
 		}
 	}()
 	err = w.handle(ctx, message)
@@ -334,25 +356,4 @@ func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
 		request.Param("delay", min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute))
 	}
 	return request
-}
-
-// settle sends an ack or nack, and repeats it for as long as the delivery lasts.
-func (w *worker[M]) settle(lease *lease, request *wire.Request) {
-	if request == nil {
-		return
-	}
-	request.Param("receipt", lease.receipt)
-	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
-	defer cancel()
-	for delays := (backoff{}); ; {
-		_, err := decoded[struct{}](w.client.transport.send(ctx, request))
-		// A receipt is also stale if the handler acknowledged it in a transaction.
-		if err == nil || errors.Is(err, ErrReceiptStale) {
-			return
-		}
-		if !w.client.transport.mayPass(err) || lease.valid.Err() != nil || !sleep(ctx, delays.after(err)) {
-			w.client.log.Warn("coracle: a message was not settled, and may be delivered again", "from", w.label, "error", err)
-			return
-		}
-	}
 }

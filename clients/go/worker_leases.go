@@ -90,11 +90,7 @@ func (l *leases) keepAlive(ctx context.Context) {
 func (l *lease) needsNoRenewal() bool { return l.valid.Err() != nil || l.isAbandoned.Load() }
 
 func (l *leases) renewal(batch []*lease) *wire.Request {
-	receipts := make([]string, len(batch))
-	for i, lease := range batch {
-		receipts[i] = lease.receipt
-	}
-	return l.request.Clone().JSON(api.Receipts{Receipts: receipts})
+	return l.request.Clone().JSON(receiptsOf(batch))
 }
 
 // confirm renews deliveries that have little or no known time left, before they are handed out.
