@@ -27,6 +27,7 @@ type frame struct {
 	Changes  json.RawMessage `json:"changes"`
 	Summary  json.RawMessage `json:"summary"`
 	Problem  json.RawMessage `json:"problem"`
+	Strategy string          `json:"strategy"`
 }
 
 // frameHandler interprets one kind of stream, and tracks the position to resume from.
@@ -56,6 +57,10 @@ type stream struct {
 	hasConnected bool
 	// source is the cluster of the last connection, to which the position refers.
 	source cluster
+	// isBuffered is set while a proxy seems to hold back frames until the response ends.
+	isBuffered bool
+	// hasSynced is set once the consumer has been told that the stream has caught up, until a connection fails.
+	hasSynced bool
 }
 
 // stream feeds handler until the consumer stops, which returns nil, or until an error that reconnecting cannot fix.
@@ -80,7 +85,10 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 			return nil
 		} else if err != nil {
 			return err
+		} else if failed == nil {
+			continue
 		}
+		s.hasSynced = false
 		if failed.leavesNode {
 			c.transport.routes.failOver(route)
 		}
@@ -103,7 +111,8 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	return interrupted(ctx, request)
 }
 
-// connect reads one connection to its end. It returns why the connection failed, or an error from the handler.
+// connect reads one connection to its end. It returns why the connection failed, or an error from the handler. It
+// returns neither if the next connection simply continues this one.
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	request := s.request.Clone()
 	s.handler.resume(request)
@@ -111,10 +120,21 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	defer finish()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := time.AfterFunc(min(attemptTimeout, s.transport.timeout), func() { cancel(nil) })
+	watchdog := newWatchdog(route, cancel)
+	patience, isLimited := min(attemptTimeout, s.transport.timeout), s.isBuffered
+	if isLimited {
+		// The node ends the response after "synced" and one more frame, which makes it a long poll.
+		request.Param("limit", 2)
+		patience += s.silence
+		watchdog.trust()
+	}
+	watchdog.start(patience)
 	head, failed := s.transport.open(ctx, route, request, "")
-	watchdog.Stop()
-	if failed != nil {
+	watchdog.stop()
+	if failed != nil && context.Cause(ctx) == errBuffered {
+		s.isBuffered = true
+		return nil, nil
+	} else if failed != nil {
 		return failed, nil
 	}
 	defer head.Body.Close()
@@ -137,8 +157,12 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.
 	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})
 	for hasFrames := false; ; hasFrames = true {
+		started := time.Now()
 		line, err := lines.ReadBytes('\n')
-		if ctx.Err() != nil || err != nil {
+		if context.Cause(ctx) == errBuffered {
+			s.isBuffered = true
+			return nil, nil
+		} else if ctx.Err() != nil || err != nil {
 			if err == nil || err == io.EOF {
 				err = errors.New("the stream ended")
 			}
@@ -161,10 +185,27 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			return s.errorFrame(request, frame), nil
 		}
 		s.hasConnected = true
+		if hasFrames && time.Since(started) > unbufferedPause {
+			s.isBuffered = false
+		}
+		if frame.Type == "synced" || frame.Type == "summary" {
+			watchdog.trust()
+		}
+		if frame.Type == "synced" {
+			if isLimited && s.hasSynced {
+				frame.Type = "progress"
+			}
+			s.hasSynced = true
+		}
 		if err := s.handler.handle(frame); err == errStopped {
 			return nil, err
 		} else if err != nil {
 			return nil, malformedFrame(request, err)
+		}
+		if isLimited && frame.Type == "bye" && frame.Reason == "limit" {
+			// Reading the end of the response keeps the connection.
+			_, _ = lines.ReadByte()
+			return nil, nil
 		}
 		if frame.Type == "lagged" || frame.Type == "bye" {
 			err := &UnreachableError{newBase(ErrUnreachable, nil, "%s ended the stream: %s %s", route.base, frame.Type, frame.Reason)}
@@ -207,17 +248,4 @@ func parseFrame(line []byte) (*frame, error) {
 
 func malformedFrame(request *wire.Request, cause error) *ProtocolError {
 	return &ProtocolError{newBase(ErrProtocol, cause, "a line in the stream of %v is not what Coracle sends", request)}
-}
-
-// watchedReader runs a watchdog only during reads, so that a slow consumer is not mistaken for a dead connection.
-type watchedReader struct {
-	reader   io.Reader
-	watchdog *time.Timer
-	limit    time.Duration
-}
-
-func (r *watchedReader) Read(buffer []byte) (int, error) {
-	r.watchdog.Reset(r.limit)
-	defer r.watchdog.Stop()
-	return r.reader.Read(buffer)
 }
