@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"iter"
-	"time"
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/wire"
@@ -27,7 +26,7 @@ type SummaryUpdate struct {
 // WatchSummary streams a summary about every 2 s. It connects, resumes and ends like a watch; see [Update].
 func (c *Client) WatchSummary(ctx context.Context) iter.Seq2[SummaryUpdate, error] {
 	return func(yield func(SummaryUpdate, error) bool) {
-		if err := c.stream(ctx, wire.New("GET", "/v1/summary"), 5*time.Second, summaryReader(yield)); err != nil {
+		if err := c.stream(ctx, wire.New("GET", "/v1/summary"), defaultHeartbeat, summaryReader(yield)); err != nil {
 			yield(SummaryUpdate{}, err)
 		}
 	}

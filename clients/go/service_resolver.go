@@ -2,24 +2,25 @@ package coracle
 
 import (
 	"context"
-	"math/rand/v2"
+	"encoding/json"
+	"errors"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
 	"strings"
 
 	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
 )
 
 // Resolver is a local copy of a service's healthy instances. It stays current, and keeps the last known instances
 // during an outage. It is safe for concurrent use.
 type Resolver struct {
 	localCopy
-	instances []api.Instance
-	// strategy is the service's setting, which may be empty or unknown.
-	strategy string
-	// credit is how many picks each instance is owed, for a smooth weighted round robin.
-	credit map[string]int64
+	// instances is nil until the first snapshot.
+	instances map[string]*api.Instance
+	picker    picker
 }
 
 // Resolver loads the healthy instances and follows their changes until the resolver or the client is closed. A service
@@ -27,37 +28,148 @@ type Resolver struct {
 func (s *Service) Resolver(ctx context.Context, options ...Option) (*Resolver, error) {
 	r := &Resolver{}
 	request := withOptions(s.read("").Param("healthy", true), options, instanceFilters)
-	err := r.start(ctx, s.client, s.label(), func(ctx context.Context) error {
-		return longPoll(ctx, s.client, request, ErrServiceNotFound, func(service *api.ServiceInstances) bool {
-			r.update(func() { r.replace(service) })
-			return true
-		})
-	})
+	err := r.start(ctx, s.client, s.label(), func(ctx context.Context) error { return r.follow(ctx, s.client, request) })
 	if err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-func (r *Resolver) replace(service *api.ServiceInstances) {
-	previous, strategy := r.credit, r.strategy
-	r.instances, r.strategy, r.credit = nil, "", map[string]int64{}
-	if service != nil {
-		r.instances, r.strategy = service.Items, string(service.Strategy)
-	}
-	if r.strategy != strategy {
-		previous = nil
-	}
-	for _, instance := range r.instances {
-		r.credit[instance.ID] = previous[instance.ID]
+// follow watches the service, and starts over when its settings change or its credentials may still be replaced.
+func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request) error {
+	for {
+		reader := &serviceReader{resolver: r, client: c, path: request.Path}
+		reader.yield = reader.apply
+		err := c.stream(ctx, request, defaultHeartbeat, reader)
+		switch {
+		case reader.ignoresProtect:
+			return r.poll(ctx, c, request)
+		case err == nil:
+			continue
+		case r.instances == nil || ctx.Err() != nil || !c.transport.copyOutlasts(err):
+			return err
+		}
+		reader.warn(err)
+		sleep(ctx, rotationPoll)
 	}
 }
 
-// Instances returns the current instances.
+// poll downloads the whole list after each change.
+func (r *Resolver) poll(ctx context.Context, c *Client, request *wire.Request) error {
+	return longPoll(ctx, c, request, ErrServiceNotFound, func(service *api.ServiceInstances) bool {
+		if service == nil {
+			service = &api.ServiceInstances{}
+		}
+		r.update(func() { r.replace(service.Items, string(service.Strategy)) })
+		return true
+	})
+}
+
+// serviceReader applies one watch to a resolver.
+type serviceReader struct {
+	watcher[api.Instance]
+	resolver *Resolver
+	client   *Client
+	path     string
+	// strategy is that of the latest snapshot.
+	strategy string
+	// ignoresProtect is set for servers before 0.1.2, which apply that setting only to lists.
+	ignoresProtect bool
+	isStale        bool
+	malformed      error
+}
+
+func (s *serviceReader) handle(frame *frame) error {
+	// The release that applies protect to watches is also the first to identify its cluster.
+	if chosen, _ := s.client.transport.routes.affinity.current(); chosen == (cluster{}) {
+		s.ignoresProtect = true
+		return errStopped
+	}
+	if frame.Type == "snapshot" && (len(s.snapshot) == 0 || frame.Strategy != "") {
+		s.strategy = frame.Strategy
+	}
+	err := s.watcher.handle(frame)
+	if s.malformed != nil {
+		return s.malformed
+	}
+	return err
+}
+
+// apply returns false to end the watch.
+func (s *serviceReader) apply(update Update[api.Instance], _ error) bool {
+	r := s.resolver
+	switch update.Type {
+	case UpdateReconnecting:
+		s.warn(update.Cause)
+		return true
+	case UpdateSnapshot:
+		r.update(func() { r.replace(update.Items, s.strategy) })
+	case UpdateChange:
+		changed := make([]*api.Instance, len(update.Events))
+		for i, event := range update.Events {
+			if event.Op == "configured" || event.Op == "reset" {
+				// Only a snapshot has the strategy.
+				return false
+			} else if event.Item != "" && !event.Value.IsZero() {
+				s.malformed = errors.Join(s.malformed, json.Unmarshal(event.Value.Bytes, &changed[i]))
+			}
+		}
+		if s.malformed != nil {
+			return false
+		}
+		r.update(func() {
+			for i, event := range update.Events {
+				r.set(event.Item, changed[i])
+			}
+		})
+	}
+	s.isStale = false
+	return true
+}
+
+func (s *serviceReader) warn(cause error) {
+	if !s.isStale {
+		s.client.log.Warn("coracle: a local copy cannot be updated, and keeps trying", "of", s.path, "error", cause)
+	}
+	s.isStale = true
+}
+
+func (r *Resolver) replace(instances []api.Instance, strategy string) {
+	if strategy != r.picker.strategy {
+		r.picker = picker{strategy: strategy}
+	}
+	previous := r.instances
+	r.instances = make(map[string]*api.Instance, len(instances))
+	for _, instance := range instances {
+		r.set(instance.ID, &instance)
+	}
+	for id := range previous {
+		if r.instances[id] == nil {
+			r.picker.remove(id)
+		}
+	}
+}
+
+// set replaces one instance, or removes it if instance is nil.
+func (r *Resolver) set(id string, instance *api.Instance) {
+	if instance == nil {
+		delete(r.instances, id)
+		r.picker.remove(id)
+		return
+	}
+	r.instances[id] = instance
+	r.picker.put(instance)
+}
+
+// Instances returns the current instances, ordered by ID.
 func (r *Resolver) Instances() []api.Instance {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return slices.Clone(r.instances)
+	instances := make([]api.Instance, 0, len(r.instances))
+	for _, id := range slices.Sorted(maps.Keys(r.instances)) {
+		instances = append(instances, *r.instances[id])
+	}
+	return instances
 }
 
 // Pick returns an instance that has none of the excluded IDs and a weight above 0, or false if there is none. It follows
@@ -66,39 +178,10 @@ func (r *Resolver) Instances() []api.Instance {
 func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var (
-		best  *api.Instance
-		total int64
-	)
-	for i := range r.instances {
-		instance := &r.instances[i]
-		if instance.Weight == 0 || slices.Contains(exclude, instance.ID) {
-			continue
-		}
-		if r.strategy == "random" {
-			// Keeping the nth candidate with a probability of 1/n gives each the same chance.
-			if total++; rand.N(total) == 0 {
-				best = instance
-			}
-			continue
-		}
-		share := instance.Weight
-		if r.strategy == "round_robin" {
-			share = 1
-		}
-		total += share
-		r.credit[instance.ID] += share
-		if best == nil || r.credit[instance.ID] > r.credit[best.ID] {
-			best = instance
-		}
+	if instance := r.picker.pick(exclude); instance != nil {
+		return *instance, true
 	}
-	if best == nil {
-		return api.Instance{}, false
-	}
-	if r.strategy != "random" {
-		r.credit[best.ID] -= total
-	}
-	return *best, true
+	return api.Instance{}, false
 }
 
 // HostPort returns an instance's address and main port as in a URL, such as "10.0.0.7:8080" or "[::1]:80".

@@ -47,7 +47,7 @@ type settings struct {
 
 // parseOptions checks options against the space-separated names in accepted. It records mistakes in request.
 func parseOptions(request *wire.Request, options []Option, accepted string) *settings {
-	s := &settings{heartbeat: 5 * time.Second, concurrency: 1, linger: time.Second}
+	s := &settings{heartbeat: defaultHeartbeat, concurrency: 1, linger: time.Second}
 	for _, given := range options {
 		if given == nil {
 			request.Fail("an option of %v is nil", request)

@@ -12,6 +12,8 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
+const defaultHeartbeat = 5 * time.Second
+
 // frame is one line of a stream.
 type frame struct {
 	Type     string          `json:"type"`
