@@ -227,7 +227,7 @@ func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, er
 				return
 			}
 			if wantsMore && report(nil) {
-				sleep(ctx, lossPollDelay)
+				sleep(ctx, lossDelay)
 			}
 		}
 	}

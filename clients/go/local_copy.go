@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"sync"
+	"time"
 
 	"coracle.invalid/client/internal/wire"
 )
@@ -118,7 +119,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		}
 		if state == nil {
 			// This bounds the rate of requests if the server reports a missing object without waiting.
-			sleep(ctx, min(delays.next(), lossPollDelay))
+			sleep(ctx, min(delays.next(), time.Second/2))
 		}
 	}
 }

@@ -51,9 +51,8 @@ type Session struct {
 	held   []hold
 	heldAt int64
 	claims map[*Claim]struct{}
-	// listeners counts who is waiting for a loss. stopPolling is set while there is one.
-	listeners   int
-	stopPolling func()
+	// listeners counts who is waiting for a loss.
+	listeners int
 }
 
 // Session opens a session. A ttl of 0 means 15 s. It takes [SessionName], [LockDelay] and [KeepKeysOnExpiry].

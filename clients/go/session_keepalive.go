@@ -11,10 +11,6 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// lossPollDelay precedes each poll for losses. A shorter hold then needs no request, and a busy session is polled at
-// most twice a second.
-const lossPollDelay = 500 * time.Millisecond
-
 // keepAlive renews the session at due and then every third of its TTL, until it ends.
 func (s *Session) keepAlive(due clock.Instant) {
 	// Another cluster does not know the session, so a renewal there ends it.
@@ -134,42 +130,13 @@ func (s *Session) listenForLoss(ctx context.Context, after int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.listeners++; s.listeners == 1 {
-		polling, cancel := context.WithCancel(s.alive)
-		s.stopPolling = cancel
-		s.client.tasks.start(func() { s.pollForChanges(polling, after) })
+		s.client.losses.add(s, max(after, s.revision))
 	}
 	context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.listeners--; s.listeners == 0 {
-			s.stopPolling()
+			s.client.losses.remove(s)
 		}
 	})
-}
-
-// pollForChanges brings the renewal forward when the session changes. Only the renewal decides what was lost.
-func (s *Session) pollForChanges(ctx context.Context, seen int64) {
-	var delays backoff
-	for delay := lossPollDelay; sleep(ctx, delay); {
-		request := wire.New("GET", "/v1/sessions/{id}", s.id).
-			Param("after", max(seen, s.seenRevision())).Param("wait", maxWaitStep)
-		response, failed := s.client.transport.attempt(ctx, request, "", attemptTimeout)
-		switch {
-		case failed == nil && response.isEmpty():
-			seen, delay, delays = response.revision(), 0, backoff{}
-		case failed == nil || isSessionGone(failed.err):
-			if failed == nil {
-				// While the renewal is slow, the same change would otherwise end every poll at once.
-				seen = response.revision()
-			}
-			signal(s.renewNow)
-			delay, delays = lossPollDelay, backoff{}
-		case isAny(failed.err, ErrPermissionDenied) || isRejection(failed.err) && !s.client.transport.outlasts(failed.err):
-			s.client.log.Warn("coracle: a session cannot be polled, so only its renewals detect a loss",
-				"session", s.id, "error", failed.err)
-			return
-		default:
-			delay = lossPollDelay + delays.after(failed.err)
-		}
-	}
 }

@@ -31,6 +31,8 @@ type transport struct {
 	keysExpiredUntil atomic.Int64
 	// hedges has one element per renewal that is trying further nodes.
 	hedges chan struct{}
+	// renewals has one element per renewal in flight, apart from those that could not wait.
+	renewals chan struct{}
 	// waitLimit is set once a proxy has cut off a long wait.
 	waitLimit atomic.Pointer[waitLimit]
 }
@@ -42,6 +44,7 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		rotation:      rotation{isFromFile: isFromFile},
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
+		renewals:      make(chan struct{}, maxRenewals),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		log:           config.Logger,

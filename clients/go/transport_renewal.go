@@ -12,6 +12,21 @@ import (
 // node that responds. Without a limit, a client with many sessions would double the load on a node that is already slow.
 const maxHedges = 16
 
+// maxRenewals is how many connections the renewals share while the cluster keeps up.
+const maxRenewals = 8
+
+// awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience it admits the
+// renewal anyway, because a claim matters more than a connection.
+func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration) (release func()) {
+	select {
+	case t.renewals <- struct{}{}:
+		return func() { <-t.renewals }
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	return func() {}
+}
+
 // renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
 // asks the following ones, and stays with the one that responds.
 func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
@@ -20,6 +35,7 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 		response *response
 		failed   *failure
 	}
+	defer t.awaitRenewalSlot(ctx, ttl/12)()
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
