@@ -133,6 +133,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if generation != 0 {
 			step.Param("generation", generation)
 		}
+		sameToken := b.client.transport.credentials.untilReplaced()
 		response, err := b.client.transport.send(waiting, step)
 		state, err := decoded[claimResponse](response, err)
 		if problem, ok := as[*ProblemError](err); ok && isTry && problem.Code == b.busy {
@@ -163,7 +164,10 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		}
 		// A barrier can open without changing the sessions of its parties.
 		if b.busy != ErrBarrierWaiting {
-			b.awaitSessionChange(waiting, response.revision(), steps)
+			// The position depends on the access token of the latest acquire.
+			reading, stop := either(waiting, sameToken)
+			b.awaitSessionChange(reading, response.revision(), steps)
+			stop()
 		}
 	}
 }
