@@ -53,6 +53,8 @@ type stream struct {
 	transport *transport
 	request   *wire.Request
 	handler   frameHandler
+	// interval is the heartbeat that the consumer has asked for.
+	interval time.Duration
 	// silence is how long a read may block before the connection counts as dead.
 	silence      time.Duration
 	delays       backoff
@@ -61,6 +63,8 @@ type stream struct {
 	source cluster
 	// isBuffered is set while a proxy seems to hold back frames until the response ends.
 	isBuffered bool
+	// extraFrames makes room in a buffered response for the parts of a large snapshot.
+	extraFrames int
 	// hasSynced is set once the consumer has been told that the stream has caught up, until a connection fails.
 	hasSynced bool
 }
@@ -75,7 +79,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	defer stop()
 	s := &stream{
 		transport: c.transport, handler: handler, silence: max(heartbeat*5/2, time.Second),
-		request: request.Clone().Param("watch", true).Param("heartbeat", heartbeat),
+		request: request.Clone().Param("watch", true), interval: heartbeat,
 	}
 	started := time.Now()
 	for attempt := 1; ctx.Err() == nil; attempt++ {
@@ -113,10 +117,18 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 	return interrupted(ctx, request)
 }
 
+func (s *stream) heartbeat() time.Duration {
+	if s.isBuffered && s.extraFrames > 0 {
+		// Heartbeats use up the frames that the snapshot does not need.
+		return time.Second
+	}
+	return s.interval
+}
+
 // connect reads one connection to its end. It returns why the connection failed, or an error from the handler. It
 // returns neither if the next connection simply continues this one.
 func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
-	request := s.request.Clone()
+	request := s.request.Clone().Param("heartbeat", s.heartbeat())
 	s.handler.resume(request)
 	ctx, finish := s.transport.whileResponsive(ctx, route)
 	defer finish()
@@ -126,8 +138,8 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 	patience, isLimited := min(attemptTimeout, s.transport.timeout), s.isBuffered
 	if isLimited {
 		// The node ends the response after "synced" and one more frame, which makes it a long poll.
-		request.Param("limit", 2)
-		patience += s.silence
+		request.Param("limit", 2+s.extraFrames)
+		patience += s.silence + time.Duration(s.extraFrames)*time.Second
 		watchdog.trust()
 	}
 	watchdog.start(patience)
@@ -158,6 +170,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 
 	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.
 	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})
+	isInSnapshot := false
 	for hasFrames := false; ; hasFrames = true {
 		started := time.Now()
 		line, err := lines.ReadBytes('\n')
@@ -205,6 +218,11 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			return nil, malformedFrame(request, err)
 		}
 		if isLimited && frame.Type == "bye" && frame.Reason == "limit" {
+			if isInSnapshot {
+				s.extraFrames = 2*s.extraFrames + 2
+			} else {
+				s.extraFrames = 0
+			}
 			// Reading the end of the response keeps the connection.
 			_, _ = lines.ReadByte()
 			return nil, nil
@@ -213,7 +231,7 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 			err := &UnreachableError{newBase(ErrUnreachable, nil, "%s ended the stream: %s %s", route.base, frame.Type, frame.Reason)}
 			return &failure{err: err, isRetryable: true, leavesNode: frame.Type == "bye"}, nil
 		}
-		s.delays = backoff{}
+		s.delays, isInSnapshot = backoff{}, frame.Type == "snapshot" && frame.More
 	}
 }
 
