@@ -173,12 +173,8 @@ func (w *worker[M]) receiveAll() error {
 
 func (w *worker[M]) freeHandlers() int { return w.concurrency - int(w.busy.Load()) }
 
-// release frees the handlers of settled deliveries together, so that one receive replaces them all.
-func (w *worker[M]) release(settled ...*lease) {
-	for _, lease := range settled {
-		w.leases.remove(lease)
-	}
-	w.busy.Add(-int64(len(settled)))
+func (w *worker[M]) free(handlers int) {
+	w.busy.Add(-int64(handlers))
 	signal(w.freed)
 }
 
@@ -269,7 +265,8 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		if nack != nil {
 			w.requeue(lease, nack)
 		}
-		w.release(lease)
+		w.leases.remove(lease)
+		w.free(1)
 	}()
 	if w.receiving.Err() != nil || lease.valid.Err() != nil || session != nil && session.Check() != nil {
 		return

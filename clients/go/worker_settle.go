@@ -40,7 +40,7 @@ func (p *pendingAcks) take() []pendingAck {
 	return batch
 }
 
-// acknowledge acks a delivery and releases its handler. The ack is sent at once, unless another one is in flight.
+// acknowledge acks a delivery and frees its handler. The ack is sent at once, unless another one is in flight.
 func (w *worker[M]) acknowledge(lease *lease) {
 	done := make(chan struct{})
 	if w.acks.add(pendingAck{lease, done}) {
@@ -52,15 +52,23 @@ func (w *worker[M]) acknowledge(lease *lease) {
 func (w *worker[M]) sendAcks() {
 	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
 	defer cancel()
-	for batch := w.acks.take(); len(batch) > 0; batch = w.acks.take() {
+	settled := 0
+	for batch := w.acks.take(); len(batch) > 0; {
 		leases := make([]*lease, len(batch))
 		for i, ack := range batch {
 			leases[i] = ack.lease
 		}
-		w.settle(ctx, w.request("/ack"), slices.Clone(leases))
-		w.release(leases...)
+		w.settle(ctx, w.request("/ack"), leases)
 		for _, ack := range batch {
+			w.leases.remove(ack.lease)
 			close(ack.done)
+		}
+		hasWaited := settled > 0
+		settled += len(batch)
+		// If more acks have finished, the handlers wait for that one request, so that one receive serves both batches.
+		if batch = w.acks.take(); len(batch) == 0 || hasWaited {
+			w.free(settled)
+			settled = 0
 		}
 	}
 }
