@@ -1,8 +1,8 @@
 package coracle_test
 
 import (
+	"fmt"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,23 +10,32 @@ import (
 	coracle "coracle.invalid/client"
 )
 
-func TestASlowRenewalDoesNotRepeatThePollForLosses(t *testing.T) {
-	var polls [2]atomic.Value
-	var count atomic.Int64
-	proceed := make(chan struct{})
-	defer close(proceed)
+func TestAllLocksOfAClientShareOneLossChannel(t *testing.T) {
+	var reads atomic.Int64
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if strings.HasSuffix(r.URL.Path, "/renew") {
-			<-proceed
-		} else if r.Method == "GET" {
-			polls[min(count.Add(1)-1, 1)].CompareAndSwap(nil, r.URL.Query().Get("after"))
+		if r.Method == "GET" && r.URL.Path != "/livez" {
+			reads.Add(1)
+			defer reads.Add(-1)
 		}
 		forward.ServeHTTP(w, r)
 	})}})
-	session := must(client.Session(ctx, time.Hour))
-	must(client.Lock("polled").Acquire(ctx, coracle.InSession(session))).Context()
-	eventually(t, "the session is polled twice", func() bool { return polls[1].Load() != nil })
-	if polls[0].Load() == polls[1].Load() {
-		t.Fatal("both polls asked for the changes after revision", polls[0].Load())
+	// More than a frame can name. No renewal is due during the test.
+	claims := make([]*coracle.Claim, 120)
+	for i := range claims {
+		claims[i] = must(client.Lock(fmt.Sprint("channel-", i)).Acquire(ctx, coracle.TTL(time.Hour)))
+		claims[i].Context()
 	}
+	for _, i := range []int{0, 119} {
+		must(node.Client.API().LocksDelete(ctx, fmt.Sprint("channel-", i), nil))
+		eventually(t, "the loss is reported", func() bool { return claims[i].Check() != nil })
+	}
+	eventually(t, "one read is open", func() bool { return reads.Load() == 1 })
+	expect(t, claims[1].Check())
+}
+
+func TestALossBeforeTheChannelOpensIsReported(t *testing.T) {
+	ctx, client := connect(t)
+	claim := must(client.Lock("broken-early").Acquire(ctx, coracle.TTL(time.Hour)))
+	must(node.Client.API().LocksDelete(ctx, "broken-early", nil))
+	eventually(t, "the loss is reported", func() bool { return claim.Context().Err() != nil })
 }

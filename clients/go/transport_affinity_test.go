@@ -90,7 +90,7 @@ func TestASwitchEndsWhatIsOpenInTheOldCluster(t *testing.T) {
 		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) },
 	}
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
-		if r.URL.Path == "/v1/services/s" && r.URL.Query().Has("wait") {
+		if r.URL.Path == "/v1/services/s" && r.URL.Query().Has("watch") {
 			waits.Add(1)
 		}
 		proxy.ServeHTTP(w, r)

@@ -16,6 +16,9 @@ func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
 	const renewals = 3 * maxHedges
 	var open atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/livez" {
+			return
+		}
 		open.Add(1)
 		defer open.Add(-1)
 		<-r.Context().Done()

@@ -1,0 +1,89 @@
+package coracle_test
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	coracle "coracle.invalid/client"
+)
+
+// filteredWriter lets a test see a response's headers and the size of its body.
+type filteredWriter struct {
+	http.ResponseWriter
+	dropHeader string
+	bytes      *atomic.Int64
+}
+
+func (w filteredWriter) WriteHeader(status int) {
+	w.Header().Del(w.dropHeader)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w filteredWriter) Write(data []byte) (int, error) {
+	w.bytes.Add(int64(len(data)))
+	return w.ResponseWriter.Write(data)
+}
+
+func (w filteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func TestAResolverDownloadsOnlyTheChange(t *testing.T) {
+	var bytes atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		forward.ServeHTTP(filteredWriter{w, "", &bytes}, r)
+	})}})
+	_, owner := connect(t)
+	register := func(i int) {
+		must(owner.Service("large").Register(ctx, coracle.Instance{ID: fmt.Sprint(i), Address: "h"}))
+	}
+	for i := range 50 {
+		register(i)
+	}
+	resolver := must(client.Service("large").Resolver(ctx))
+	bytes.Store(0)
+	register(50)
+	eventually(t, "the resolver has the instance", func() bool { return len(resolver.Instances()) == 51 })
+	t.Logf("%d bytes", bytes.Load())
+	equal(t, bytes.Load() < 1000, true)
+}
+
+func TestAResolverPollsAServerWhoseWatchIgnoresProtect(t *testing.T) {
+	var polls atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Query().Has("wait") {
+			polls.Add(1)
+		}
+		forward.ServeHTTP(filteredWriter{w, "Coracle-Cluster", new(atomic.Int64)}, r)
+	})}})
+	resolver := must(client.Service("old-server").Resolver(ctx))
+	_, owner := connect(t)
+	must(owner.Service("old-server").Register(ctx, coracle.Instance{Address: "h"}))
+	eventually(t, "a poll brings the instance", func() bool { return polls.Load() > 0 && len(resolver.Instances()) == 1 })
+}
+
+func TestAMirrorLoadsALargeSnapshotThroughABufferingProxy(t *testing.T) {
+	var parts atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		buffer := httptest.NewRecorder()
+		forward.ServeHTTP(buffer, r)
+		parts.Store(max(parts.Load(), int64(strings.Count(buffer.Body.String(), `"type":"snapshot"`))))
+		maps.Copy(w.Header(), buffer.Header())
+		w.WriteHeader(buffer.Code)
+		buffer.Body.WriteTo(w)
+	})}})
+	const keys = 4
+	for i := range keys {
+		must(node.Client.KV().Put(ctx, fmt.Sprint("buffered/", i), coracle.Text(strings.Repeat("x", 900_000))))
+	}
+	mirror := must(client.KV().Mirror(ctx, "buffered/"))
+	equal(t, parts.Load() > 2, true)
+	must(node.Client.KV().Put(ctx, "buffered/next", coracle.Text("x")))
+	eventually(t, "the mirror has all keys", func() bool {
+		entries, _ := mirror.Snapshot()
+		return len(entries) == keys+1
+	})
+}
