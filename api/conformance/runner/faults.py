@@ -19,7 +19,17 @@ ACTIONS = {
     "stall_body": (),
     "html": ("status", "header."),
     "problem": ("status", "code", "retry", "effect", "forward", "header.", "set."),
-    "pass": ("delay", "withhold", "header.", "set.", "extend", "unescape", "cut_after"),
+    "pass": (
+        "delay",
+        "withhold",
+        "header.",
+        "set.",
+        "extend",
+        "unescape",
+        "cut_after",
+        "buffer",
+        "linger",
+    ),
 }
 # Objects whose field names are user data, so that an added field would change their meaning.
 _USER_MAPS = ("value", "headers", "meta", "ports")

@@ -79,7 +79,7 @@ class Proxy:
     async def close(self) -> None:
         for server in self._servers:
             server.close()
-        tasks = list(self.connections.values())
+        tasks = [*self.connections.values(), *(each.task for each in self.exchanges if each.task)]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -93,6 +93,7 @@ class Proxy:
     ) -> None:
         # Reading ahead detects a disconnect, which then cancels the request at the node too.
         responding: asyncio.Task[None] | None = None
+        lingers = False
         try:
             while True:
                 message = await wire.read_body(reader, await wire.read_head(reader))
@@ -100,12 +101,13 @@ class Proxy:
                 fault = self._take_fault(exchange.request)
                 responding = asyncio.create_task(self._handle(exchange, message, node_port, fault))
                 exchange.task = responding
+                lingers = fault.options.get("linger", False)
         except wire.CONNECTION_ERRORS:
             pass
         except ValueError as error:
             self._timeline.abort(f"the client sent a request that is not valid HTTP/1.1: {error}")
         finally:
-            if responding:
+            if responding and not lingers:
                 responding.cancel()
             writer.close()
             del self.connections[writer]
@@ -202,7 +204,8 @@ class Proxy:
             writer.write(message.encode())
             response = await wire.read_head(reader)
             exchange.request["node_status"] = response.status
-            if fault.action == "pass" and "ndjson" in response.headers.get("content-type", ""):
+            is_stream = "ndjson" in response.headers.get("content-type", "")
+            if fault.action == "pass" and is_stream and not fault.options.get("buffer"):
                 await self._relay_stream(exchange, response, reader, fault)
                 return
             await wire.read_body(reader, response)
