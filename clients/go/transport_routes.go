@@ -12,6 +12,9 @@ import (
 	"time"
 )
 
+// idleTimeout is short, so that the connections of a burst do not stay. The pool reuses its latest connection first.
+const idleTimeout = 10 * time.Second
+
 // route is one period of using an endpoint. It has its own connections, so the next period resolves the name again and
 // cannot inherit a dead connection.
 type route struct {
@@ -126,7 +129,7 @@ func (r *route) pool() (*http.Transport, error) {
 		DialContext:         r.routes.dial,
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 256,
-		IdleConnTimeout:     50 * time.Second,
+		IdleConnTimeout:     idleTimeout,
 		TLSHandshakeTimeout: attemptTimeout,
 		Protocols:           new(http.Protocols),
 	}
