@@ -168,7 +168,7 @@ func TestAnIdleOrClosedConnectionStopsFollowing(t *testing.T) {
 	client := coracletest.Start(t).Client
 	isStopped := func() bool {
 		stacks := make([]byte, 1<<20)
-		return !strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "client.longPoll")
+		return !strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "client.(*Resolver).follow")
 	}
 	a := register(t, client, serve(t, "a"))
 	conn := dial(t, client, "coracle:///web")
