@@ -133,6 +133,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if generation != 0 {
 			step.Param("generation", generation)
 		}
+		sameToken := b.client.transport.credentials.untilReplaced()
 		response, err := b.client.transport.send(waiting, step)
 		state, err := decoded[claimResponse](response, err)
 		if problem, ok := as[*ProblemError](err); ok && isTry && problem.Code == b.busy {
@@ -161,6 +162,26 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings, step
 		if isLast {
 			return nil, nil, b.abandon(ctx, notAcquired(b.label, b.busy, *s.wait, state.Position, nil))
 		}
+		// A barrier can open without changing the sessions of its parties.
+		if b.busy != ErrBarrierWaiting {
+			// The position depends on the access token of the latest acquire.
+			reading, stop := either(waiting, sameToken)
+			b.awaitSessionChange(reading, response.revision(), steps)
+			stop()
+		}
+	}
+}
+
+// awaitSessionChange continues a wait by reading, because each repeated acquire is a log entry. A grant or removal
+// changes the session. It also returns before the wait's last step and after any error: only an acquire decides.
+func (b *bid) awaitSessionChange(ctx context.Context, after int64, steps waitSteps) {
+	for wait, isLast := steps.next(); !isLast && after > 0; wait, isLast = steps.next() {
+		request := wire.New("GET", "/v1/sessions/{id}", b.session.id).Param("after", after).Param("wait", wait)
+		response, err := b.client.transport.send(ctx, request)
+		if err != nil || !response.isEmpty() {
+			return
+		}
+		after = max(after, response.revision())
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 // lease is the time for which a delivery belongs to this worker. The mutex of its leases guards validUntil and expiry.
 type lease struct {
 	delivered
+	// session is the one that the delivery is attached to, or nil.
+	session *Session
 	// valid is done when the delivery is lost.
 	valid      context.Context
 	end        context.CancelCauseFunc
@@ -26,9 +28,9 @@ type lease struct {
 	isAbandoned atomic.Bool
 }
 
-func newLease(d delivered, validUntil clock.Instant) *lease {
+func newLease(d delivered, session *Session, validUntil clock.Instant) *lease {
 	valid, end := context.WithCancelCause(context.Background())
-	return &lease{delivered: d, valid: valid, end: end, validUntil: validUntil}
+	return &lease{delivered: d, session: session, valid: valid, end: end, validUntil: validUntil}
 }
 
 // leases renews all open deliveries of a worker together.
@@ -88,11 +90,7 @@ func (l *leases) keepAlive(ctx context.Context) {
 func (l *lease) needsNoRenewal() bool { return l.valid.Err() != nil || l.isAbandoned.Load() }
 
 func (l *leases) renewal(batch []*lease) *wire.Request {
-	receipts := make([]string, len(batch))
-	for i, lease := range batch {
-		receipts[i] = lease.receipt
-	}
-	return l.request.Clone().JSON(api.Receipts{Receipts: receipts})
+	return l.request.Clone().JSON(receiptsOf(batch))
 }
 
 // confirm renews deliveries that have little or no known time left, before they are handed out.
