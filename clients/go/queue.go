@@ -1,7 +1,6 @@
 package coracle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -77,10 +76,7 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			}
 			return queue.Config.Visibility, nil
 		},
-		hasBacklog: func(ctx context.Context, session string) bool {
-			queue, err := q.Get(ctx)
-			return err == nil && queue.Ready > 0 && queue.WaitingFor == "" && cmp.Or(queue.Consumer, session) == session
-		},
+		keepsPosition: true,
 		hasRetryPolicy: func(ctx context.Context) bool {
 			queue, err := q.Get(ctx)
 			return err == nil && queue.Config.Retry != nil

@@ -1,7 +1,6 @@
 package coracle
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -50,10 +49,6 @@ func (s *Subscription) Work(
 				return 0, err
 			}
 			return subscription.Visibility, nil
-		},
-		hasBacklog: func(ctx context.Context, session string) bool {
-			state, err := s.Get(ctx)
-			return err == nil && state.Lag+state.Returned > 0 && cmp.Or(state.Consumer, session) == session
 		},
 	}
 	return work(ctx, s.topic.client, source, handle, options, " OnGap InSession")

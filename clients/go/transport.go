@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"coracle.invalid/client/internal/clock"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -33,8 +32,6 @@ type transport struct {
 	hedges chan struct{}
 	// renewals has one element per renewal in flight, apart from those that could not wait.
 	renewals chan struct{}
-	// waitLimit is set once a proxy has cut off a long wait.
-	waitLimit atomic.Pointer[waitLimit]
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -76,15 +73,9 @@ func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key 
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		waits.shorten(t.waitLimit.Load())
-		started := clock.Now()
 		response, failed := t.attempt(ctx, waits.next(), *key, timeout)
 		if failed == nil {
 			return response, nil
-		}
-		if lasted := -started.Remaining(); request.IsOverdue != nil && lasted >= maxWaitStep {
-			t.learnWaitLimit(failed, lasted)
-			delays = backoff{}
 		}
 		if waits.fallBack(failed) {
 			continue

@@ -76,11 +76,6 @@ func (t *transport) exchange(
 		limited, stop = t.routes.affinity.untilSwitch(limited)
 		defer stop()
 	}
-	if request.IsOverdue != nil {
-		var stop context.CancelFunc
-		limited, stop = untilOverdue(limited, request)
-		defer stop()
-	}
 	sent := clock.Now()
 	head, failed := t.open(limited, route, request, key)
 	if failed == nil {

@@ -52,8 +52,8 @@ func (f *failure) isVerdict() bool {
 // connectionFailure classifies an attempt without a complete response. Nothing was sent unless it had a connection.
 func connectionFailure(ctx context.Context, route *route, request *wire.Request, err error, connected bool) *failure {
 	failed := &failure{isRetryable: true, leavesNode: true, isConnection: true}
-	if cause := context.Cause(ctx); cause == errSwitched || cause == errOverdue {
-		// The endpoint may be the one that leads to the new cluster, or the one that has just responded to the check.
+	if cause := context.Cause(ctx); cause == errSwitched {
+		// The endpoint may be the one that leads to the new cluster.
 		err, failed.leavesNode = cause, false
 	} else if ctx.Err() != nil {
 		err, failed.isTimeout = errNoResponse, true

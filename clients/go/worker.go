@@ -59,8 +59,8 @@ type deliverySource[M any] struct {
 	prepare func(*M) delivered
 	// configuredVisibility reads the setting of the queue or subscription.
 	configuredVisibility func(context.Context) (api.Duration, error)
-	// hasBacklog reports whether there are messages that a waiting receive of the session should get.
-	hasBacklog func(ctx context.Context, session string) bool
+	// keepsPosition is set if a receive can keep its position in the wait queue for the next one.
+	keepsPosition bool
 	// hasRetryPolicy reports whether the server delays failed messages by itself.
 	hasRetryPolicy func(context.Context) bool
 }
@@ -80,6 +80,8 @@ type worker[M any] struct {
 	// ownSession is nil while the worker has none. It does not try to open one before nextSession.
 	ownSession  *Session
 	nextSession time.Time
+	// nextKeep is when to try "keep" again after an older server has rejected it.
+	nextKeep time.Time
 	// busy counts the open deliveries, and freed is signaled when that falls.
 	busy     atomic.Int64
 	freed    chan struct{}

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// receiveWait is the server's longest wait. Each receive is a log entry, and starts at the end of the wait queue.
-	receiveWait = 10 * time.Minute
-	// sessionlessWait is short, because nothing but a closed connection withdraws a receive without a session.
-	sessionlessWait = 20 * time.Second
+	// receiveWait stays below the timeouts of proxies, and reveals a dead connection.
+	receiveWait = 20 * time.Second
+	// keepRetryInterval is how long a worker assumes that the server is too old to keep its position.
+	keepRetryInterval = 10 * time.Minute
 	// maxSessionConcurrency stays clear of the 1,000 items that can be attached to a session.
 	maxSessionConcurrency = 900
 	maxSessionTTL         = 24 * time.Hour
@@ -37,7 +37,7 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 	session, err := w.client.openSession(w.receiving, &ttl, nil, nil)
 	if isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrLimitReached) {
 		// A full cluster needs its workers most.
-		w.nextSession = time.Now().Add(sessionlessWait)
+		w.nextSession = time.Now().Add(receiveWait)
 		return nil, nil
 	}
 	w.ownSession = session
@@ -46,11 +46,22 @@ func (w *worker[M]) receiveSession() (*Session, error) {
 
 // wait sends a receive that waits for messages. The session may be nil.
 func (w *worker[M]) wait(request *wire.Request, session *Session) (*response, error) {
+	request.Param("wait", receiveWait)
 	if session == nil {
-		return w.waitUntilShutdown(request.Param("wait", sessionlessWait))
+		return w.waitUntilShutdown(request)
 	}
-	request.Param("wait", receiveWait).Param("session", session.id)
-	request.IsOverdue = func(ctx context.Context) bool { return w.hasBacklog(ctx, session.id) }
+	request.Param("session", session.id)
+	if w.keepsPosition && time.Now().After(w.nextKeep) {
+		response, err := w.waitInSession(request.Clone().Param("keep", true), session)
+		if !isAny(err, ErrUnknownParameter) {
+			return response, err
+		}
+		w.nextKeep = time.Now().Add(keepRetryInterval)
+	}
+	return w.waitInSession(request, session)
+}
+
+func (w *worker[M]) waitInSession(request *wire.Request, session *Session) (*response, error) {
 	if session == w.session {
 		return w.waitUntilShutdown(request)
 	}

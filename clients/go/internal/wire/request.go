@@ -25,8 +25,6 @@ type Request struct {
 	Body   []byte
 	// Wait is how long the server may take on purpose. It is added to the timeouts.
 	Wait time.Duration
-	// IsOverdue marks a wait of several minutes that may end early. It reports whether the response should have come.
-	IsOverdue func(context.Context) bool
 	// IsKeyed gives all attempts of the call one Idempotency-Key.
 	IsKeyed bool
 	// IsAnonymous omits the credentials.
