@@ -37,6 +37,7 @@ mod events;
 mod flow;
 mod groups;
 pub(crate) mod invariants;
+mod kept_position;
 mod keys;
 mod legacy;
 mod operation;
@@ -81,6 +82,7 @@ pub(crate) use events::{describe, event_owner};
 pub use events::{is_message_event, sent_value, state_transition};
 pub use flow::{Flow, FlowChange, MAX_CONCURRENCY, RateChange, Throttle};
 pub use groups::SCHEDULE_GROUP_PREFIX;
+pub use kept_position::{KeptPosition, kept_position};
 pub use keys::{MessageId, Ticket};
 use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{

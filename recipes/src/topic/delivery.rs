@@ -69,7 +69,7 @@ pub struct Receive {
 }
 
 /// The result of a receive.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Received {
     #[n(0)]
     pub deliveries: Vec<Delivery>,

@@ -2,14 +2,17 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::HOLDS;
-use coracle_store::{Cause, ContentType, Millis, Rejection as StoreRejection, SessionId, Timestamp, Txn};
+use coracle_store::{
+    Cause, ContentType, Millis, Rejection as StoreRejection, SessionId, Timestamp, Txn, View,
+};
 
 use super::delivery::{
     Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Receipt, Receive, Received, acknowledge, check_visibility,
 };
 use super::read::{self, LocatedMessage, ScanLimits};
-use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName};
+use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName, pending};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
+use super::wakeup::is_cursor_stale;
 use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, skip, subject, suspects};
 use crate::shared::timer;
 use crate::{check_bounds, encode_value};
@@ -84,6 +87,32 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     let received = Received { deliveries, acks: acked, more, gap, session: receiving.session };
     crate::stored_outcome::shorten_received(txn, &received);
     Ok(Outcome::Received(received))
+}
+
+/// Returns whether the receive would succeed at `now` without delivering or changing anything. A receiver that is going
+/// to wait does not need to propose it then.
+#[must_use]
+pub fn is_idle(view: View<'_>, wanted: &Receive, now: Timestamp) -> bool {
+    let Receive { from, attach, visibility, acks, .. } = wanted;
+    let session = match attach {
+        Attach::None => None,
+        Attach::Session(id) if view.session(*id).is_some() => Some(*id),
+        Attach::Session(_) | Attach::Private(_) | Attach::Keep => return false,
+    };
+    let mut keys = from.keys();
+    let Some(subscription) = keys.load(view) else { return false };
+    let may_receive = subscription.settings.mode == Mode::Shared
+        || view.get(&keys.consumer()).is_some_and(|consumer| consumer.session() == session);
+    let ahead = pending(view, from, &subscription, subscription.cursor, MAX_SCANNED);
+    may_receive
+        && acks.is_empty()
+        && visibility.is_none_or(|visibility| check_visibility(visibility).is_ok())
+        && subscription.last_read.is_some_and(|read| read.after(LAST_READ_INTERVAL) > now)
+        && subscription.in_flight < MAX_IN_FLIGHT
+        && !ahead.ready
+        && ahead.end
+        && !is_cursor_stale(view, from, &subscription)
+        && !subscription.has_unreported_gap(view, from)
 }
 
 /// Writes the subscription if it has changed, or if `last_read` is due for an update.

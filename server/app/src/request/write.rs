@@ -151,6 +151,19 @@ impl App {
         key.is_some_and(|key| self.node.read(|store| store.has_idempotency_key(&caller.principal, key)))
     }
 
+    /// Whether the log would authorize an operation, as far as this node knows. A request that omits its entry checks
+    /// this instead.
+    pub(crate) fn is_authorized(&self, caller: &Caller, operation: &recipes::Operation) -> bool {
+        let (principal, now) = (&caller.principal, self.node.log_time());
+        self.node.read(|store| {
+            !store.policy().is_auth_enabled()
+                || store.policy().rights(principal, now).is_some_and(|rights| {
+                    let mut action = Action::One(operation.encode());
+                    store.authorizer(principal, rights).check_command(&mut [], &mut action).is_ok()
+                })
+        })
+    }
+
     /// Waits until this node has applied a revision that is known to be committed.
     ///
     /// # Errors

@@ -83,7 +83,7 @@ impl TestPrincipal {
     }
 
     /// Makes a request that must fail with `code`, and returns the problem.
-    async fn expect_error(&self, code: &str, line: &str, body: &str) -> Value {
+    pub async fn expect_error(&self, code: &str, line: &str, body: &str) -> Value {
         let answer = self.call(line, body).await;
         assert_eq!(answer.code(), code, "{line} {body}: {}", answer.text());
         answer.json()
@@ -105,7 +105,7 @@ impl TestPrincipal {
         frames
     }
 
-    async fn session(&self, query: &str) -> String {
+    pub async fn session(&self, query: &str) -> String {
         self.expect_ok(&format!("POST /v1/sessions?{query}"), "").await["id"].as_str().unwrap().to_owned()
     }
 
@@ -119,7 +119,7 @@ impl TestPrincipal {
     }
 
     /// Creates a token with a role of the same name that has `rules`.
-    async fn token_with_rules(&self, name: &str, rules: &[&str]) -> Self {
+    pub async fn token_with_rules(&self, name: &str, rules: &[&str]) -> Self {
         self.allow(name, rules).await;
         self.token(name, json!({ "roles": [name] })).await
     }

@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod deliveries;
+mod idle_receivers;
 mod lock_break;
 mod lock_nesting;
 mod queues;

@@ -117,7 +117,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/queues/{name}/close", Small),
     ("POST", "/v1/queues/{name}/flow", Small),
     ("GET", "/v1/queues/{name}/messages", Large("queue_responses_have_bounded_cost")),
-    ("POST", "/v1/queues/{name}/messages", Small),
+    ("DELETE POST", "/v1/queues/{name}/messages", Small),
     ("DELETE GET", "/v1/queues/{name}/messages/{id}", Small),
     ("POST", "/v1/queues/{name}/nack", Small),
     ("POST", "/v1/queues/{name}/open", Small),

@@ -54,7 +54,10 @@ pub struct QueueReceived {
 }
 
 /// Receives the available messages, or those that arrive during the wait. A client that waits without a session gets a
-/// private one for its position in the wait queue. That position never outlasts the wait, so `options.keep` is ignored.
+/// private one for its position in the wait queue.
+///
+/// With `options.keep` and a session of the client, the position outlasts the wait, and the next such receive continues
+/// from it without writing. One that does not wait gives the position up.
 ///
 /// # Errors
 /// The queue does not allow this kind of receive, or the write fails.
@@ -75,6 +78,17 @@ pub async fn receive(
     let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks, owner };
     let arrival = caller.received;
     let mut receiver = QueueReceiver::new(app, caller, request);
+    let kept_by = match options.attach {
+        Attach::Session(session) if options.keep => Some(session),
+        _ => None,
+    };
+    receiver.keeps_position = wait && kept_by.is_some();
+    if let Some(session) = kept_by
+        && receiver.continue_kept_position(session).await?
+    {
+        let wait_loop = WaitLoop::new(&options, session, arrival, false);
+        return ReceiveWaiter::new(receiver, wait_loop, session, false).start(app.revision()).await;
+    }
     let AppReply { revision, replayed, outcome } = receiver.propose().await.inspect_err(|error| {
         if error.effect == Effect::None {
             receiver.undo_guard.disarm();

@@ -54,7 +54,11 @@ pub async fn receive(
 ) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
     let received = caller.received;
     let mut receiving = SubscriptionReceiver::new(app, caller, receive);
-    let mut answered = receiving.propose().await?;
+    let idle = if wait.is_zero() { None } else { receiving.confirm_idle().await? };
+    let mut answered = match idle {
+        Some(empty) => empty,
+        None => receiving.propose().await?,
+    };
     while answered.should_continue(wait, received) || (receiving.is_behind && !answered.is_final()) {
         answered = receiving.propose().await?;
     }
@@ -135,6 +139,30 @@ impl SubscriptionReceiver {
             waited: Duration::ZERO,
             undo_guard: None,
         }
+    }
+
+    /// Returns the empty result of a receive that would deliver and change nothing, without proposing it.
+    async fn confirm_idle(&self) -> Result<Option<ReceiveAttempt>, ApiError> {
+        // A busy subscription does not pay for the read barrier.
+        if self.idle_revision().is_none() {
+            return Ok(None);
+        }
+        self.app.read_barrier(self.caller.deadline).await?;
+        Ok(self.idle_revision().map(|revision| ReceiveAttempt::Received(revision, Received::default())))
+    }
+
+    /// Returns this node's revision, if the receive would deliver and change nothing at it.
+    fn idle_revision(&self) -> Option<Revision> {
+        let now = self.app.node.log_time();
+        let idle = self
+            .app
+            .node
+            .read(|store| topic::is_idle(store.view(), &self.receive, now).then(|| store.revision()));
+        idle.filter(|_| {
+            self.caller.guards.is_empty()
+                && !self.app.has_idempotency_key(&self.caller)
+                && self.app.is_authorized(&self.caller, &Operation::Receive(self.receive.clone()).into())
+        })
     }
 
     /// Proposes the receive.

@@ -48,6 +48,9 @@ params! { struct ReceiveParams {
     /// Human-readable name of the receiver, shown on its messages while they are in flight.
     owner: Box<str> = claims::OWNER,
     wait: Option<Span> = WAIT,
+    /// Keep the session's position in the wait queue if the wait times out. Its next receive with `keep` continues
+    /// there, and one without `wait` gives the position up. Requires `session`.
+    keep: bool,
     format: Format = JSON_OR_RAW,
     lifetime: Lifetime,
 }}
@@ -57,8 +60,18 @@ async fn receive(
     QueryParams(params): QueryParams<ReceiveParams>,
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::queue::ReceivedBatch> {
-    let ReceiveParams { max, visibility, ack: at_most_once, after, acks, owner, wait, format, lifetime } =
-        params;
+    let ReceiveParams {
+        max,
+        visibility,
+        ack: at_most_once,
+        after,
+        acks,
+        owner,
+        wait,
+        keep,
+        format,
+        lifetime,
+    } = params;
     if app::is_broadcast(&call.state, &call.plain_caller(), &name, after.is_some()).await? {
         if format.is_raw() {
             return Err(bad_query("format", "must be one of json"));
@@ -72,6 +85,9 @@ async fn receive(
     let is_raw = format.is_raw();
     if is_raw && max > 1 {
         return Err(bad_query("max", "must be 1 with format=raw"));
+    }
+    if keep && !matches!(lifetime.attach, Attach::Session(_)) {
+        return Err(bad_query("keep", "requires session, which keeps the position between two requests"));
     }
     let acks: Result<Vec<_>, _> = acks.iter().map(|text| receipt::parse_receipt(text)).collect();
     let acks = acks.map_err(|detail| bad_query("acks", detail))?;
@@ -90,7 +106,7 @@ async fn receive(
         };
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames).into());
     }
-    let wait_options = WaitOptions { attach, private, wait, keep: false };
+    let wait_options = WaitOptions { attach, private, wait, keep };
     let request = ReceiveRequest { queue, terms, acks: acks.clone(), owner };
     let deferred = match app::receive(&call.state, caller, wait_options, request).await {
         // The queue has just been switched to broadcast delivery through another node.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes as recipes;
-use coracle_recipes::queue::{self, Delivered, Operation, Outcome, Ticket};
+use coracle_recipes::queue::{self, Delivered, KeptPosition, Operation, Outcome, Ticket};
 use coracle_store::command::OpenSession;
 use coracle_store::{self as store, Action, Attach, Revision, Selection, SessionId, Store};
 
@@ -25,6 +25,10 @@ pub struct QueueReceiver {
     private: Option<OpenSession>,
     /// Which of the receipts that the request acknowledged were current.
     pub acked: Vec<bool>,
+    /// Whether the position in the wait queue stays when the wait times out.
+    pub keeps_position: bool,
+    /// Whether the receiver continues the wait of an earlier request.
+    is_continued: bool,
     /// The number of entries proposed so far.
     entries: u64,
     /// The time between the request's arrival and its latest proposal.
@@ -55,9 +59,38 @@ impl QueueReceiver {
             ticket: None,
             private,
             acked: Vec::new(),
+            keeps_position: false,
+            is_continued: false,
             entries: 0,
             waited: Duration::ZERO,
         }
+    }
+
+    /// Takes over the position that an earlier receive of the session has kept, and returns whether there was one. A
+    /// position that cannot serve this request is given up, because nobody would collect its messages.
+    pub async fn continue_kept_position(&mut self, session: SessionId) -> Result<bool, ApiError> {
+        let find = || self.app.node.read(|store| queue::kept_position(store.view(), &self.request, session));
+        // A busy receiver has no position, and does not pay for the read barrier.
+        if find().is_none() {
+            return Ok(false);
+        }
+        self.app.read_barrier(self.caller.deadline).await?;
+        // A retry finds its position, or its messages, in the stored replies.
+        let kept = find().filter(|_| !self.app.has_idempotency_key(&self.caller));
+        let Some(KeptPosition { ticket, is_suitable }) = kept else { return Ok(false) };
+        let (caller, receive) = (&self.caller, self.operation());
+        // `Leave` does not check whose position it removes. The log will reject this request.
+        if !self.app.is_authorized(caller, &receive) {
+            return Ok(false);
+        }
+        let leave = recipes::Operation::from(Operation::Leave(self.request.queue.clone(), ticket));
+        if !is_suitable || !self.request.acks.is_empty() || !caller.guards.is_empty() {
+            self.app.write(caller.unconditional(), leave.encode()).await?;
+            return Ok(false);
+        }
+        (self.ticket, self.is_continued) = (Some(ticket), true);
+        self.undo_guard.arm(Some(Undo::Program(leave.into())));
+        Ok(true)
     }
 
     /// Proposes the receive or, once the receiver has a ticket, collects what was assigned to it. It starts over if the
@@ -68,6 +101,10 @@ impl QueueReceiver {
             let DeliveryReply { done, undo_guard, was_undone } =
                 match self.app.deliver(caller, &self.operation(), self.delivery_undo()).await {
                     Err(error) if self.is_position_lost(&error) => {
+                        // A rejection is not stored, and a retry looks under the request's own key first.
+                        if self.is_continued && self.entries == 1 {
+                            self.entries = 0;
+                        }
                         self.reset();
                         continue;
                     }
@@ -139,7 +176,7 @@ impl QueueReceiver {
 
     fn next_entry(&mut self) -> Caller {
         self.entries += 1;
-        if self.entries == 1 {
+        if self.entries == 1 && !self.is_continued {
             return self.caller.clone();
         }
         self.waited = self.caller.received.elapsed();

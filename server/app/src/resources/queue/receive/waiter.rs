@@ -102,10 +102,15 @@ impl ReceiveWaiter {
         }
     }
 
-    /// Leaves the wait queue and returns no messages, which is not an error.
+    /// Leaves the wait queue unless the position is kept, and returns no messages, which is not an error.
     async fn on_timeout(&mut self) -> ReceiveResult {
         self.wait_loop.slot = None;
-        let revision = self.receiver.leave(self.session).await?;
+        let revision = if self.receiver.keeps_position {
+            self.receiver.undo_guard.disarm();
+            self.receiver.app.revision()
+        } else {
+            self.receiver.leave(self.session).await?
+        };
         let delivered = Delivered { acked: self.receiver.acked.clone(), ..Delivered::default() };
         let outcome = QueueReceived { delivered, ..QueueReceived::default() };
         Ok(AppReply { revision, replayed: self.replayed, outcome })

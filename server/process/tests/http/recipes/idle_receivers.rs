@@ -1,0 +1,169 @@
+//! Tests that a receiver writes nothing while it merely continues to wait.
+
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::auth::TestPrincipal;
+use crate::support::client::Client;
+use crate::support::server::{TestServer, start};
+
+const SUBSCRIPTION: &str = "/v1/topics/orders/subscriptions/billing";
+
+fn keeping(session: &str, query: &str) -> String {
+    format!("/v1/queues/jobs/receive?keep=true&session={session}&{query}")
+}
+
+fn log_entries(running: &TestServer) -> u64 {
+    running.server.node().metrics().wal.entries()
+}
+
+fn values(received: &Value) -> Value {
+    received["items"].as_array().unwrap().iter().map(|item| item["value"].clone()).collect()
+}
+
+async fn receive(running: &TestServer, path: &str) -> Value {
+    values(&running.expect(200, "POST", path, "").await.json())
+}
+
+async fn receive_with_key(running: &TestServer, path: &str, key: &str) -> Value {
+    let mut client = Client::connect(running.address).await;
+    let response = client.call("POST", path, &[("Idempotency-Key", key)], b"").await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    values(&response.json())
+}
+
+/// Starts a receive with an idempotency key, and returns once it waits.
+async fn start_waiting(running: &TestServer, path: String, key: &'static str) -> JoinHandle<Value> {
+    let (mut client, parked) = (Client::connect(running.address).await, running.parked().await);
+    let waiting = tokio::spawn(async move {
+        values(&client.call("POST", &path, &[("Idempotency-Key", key)], b"").await.json())
+    });
+    running.until_parked(parked + 1).await;
+    waiting
+}
+
+async fn send(running: &TestServer, text: &str) {
+    running.expect(201, "POST", "/v1/queues/jobs/messages", text).await;
+}
+
+async fn waiting_receivers(running: &TestServer) -> Value {
+    running.expect(200, "GET", "/v1/queues/jobs", "").await.json()["waiting"].clone()
+}
+
+async fn start_with_queue() -> TestServer {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/queues/jobs", "{}").await;
+    running
+}
+
+#[tokio::test]
+async fn continued_waits_write_nothing_beside_unrelated_writes() {
+    for receivers in [2, 20] {
+        let running = start_with_queue().await;
+        running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+        let mut paths = Vec::new();
+        for _ in 0..receivers {
+            let session = running.session().await;
+            paths.push(keeping(&session, "wait=10ms"));
+            paths.push(format!("{SUBSCRIPTION}/receive?session={session}&wait=10ms"));
+        }
+        for path in &paths {
+            assert_eq!(receive(&running, path).await, json!([]));
+        }
+        let before = log_entries(&running);
+        for (index, path) in paths.iter().enumerate() {
+            running.expect(201, "PUT", &format!("/v1/kv/unrelated/{index}"), "x").await;
+            assert_eq!(receive_with_key(&running, path, &index.to_string()).await, json!([]));
+        }
+        assert_eq!(log_entries(&running) - before, paths.len() as u64, "only the puts");
+    }
+}
+
+#[tokio::test]
+async fn a_kept_position_is_served_before_later_arrivals() {
+    let running = start_with_queue().await;
+    let (early, late) = (running.session().await, running.session().await);
+    receive(&running, &keeping(&early, "wait=10ms")).await;
+    let late = start_waiting(&running, keeping(&late, "wait=1m"), "late").await;
+    let early = start_waiting(&running, keeping(&early, "wait=1m&max=5"), "early").await;
+    send(&running, "first").await;
+    send(&running, "second").await;
+    assert_eq!((early.await.unwrap(), late.await.unwrap()), (json!(["first"]), json!(["second"])));
+}
+
+#[tokio::test]
+async fn a_message_between_two_requests_goes_to_the_second_and_to_its_retry() {
+    let running = start_with_queue().await;
+    let session = running.session().await;
+    receive(&running, &keeping(&session, "wait=10ms")).await;
+    send(&running, "first").await;
+    send(&running, "second").await;
+    for _ in 0..2 {
+        assert_eq!(receive_with_key(&running, &keeping(&session, "wait=1m"), "key").await, json!(["first"]));
+    }
+}
+
+#[tokio::test]
+async fn a_position_with_other_options_is_replaced() {
+    let running = start_with_queue().await;
+    let session = running.session().await;
+    for options in ["max=5", "max=2", "max=2&visibility=1m", "max=2&visibility=1m&ack=true", "max=9"] {
+        let before = log_entries(&running);
+        receive(&running, &keeping(&session, &format!("wait=10ms&{options}"))).await;
+        assert!(log_entries(&running) > before, "{options}");
+        assert_eq!(waiting_receivers(&running).await, 1, "{options}");
+    }
+    send(&running, "first").await;
+    send(&running, "second").await;
+    assert_eq!(receive(&running, &keeping(&session, "wait=1m&max=1")).await, json!(["first"]));
+}
+
+#[tokio::test]
+async fn a_position_ends_with_a_receive_that_does_not_wait_or_with_its_session() {
+    let running = start_with_queue().await;
+    let session = running.session().await;
+    receive(&running, &keeping(&session, "wait=10ms")).await;
+    receive(&running, &keeping(&session, "max=1")).await;
+    assert_eq!(waiting_receivers(&running).await, 0);
+
+    receive(&running, &keeping(&session, "wait=10ms")).await;
+    running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+    assert_eq!(waiting_receivers(&running).await, 0);
+    let rejected = running.expect(400, "POST", "/v1/queues/jobs/receive?keep=true&wait=1s&ttl=1m", "").await;
+    assert!(rejected.text().contains("requires session"), "{}", rejected.text());
+}
+
+#[tokio::test]
+async fn a_subscription_receive_that_began_idle_is_replayed() {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    let path = format!("{SUBSCRIPTION}/receive?wait=1m");
+    receive(&running, &format!("{SUBSCRIPTION}/receive")).await;
+    let before = log_entries(&running);
+    let waiting = start_waiting(&running, path.clone(), "key").await;
+    assert_eq!(log_entries(&running), before);
+    running.expect(201, "POST", "/v1/topics/orders/messages", "paid").await;
+    assert_eq!(waiting.await.unwrap(), json!(["paid"]));
+    assert_eq!(receive_with_key(&running, &path, "key").await, json!(["paid"]));
+}
+
+#[tokio::test]
+async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
+    let running = start_with_queue().await;
+    running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    let admin = TestPrincipal::anonymous(&running).enable_auth().await;
+    let rules = ["read,write queues/*", "read,write topics/*"];
+    let (owner, other) =
+        (admin.token_with_rules("a", &rules).await, admin.token_with_rules("b", &rules).await);
+    let session = owner.session("ttl=1h").await;
+    for path in [
+        keeping(&session, "wait=10ms"),
+        keeping(&session, "wait=10ms&visibility=1m"),
+        format!("{SUBSCRIPTION}/receive?session={session}&wait=10ms"),
+    ] {
+        owner.expect_ok(&format!("POST {path}"), "").await;
+        other.expect_error("session_expired", &format!("POST {path}"), "").await;
+        other.expect_error("session_expired", &format!("POST {path}&ack=true"), "").await;
+        assert_eq!(admin.expect_ok("GET /v1/queues/jobs", "").await["waiting"], 1);
+    }
+}
