@@ -18,6 +18,7 @@ const (
 	ErrElectionVacant        Code = "election_vacant"
 	ErrEpochChanged          Code = "epoch_changed"
 	ErrFenceStale            Code = "fence_stale"
+	ErrGenerationMismatch    Code = "generation_mismatch"
 	ErrHostNotAllowed        Code = "host_not_allowed"
 	ErrIdempotencyInFlight   Code = "idempotency_in_flight"
 	ErrIdempotencyKeyExpired Code = "idempotency_key_expired"
@@ -93,10 +94,10 @@ const (
 var knownCodes = []Code{
 	ErrAlreadyExists, ErrBarrierBroken, ErrBarrierNotFound, ErrBarrierWaiting, ErrClaimEnded, ErrCommitTimeout,
 	ErrCompacted, ErrCrossOriginDenied, ErrCursorExpired, ErrDiskFull, ErrDuplicateKey, ErrElectionVacant,
-	ErrEpochChanged, ErrFenceStale, ErrHostNotAllowed, ErrIdempotencyInFlight, ErrIdempotencyKeyExpired,
-	ErrIdempotencyKeyReused, ErrInstanceNotFound, ErrInstanceReplaced, ErrInternal, ErrInvalidArgument,
-	ErrKeyNotFound, ErrLastAdmin, ErrLatchClosed, ErrLatchNotFound, ErrLimitMismatch, ErrLimitReached,
-	ErrLockHeld, ErrLockNotFound, ErrMemberNotFound, ErrMessageNotFound, ErrMethodNotAllowed,
+	ErrEpochChanged, ErrFenceStale, ErrGenerationMismatch, ErrHostNotAllowed, ErrIdempotencyInFlight,
+	ErrIdempotencyKeyExpired, ErrIdempotencyKeyReused, ErrInstanceNotFound, ErrInstanceReplaced, ErrInternal,
+	ErrInvalidArgument, ErrKeyNotFound, ErrLastAdmin, ErrLatchClosed, ErrLatchNotFound, ErrLimitMismatch,
+	ErrLimitReached, ErrLockHeld, ErrLockNotFound, ErrMemberNotFound, ErrMessageNotFound, ErrMethodNotAllowed,
 	ErrNoHealthyInstance, ErrNoLeader, ErrNotAcceptable, ErrNotCaughtUp, ErrNotConsumer, ErrNotElected,
 	ErrNotHolder, ErrNotImplemented, ErrNotLeader, ErrNotReady, ErrOutOfRange, ErrOverloaded, ErrPermissionDenied,
 	ErrPermitsExhausted, ErrQueueFull, ErrQueueKindMismatch, ErrQueueNotEmpty, ErrQueueNotFound, ErrQuotaExceeded,

@@ -347,6 +347,7 @@ type BarriersLeaveParams struct {
 	Generation *int64    `query:"generation"`
 	Claim      string    `query:"claim"`
 	IfHeld     []string  `query:"if_held"`
+	Strict     *bool     `query:"strict"`
 }
 
 // BarriersLeave sends POST /v1/barriers/{name}/leave. Leave a double barrier and wait until all parties have
@@ -690,11 +691,13 @@ func (c *Client) History(ctx context.Context, params *HistoryParams) (*History, 
 
 // KVAppendParams are the query parameters of [Client.KVAppend].
 type KVAppendParams struct {
-	Key     string    `query:"key,required"`
-	Session string    `query:"session"`
-	TTL     *Duration `query:"ttl"`
-	IfHeld  []string  `query:"if_held"`
-	Comment string    `query:"comment"`
+	Key       string    `query:"key,required"`
+	Session   string    `query:"session"`
+	TTL       *Duration `query:"ttl"`
+	IfHeld    []string  `query:"if_held"`
+	Comment   string    `query:"comment"`
+	ExpiresIn *Duration `query:"expires_in"`
+	ExpiresAt string    `query:"expires_at"`
 }
 
 // KVAppend sends POST /v1/kv. Create a sequential key under a folder.
@@ -806,7 +809,11 @@ type KVPutParams struct {
 	Session     string    `query:"session"`
 	TTL         *Duration `query:"ttl"`
 	IfHeld      []string  `query:"if_held"`
+	KeepExpiry  *bool     `query:"keep_expiry"`
+	KeepValue   *bool     `query:"keep_value"`
 	Comment     string    `query:"comment"`
+	ExpiresIn   *Duration `query:"expires_in"`
+	ExpiresAt   string    `query:"expires_at"`
 }
 
 // KVPut sends PUT /v1/kv. Write a key.
@@ -1116,17 +1123,31 @@ func (c *Client) QueuesList(ctx context.Context, params *QueuesListParams) (*Que
 	return call[QueuePage](ctx, c, wire.New("GET", "/v1/queues").Param("format", "json").Params(params))
 }
 
+// QueuesMessagesCancelParams are the query parameters of [Client.QueuesMessagesCancel].
+type QueuesMessagesCancelParams struct {
+	DedupID string   `query:"dedup_id,required"`
+	IfHeld  []string `query:"if_held"`
+}
+
+// QueuesMessagesCancel sends DELETE /v1/queues/{name}/messages. Cancel a waiting message by its deduplication
+// ID.
+func (c *Client) QueuesMessagesCancel(ctx context.Context, name string, params *QueuesMessagesCancelParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/queues/{name}/messages", name).Params(params))
+}
+
 // QueuesMessagesCreateParams are the query parameters of [Client.QueuesMessagesCreate].
 type QueuesMessagesCreateParams struct {
-	Priority *int64    `query:"priority"`
-	Group    string    `query:"group"`
-	Delay    *Duration `query:"delay"`
-	TTL      *Duration `query:"ttl"`
-	DedupID  string    `query:"dedup_id"`
-	ID       string    `query:"id"`
-	Session  string    `query:"session"`
-	Wait     *Duration `query:"wait"`
-	IfHeld   []string  `query:"if_held"`
+	Priority   *int64    `query:"priority"`
+	Group      string    `query:"group"`
+	Delay      *Duration `query:"delay"`
+	TTL        *Duration `query:"ttl"`
+	DedupID    string    `query:"dedup_id"`
+	ID         string    `query:"id"`
+	Session    string    `query:"session"`
+	Wait       *Duration `query:"wait"`
+	IfHeld     []string  `query:"if_held"`
+	Generation *int64    `query:"generation"`
+	Replace    *bool     `query:"replace"`
 }
 
 // QueuesMessagesCreate sends POST /v1/queues/{name}/messages. Send the body as a message.
@@ -1259,6 +1280,7 @@ type QueuesReceiveParams struct {
 	Session    string    `query:"session"`
 	TTL        *Duration `query:"ttl"`
 	IfHeld     []string  `query:"if_held"`
+	Keep       *bool     `query:"keep"`
 }
 
 // QueuesReceive sends POST /v1/queues/{name}/receive. Receive messages, or wait for them. The result is nil if

@@ -882,6 +882,8 @@ type Entry struct {
 	Size int64 `json:"size,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
+	// When the key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -919,9 +921,9 @@ type Event struct {
 	Family string `json:"family"`
 	// The operation, which depends on the resource type. Newer servers may add operations.
 	Op string `json:"op"`
-	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a removed message
-	// acked, dead_lettered, expired, deleted, purged or redriven; for a returned one nacked or timed_out. Newer
-	// servers may add causes.
+	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a key at its
+	// deadline expired; for a removed message acked, dead_lettered, expired, deleted, purged or redriven; for a
+	// returned one nacked or timed_out. Newer servers may add causes.
 	Cause string `json:"cause,omitzero"`
 	// True if the key did not exist before.
 	Create bool `json:"create,omitzero"`
@@ -962,6 +964,8 @@ type Event struct {
 	Value Value `json:"-"`
 	// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
 	Version int64 `json:"version,omitzero"`
+	// When the written key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1158,9 +1162,9 @@ type HistoryEvent struct {
 	Revision int64 `json:"revision"`
 	// Time is the field time.
 	Time time.Time `json:"time"`
-	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a removed message
-	// acked, dead_lettered, expired, deleted, purged or redriven; for a returned one nacked or timed_out. Newer
-	// servers may add causes.
+	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a key at its
+	// deadline expired; for a removed message acked, dead_lettered, expired, deleted, purged or redriven; for a
+	// returned one nacked or timed_out. Newer servers may add causes.
 	Cause string `json:"cause,omitzero"`
 	// True if the key did not exist before.
 	Create bool `json:"create,omitzero"`
@@ -1201,6 +1205,8 @@ type HistoryEvent struct {
 	Value any `json:"value,omitzero"`
 	// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
 	Version int64 `json:"version,omitzero"`
+	// When the written key expires, if it has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -1414,7 +1420,7 @@ func (x KeyDifference) MarshalJSON() ([]byte, error) {
 type KeyVersion struct {
 	// The revision of the change.
 	Revision int64 `json:"revision"`
-	// session_expired or session_closed, if the end of a session made the change.
+	// session_expired or session_closed, if the end of a session made the change, or expired for a deadline.
 	Cause string `json:"cause,omitzero"`
 	// The comment of the write.
 	Comment string `json:"comment,omitzero"`
@@ -2034,6 +2040,12 @@ type Operation struct {
 	TTL *Duration `json:"ttl,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
+	// For put: delete the key at this time, which must be in the future.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// For put: delete the key after this time, from a second to 100 years.
+	ExpiresIn *Duration `json:"expires_in,omitzero"`
+	// For put: keep the key's current deadline or session.
+	KeepExpiry *bool `json:"keep_expiry,omitzero"`
 }
 
 // MarshalJSON implements [json.Marshaler].
@@ -2278,6 +2290,8 @@ type Put struct {
 	Session string `json:"session,omitzero"`
 	// Time until the private session expires. Absent if there is no private session.
 	ValidFor Duration `json:"valid_for,omitzero"`
+	// When the key expires, if it now has a deadline.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -3124,7 +3138,7 @@ type RoleLimitsRequest struct {
 
 // RolledBack: Response to a rollback.
 type RolledBack struct {
-	// The number of keys that were deleted because they did not exist then.
+	// The number of keys that were deleted because they did not exist then, or their deadline has passed.
 	Deleted int64 `json:"deleted"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`

@@ -179,7 +179,7 @@ export class Api extends ApiBase {
   }
 
   /** Leave a double barrier and wait until all parties have left. */
-  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; claim?: string }, options?: WriteOptions): Promise<api.Leaving> {
+  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; claim?: string; strict?: boolean }, options?: WriteOptions): Promise<api.Leaving> {
     return this.call('POST /v1/barriers/{name}/leave', params, options);
   }
 
@@ -324,7 +324,7 @@ export class Api extends ApiBase {
   }
 
   /** Create a sequential key under a folder. */
-  kvAppend(params: { key: string; session?: string; ttl?: Duration; comment?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvAppend(params: { key: string; session?: string; ttl?: Duration; comment?: string; expires_in?: Duration; expires_at?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('POST /v1/kv', params, options, { body: 'value' });
   }
 
@@ -354,7 +354,7 @@ export class Api extends ApiBase {
   }
 
   /** Write a key. */
-  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; session?: string; ttl?: Duration; comment?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; session?: string; ttl?: Duration; keep_expiry?: boolean; keep_value?: boolean; comment?: string; expires_in?: Duration; expires_at?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('PUT /v1/kv', params, options, { body: 'value' });
   }
 
@@ -518,13 +518,18 @@ export class Api extends ApiBase {
     return this.call('GET /v1/queues?format=json', params, options);
   }
 
+  /** Cancel a waiting message by its deduplication ID. */
+  queuesMessagesCancel(params: { name: string; dedup_id: string }, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/queues/{name}/messages', params, options);
+  }
+
   /** Send the body as a message. */
-  queuesMessagesCreate(params: { name: string; priority?: number; group?: string; delay?: Duration; ttl?: Duration; dedup_id?: string; id?: string; session?: string; wait?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.QueueSent> {
+  queuesMessagesCreate(params: { name: string; priority?: number; group?: string; delay?: Duration; ttl?: Duration; dedup_id?: string; id?: string; session?: string; wait?: Duration; generation?: number; replace?: boolean; body?: ValueInput }, options?: WriteOptions): Promise<api.QueueSent> {
     return this.call('POST /v1/queues/{name}/messages', params, options, { body: 'value' });
   }
 
   /** Send several messages at once. */
-  queuesMessagesCreateBatch(params: { name: string; priority?: number; group?: string; delay?: Duration; ttl?: Duration; dedup_id?: string; id?: string; session?: string; wait?: Duration; body: api.QueueSendMany }, options?: WriteOptions): Promise<api.QueueSentMany> {
+  queuesMessagesCreateBatch(params: { name: string; priority?: number; group?: string; delay?: Duration; ttl?: Duration; dedup_id?: string; id?: string; session?: string; wait?: Duration; generation?: number; replace?: boolean; body: api.QueueSendMany }, options?: WriteOptions): Promise<api.QueueSentMany> {
     return this.call('POST /v1/queues/{name}/messages?batch=true', params, options, { body: 'json' });
   }
 
@@ -569,7 +574,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages, or wait for them. */
-  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
+  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration; keep?: boolean }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
   }
 

@@ -4,19 +4,19 @@
 export const ERROR_CODES = [
   'already_exists', 'barrier_broken', 'barrier_not_found', 'barrier_waiting', 'claim_ended', 'commit_timeout',
   'compacted', 'cross_origin_denied', 'cursor_expired', 'disk_full', 'duplicate_key', 'election_vacant',
-  'epoch_changed', 'fence_stale', 'host_not_allowed', 'idempotency_in_flight', 'idempotency_key_expired',
-  'idempotency_key_reused', 'instance_not_found', 'instance_replaced', 'internal', 'invalid_argument', 'key_not_found',
-  'last_admin', 'latch_closed', 'latch_not_found', 'limit_mismatch', 'limit_reached', 'lock_held', 'lock_not_found',
-  'member_not_found', 'message_not_found', 'method_not_allowed', 'no_healthy_instance', 'no_leader', 'not_acceptable',
-  'not_caught_up', 'not_consumer', 'not_elected', 'not_holder', 'not_implemented', 'not_leader', 'not_ready',
-  'out_of_range', 'overloaded', 'permission_denied', 'permits_exhausted', 'queue_full', 'queue_kind_mismatch',
-  'queue_not_empty', 'queue_not_found', 'quota_exceeded', 'rate_limited', 'rate_not_found', 'receipt_stale',
-  'reply_forgotten', 'revision_mismatch', 'role_not_found', 'route_not_found', 'schedule_not_found',
-  'semaphore_not_found', 'seq_mismatch', 'service_not_found', 'session_expired', 'session_not_found',
-  'session_required', 'set_by_flags', 'shutting_down', 'subscription_busy', 'subscription_not_found', 'token_not_found',
-  'too_large', 'too_many_in_flight', 'too_many_ops', 'too_many_streams', 'too_many_waiters', 'topic_full',
-  'topic_not_found', 'unauthenticated', 'unknown_parameter', 'unsupported_media_type', 'user_not_found',
-  'would_deadlock', 'would_lose_quorum',
+  'epoch_changed', 'fence_stale', 'generation_mismatch', 'host_not_allowed', 'idempotency_in_flight',
+  'idempotency_key_expired', 'idempotency_key_reused', 'instance_not_found', 'instance_replaced', 'internal',
+  'invalid_argument', 'key_not_found', 'last_admin', 'latch_closed', 'latch_not_found', 'limit_mismatch',
+  'limit_reached', 'lock_held', 'lock_not_found', 'member_not_found', 'message_not_found', 'method_not_allowed',
+  'no_healthy_instance', 'no_leader', 'not_acceptable', 'not_caught_up', 'not_consumer', 'not_elected', 'not_holder',
+  'not_implemented', 'not_leader', 'not_ready', 'out_of_range', 'overloaded', 'permission_denied', 'permits_exhausted',
+  'queue_full', 'queue_kind_mismatch', 'queue_not_empty', 'queue_not_found', 'quota_exceeded', 'rate_limited',
+  'rate_not_found', 'receipt_stale', 'reply_forgotten', 'revision_mismatch', 'role_not_found', 'route_not_found',
+  'schedule_not_found', 'semaphore_not_found', 'seq_mismatch', 'service_not_found', 'session_expired',
+  'session_not_found', 'session_required', 'set_by_flags', 'shutting_down', 'subscription_busy',
+  'subscription_not_found', 'token_not_found', 'too_large', 'too_many_in_flight', 'too_many_ops', 'too_many_streams',
+  'too_many_waiters', 'topic_full', 'topic_not_found', 'unauthenticated', 'unknown_parameter', 'unsupported_media_type',
+  'user_not_found', 'would_deadlock', 'would_lose_quorum',
 ] as const;
 
 /** An error code. A newer server can send others. */
@@ -24,9 +24,9 @@ export type ErrorCode = (typeof ERROR_CODES)[number] | (string & {});
 
 /** The parameters and fields of requests that are durations. */
 export const DURATION_FIELDS: ReadonlySet<string> = new Set([
-  'deadline', 'dedup_window', 'delay', 'deregister_after', 'eject_for', 'every', 'grace', 'history_age', 'jitter',
-  'keep_deleted', 'lock_delay', 'max_age', 'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention', 'retry.max',
-  'retry.min', 'slow_start', 'stall_after', 'starting_deadline', 'timeout', 'ttl', 'visibility', 'wait',
+  'deadline', 'dedup_window', 'delay', 'deregister_after', 'eject_for', 'every', 'expires_in', 'grace', 'history_age',
+  'jitter', 'keep_deleted', 'lock_delay', 'max_age', 'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention',
+  'retry.max', 'retry.min', 'slow_start', 'stall_after', 'starting_deadline', 'timeout', 'ttl', 'visibility', 'wait',
 ]);
 
 /** The settings that responses have beside `config`. */

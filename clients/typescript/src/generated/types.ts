@@ -635,6 +635,8 @@ export interface Entry {
   size?: number;
   /** The stored value and its content type. */
   value?: Value;
+  /** When the key expires, if it has a deadline. */
+  expires_at?: string;
 }
 
 /** One change to a key or to another object, such as a lock. */
@@ -644,9 +646,9 @@ export interface Event {
   /** The operation, which depends on the resource type. Newer servers may add operations. */
   op: string;
   /**
-   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
-   * message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
-   * `timed_out`. Newer servers may add causes.
+   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at its
+   * deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
+   * `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
    */
   cause?: string;
   /** True if the key did not exist before. */
@@ -692,6 +694,8 @@ export interface Event {
   value?: Value;
   /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
   version?: number;
+  /** When the written key expires, if it has a deadline. */
+  expires_at?: string;
 }
 
 /** The number of objects of one resource type, including those that the caller may not read. */
@@ -842,9 +846,9 @@ export interface HistoryEvent {
   revision: number;
   time: string;
   /**
-   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
-   * message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
-   * `timed_out`. Newer servers may add causes.
+   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a key at its
+   * deadline `expired`; for a removed message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or
+   * `redriven`; for a returned one `nacked` or `timed_out`. Newer servers may add causes.
    */
   cause?: string;
   /** True if the key did not exist before. */
@@ -890,6 +894,8 @@ export interface HistoryEvent {
   value?: unknown;
   /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
   version?: number;
+  /** When the written key expires, if it has a deadline. */
+  expires_at?: string;
 }
 
 /** The retained history on one node. */
@@ -1060,7 +1066,7 @@ export interface KeyDifference {
 export interface KeyVersion {
   /** The revision of the change. */
   revision: number;
-  /** `session_expired` or `session_closed`, if the end of a session made the change. */
+  /** `session_expired` or `session_closed`, if the end of a session made the change, or `expired` for a deadline. */
   cause?: string;
   /** The `comment` of the write. */
   comment?: string;
@@ -1668,6 +1674,12 @@ export interface Operation {
   ttl?: Duration | undefined;
   /** The stored value and its content type. */
   value?: ValueInput | undefined;
+  /** For `put`: delete the key at this time, which must be in the future. */
+  expires_at?: string | undefined;
+  /** For `put`: delete the key after this time, from a second to 100 years. */
+  expires_in?: Duration | undefined;
+  /** For `put`: keep the key's current deadline or session. */
+  keep_expiry?: boolean | undefined;
 }
 
 /** Result of one operation. */
@@ -1862,6 +1874,8 @@ export interface Put {
   session?: string;
   /** Time until the private session expires. Absent if there is no private session. */
   valid_for?: string;
+  /** When the key expires, if it now has a deadline. */
+  expires_at?: string;
 }
 
 /** Response of `GET /v1/queues/{name}`: the current state of a queue. */
@@ -2653,7 +2667,7 @@ export interface RoleLimitsRequest {
 
 /** Response to a rollback. */
 export interface RolledBack {
-  /** The number of keys that were deleted because they did not exist then. */
+  /** The number of keys that were deleted because they did not exist then, or their deadline has passed. */
   deleted: number;
   /** The revision at which the request was applied or read. */
   revision: number;

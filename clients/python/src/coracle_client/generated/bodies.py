@@ -124,6 +124,9 @@ class Operation(TypedDict, total=False):
     topic: str
     ttl: Duration
     value: ValueLike
+    expires_at: datetime | str
+    expires_in: Duration
+    keep_expiry: bool
 
 
 class OwnTokenConfig(TypedDict, total=False):

@@ -334,11 +334,13 @@ class AsyncApi(PlainCalls):
     async def barriers_leave(
         self, name: str, *, id: str | None = None, session: str | None = None, wait: Duration | None = None,
         generation: int | None = None, claim: str | None = None, if_held: Sequence[str] | None = None,
+        strict: bool | None = None,
     ) -> models.Leaving:
         """Leave a double barrier and wait until all parties have left."""
         return await self._call(
             "POST", f"/v1/barriers/{segment(name, 'name')}/leave", models.Leaving, {"id": id, "session": session,
-            "wait": wait, "generation": generation, "claim": claim, "if_held": if_held}, needs_key=True,
+            "wait": wait, "generation": generation, "claim": claim, "if_held": if_held, "strict": strict},
+            needs_key=True,
         )
 
     async def barriers_list(
@@ -645,12 +647,14 @@ class AsyncApi(PlainCalls):
 
     async def kv_append(
         self, body: ValueLike | None = None, *, key: str, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None, comment: str | None = None,
+        if_held: Sequence[str] | None = None, comment: str | None = None, expires_in: Duration | None = None,
+        expires_at: str | None = None,
     ) -> models.Put:
         """Create a sequential key under a folder."""
         return await self._call(
             "POST", "/v1/kv", models.Put, {"key": key, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held, "comment": comment}, value=body, needs_key=True,
+            "if_held": if_held, "comment": comment, "expires_in": milliseconds(expires_in, "expires_in"),
+            "expires_at": expires_at}, value=body, needs_key=True,
         )
 
     async def kv_delete(
@@ -718,13 +722,16 @@ class AsyncApi(PlainCalls):
     async def kv_put(
         self, body: ValueLike | None = None, *, key: str, if_match: str | None = None, if_none_match: str | None = None,
         return_: str | None = None, keep_session: bool | None = None, session: str | None = None,
-        ttl: Duration | None = None, if_held: Sequence[str] | None = None, comment: str | None = None,
+        ttl: Duration | None = None, if_held: Sequence[str] | None = None, keep_expiry: bool | None = None,
+        keep_value: bool | None = None, comment: str | None = None, expires_in: Duration | None = None,
+        expires_at: str | None = None,
     ) -> models.Put:
         """Write a key."""
         return await self._call(
             "PUT", "/v1/kv", models.Put, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
             "return": return_, "keep_session": keep_session, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held, "comment": comment}, value=body, needs_key=True,
+            "if_held": if_held, "keep_expiry": keep_expiry, "keep_value": keep_value, "comment": comment,
+            "expires_in": milliseconds(expires_in, "expires_in"), "expires_at": expires_at}, value=body, needs_key=True,
         )
 
     async def latches_await(
@@ -1035,30 +1042,41 @@ class AsyncApi(PlainCalls):
             "after": after, "format": "json"},
         )
 
+    async def queues_messages_cancel(
+        self, name: str, *, dedup_id: str, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Cancel a waiting message by its deduplication ID."""
+        return await self._call(
+            "DELETE", f"/v1/queues/{segment(name, 'name')}/messages", models.Deleted, {"dedup_id": dedup_id,
+            "if_held": if_held}, needs_key=True,
+        )
+
     async def queues_messages_create(
         self, name: str, body: ValueLike | None = None, *, priority: int | None = None, group: str | None = None,
         delay: Duration | None = None, ttl: Duration | None = None, dedup_id: str | None = None, id: str | None = None,
         session: str | None = None, wait: Duration | None = None, if_held: Sequence[str] | None = None,
+        generation: int | None = None, replace: bool | None = None,
     ) -> models.QueueSent:
         """Send the body as a message."""
         return await self._call(
             "POST", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueSent, {"priority": priority,
             "group": group, "delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl"),
-            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held}, value=body,
-            needs_key=True,
+            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held,
+            "generation": generation, "replace": replace}, value=body, needs_key=True,
         )
 
     async def queues_messages_create_batch(
         self, name: str, body: bodies.QueueSendMany, *, priority: int | None = None, group: str | None = None,
         delay: Duration | None = None, ttl: Duration | None = None, dedup_id: str | None = None, id: str | None = None,
         session: str | None = None, wait: Duration | None = None, if_held: Sequence[str] | None = None,
+        generation: int | None = None, replace: bool | None = None,
     ) -> models.QueueSentMany:
         """Send several messages at once."""
         return await self._call(
             "POST", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueSentMany, {"priority": priority,
             "group": group, "delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl"),
-            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held, "batch": "true"},
-            json=body, needs_key=True,
+            "dedup_id": dedup_id, "id": id, "session": session, "wait": wait, "if_held": if_held,
+            "generation": generation, "replace": replace, "batch": "true"}, json=body, needs_key=True,
         )
 
     async def queues_messages_delete(
@@ -1152,14 +1170,14 @@ class AsyncApi(PlainCalls):
         self, name: str, *, max: int | None = None, visibility: Duration | None = None, ack: bool | None = None,
         after: int | None = None, acks: Sequence[str] | None = None, owner: str | None = None,
         wait: Duration | None = None, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, keep: bool | None = None,
     ) -> models.QueueReceived | None:
         """Receive messages, or wait for them."""
         return await self._call_optional(
             "POST", f"/v1/queues/{segment(name, 'name')}/receive", models.QueueReceived, {"max": max,
             "visibility": milliseconds(visibility, "visibility"), "ack": ack, "after": after, "acks": acks,
             "owner": owner, "wait": wait, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
-            "format": "json"}, needs_key=True,
+            "keep": keep, "format": "json"}, needs_key=True,
         )
 
     async def queues_redrive(
@@ -2019,6 +2037,7 @@ class Api(PlainCalls):
     queues_flow = blocking(AsyncApi.queues_flow)
     queues_get = blocking(AsyncApi.queues_get)
     queues_list = blocking(AsyncApi.queues_list)
+    queues_messages_cancel = blocking(AsyncApi.queues_messages_cancel)
     queues_messages_create = blocking(AsyncApi.queues_messages_create)
     queues_messages_create_batch = blocking(AsyncApi.queues_messages_create_batch)
     queues_messages_delete = blocking(AsyncApi.queues_messages_delete)

@@ -325,6 +325,7 @@ class Entry(Model):
     session: str | None
     size: int | None
     value: Value
+    expires_at: datetime | None
 
 
 class Event(Model):
@@ -351,6 +352,7 @@ class Event(Model):
     traceparent: str | None
     value: Value | None
     version: int | None
+    expires_at: datetime | None
 
 
 class FamilyCount(Model):
@@ -464,6 +466,7 @@ class HistoryEvent(Model):
     traceparent: str | None
     value: Any
     version: int | None
+    expires_at: datetime | None
 
 
 class HistoryStatus(Model):
@@ -921,6 +924,7 @@ class Put(Model):
     previous: Entry | None
     session: str | None
     valid_for: timedelta | None
+    expires_at: datetime | None
 
 
 class Queue(Model):

@@ -262,7 +262,7 @@ public final class Api {
      * /v1/barriers/{name}/leave</code>.
      */
     public Model.Leaving barriersLeave(String name) { return barriersLeave(name, new Query()); }
-    /** Accepts id, session, wait, generation, claim, if_held. */
+    /** Accepts id, session, wait, generation, claim, if_held, strict. */
     public Model.Leaving barriersLeave(String name, Query query) {
         return Blocking.await(() -> async.barriersLeave(name, query));
     }
@@ -487,7 +487,7 @@ public final class Api {
 
     /** Create a sequential key under a folder. <code>POST /v1/kv</code>. */
     public Model.Put kvAppend(String key, Value body) { return kvAppend(key, body, new Query()); }
-    /** Accepts session, ttl, if_held, comment. */
+    /** Accepts session, ttl, if_held, comment, expires_in, expires_at. */
     public Model.Put kvAppend(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvAppend(key, body, query));
     }
@@ -535,7 +535,10 @@ public final class Api {
 
     /** Write a key. <code>PUT /v1/kv</code>. */
     public Model.Put kvPut(String key, Value body) { return kvPut(key, body, new Query()); }
-    /** Accepts if_match, if_none_match, return, keep_session, session, ttl, if_held, comment. */
+    /**
+     * Accepts if_match, if_none_match, return, keep_session, session, ttl, if_held, keep_expiry, keep_value,
+     * comment, expires_in, expires_at.
+     */
     public Model.Put kvPut(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvPut(key, body, query));
     }
@@ -777,16 +780,23 @@ public final class Api {
         return Blocking.await(() -> async.queuesList(query));
     }
 
+    /** Cancel a waiting message by its deduplication ID. <code>DELETE /v1/queues/{name}/messages</code>. */
+    public Model.Deleted queuesMessagesCancel(String name, String dedupId) { return queuesMessagesCancel(name, dedupId, new Query()); }
+    /** Accepts if_held. */
+    public Model.Deleted queuesMessagesCancel(String name, String dedupId, Query query) {
+        return Blocking.await(() -> async.queuesMessagesCancel(name, dedupId, query));
+    }
+
     /** Send the body as a message. <code>POST /v1/queues/{name}/messages</code>. */
     public Model.QueueSent queuesMessagesCreate(String name, Value body) { return queuesMessagesCreate(name, body, new Query()); }
-    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held. */
+    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held, generation, replace. */
     public Model.QueueSent queuesMessagesCreate(String name, Value body, Query query) {
         return Blocking.await(() -> async.queuesMessagesCreate(name, body, query));
     }
 
     /** Send several messages at once. <code>POST /v1/queues/{name}/messages</code>. */
     public Model.QueueSentMany queuesMessagesCreateBatch(String name, Requests.QueueSendMany body) { return queuesMessagesCreateBatch(name, body, new Query()); }
-    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held. */
+    /** Accepts priority, group, delay, ttl, dedup_id, id, session, wait, if_held, generation, replace. */
     public Model.QueueSentMany queuesMessagesCreateBatch(String name, Requests.QueueSendMany body,
             Query query) {
         return Blocking.await(() -> async.queuesMessagesCreateBatch(name, body, query));
@@ -865,7 +875,7 @@ public final class Api {
 
     /** Receive messages, or wait for them. <code>POST /v1/queues/{name}/receive</code>. */
     public Optional<Model.QueueReceived> queuesReceive(String name) { return queuesReceive(name, new Query()); }
-    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held. */
+    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held, keep. */
     public Optional<Model.QueueReceived> queuesReceive(String name, Query query) {
         return Blocking.await(() -> async.queuesReceive(name, query));
     }
@@ -2046,6 +2056,13 @@ public final class Api {
         public CompletableFuture<Optional<Model.QueuePage>> queuesList(Query query) {
             return context.callOptional(Call.get("/v1/queues").query("format", "json").queries(query.parameters)
                     , Model.QueuePage::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> queuesMessagesCancel(String name, String dedupId) { return queuesMessagesCancel(name, dedupId, new Query()); }
+        public CompletableFuture<Model.Deleted> queuesMessagesCancel(String name, String dedupId,
+                Query query) {
+            return context.call(Call.delete("/v1/queues/" + Text.segment(name) + "/messages")
+                    .required("dedup_id", dedupId).queries(query.parameters), Model.Deleted::fromJson);
         }
 
         public CompletableFuture<Model.QueueSent> queuesMessagesCreate(String name, Value body) { return queuesMessagesCreate(name, body, new Query()); }

@@ -20,6 +20,7 @@ public final class ErrorCode {
     public static final String ELECTION_VACANT = "election_vacant";
     public static final String EPOCH_CHANGED = "epoch_changed";
     public static final String FENCE_STALE = "fence_stale";
+    public static final String GENERATION_MISMATCH = "generation_mismatch";
     public static final String HOST_NOT_ALLOWED = "host_not_allowed";
     public static final String IDEMPOTENCY_IN_FLIGHT = "idempotency_in_flight";
     public static final String IDEMPOTENCY_KEY_EXPIRED = "idempotency_key_expired";

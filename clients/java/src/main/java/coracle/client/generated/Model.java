@@ -956,16 +956,33 @@ public final class Model {
             @Nullable Value value) implements JsonResponse {
         public static Entry fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Entry(in.required("create_revision", Fields.LONG),
+            var decoded = new Entry(in.required("create_revision", Fields.LONG),
                     in.required("mod_revision", Fields.LONG), in.required("version", Fields.LONG),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("session", Fields.STRING), in.optional("size", Fields.LONG), in.value());
+            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+
+        /**
+         * When the key expires, if it has a deadline.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("create_revision", createRevision(), "mod_revision", modRevision(),
                     "version", version(), "key", key(), "key_base64", keyBytes(), "session", session(),
-                    "size", size(), "value", value());
+                    "size", size(), "value", value(), "expires_at", expiresAt());
+        }
+
+        @Override public String toString() {
+            return "Entry[" + String.join(", ", "createRevision=" + createRevision(),
+                    "modRevision=" + modRevision(), "version=" + version(), "key=" + key(),
+                    "keyBytes=" + keyBytes(), "session=" + session(), "size=" + size(), "value=" + value(),
+                    "expiresAt=" + expiresAt()) + "]";
         }
     }
 
@@ -974,10 +991,10 @@ public final class Model {
      * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
      * @param op The operation, which depends on the resource type. Newer servers may add operations.
      * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
-     * <code>session_closed</code> or <code>broken</code>; for a removed message <code>acked</code>,
-     * <code>dead_lettered</code>, <code>expired</code>, <code>deleted</code>, <code>purged</code> or
-     * <code>redriven</code>; for a returned one <code>nacked</code> or <code>timed_out</code>. Newer servers
-     * may add causes.
+     * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
+     * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
+     * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
+     * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
      * @param create True if the key did not exist before.
      * @param item The affected part of the object, such as a message, service instance or group member.
      * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
@@ -1014,7 +1031,7 @@ public final class Model {
             @Nullable String traceparent, @Nullable Value value, @Nullable Long version) implements JsonResponse {
         public static Event fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Event(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
+            var decoded = new Event(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
                     in.optional("cause", Fields.STRING), in.flag("create"), in.optional("item", Fields.STRING),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("mode", Fields.STRING), in.optional("name", Fields.STRING),
@@ -1025,7 +1042,17 @@ public final class Model {
                     in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
                     in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
                     in.optional("traceparent", Fields.STRING), in.value(), in.optional("version", Fields.LONG));
+            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+
+        /**
+         * When the written key expires, if it has a deadline.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "cause", cause(), "create", create(),
@@ -1033,7 +1060,19 @@ public final class Model {
                     "owner", owner(), "previous_revision", previousRevision(), "principal", principal(),
                     "priority", priority(), "progress", progress(), "reason", reason(), "session", session(),
                     "size", size(), "state", state(), "status", status(), "token", token(),
-                    "traceparent", traceparent(), "value", value(), "version", version());
+                    "traceparent", traceparent(), "value", value(), "version", version(),
+                    "expires_at", expiresAt());
+        }
+
+        @Override public String toString() {
+            return "Event[" + String.join(", ", "family=" + family(), "op=" + op(), "cause=" + cause(),
+                    "create=" + create(), "item=" + item(), "key=" + key(), "keyBytes=" + keyBytes(),
+                    "mode=" + mode(), "name=" + name(), "owner=" + owner(),
+                    "previousRevision=" + previousRevision(), "principal=" + principal(),
+                    "priority=" + priority(), "progress=" + progress(), "reason=" + reason(),
+                    "session=" + session(), "size=" + size(), "state=" + state(), "status=" + status(),
+                    "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
+                    "version=" + version(), "expiresAt=" + expiresAt()) + "]";
         }
     }
 
@@ -1277,10 +1316,10 @@ public final class Model {
      * @param op The operation, which depends on the resource type. Newer servers may add operations.
      * @param revision The revision of the change that the event is part of.
      * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
-     * <code>session_closed</code> or <code>broken</code>; for a removed message <code>acked</code>,
-     * <code>dead_lettered</code>, <code>expired</code>, <code>deleted</code>, <code>purged</code> or
-     * <code>redriven</code>; for a returned one <code>nacked</code> or <code>timed_out</code>. Newer servers
-     * may add causes.
+     * <code>session_closed</code> or <code>broken</code>; for a key at its deadline <code>expired</code>; for
+     * a removed message <code>acked</code>, <code>dead_lettered</code>, <code>expired</code>,
+     * <code>deleted</code>, <code>purged</code> or <code>redriven</code>; for a returned one
+     * <code>nacked</code> or <code>timed_out</code>. Newer servers may add causes.
      * @param create True if the key did not exist before.
      * @param item The affected part of the object, such as a message, service instance or group member.
      * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
@@ -1318,20 +1357,31 @@ public final class Model {
             @Nullable Object value, @Nullable Long version) implements JsonResponse {
         public static HistoryEvent fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new HistoryEvent(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
-                    in.required("revision", Fields.LONG), in.required("time", Fields.INSTANT),
-                    in.optional("cause", Fields.STRING), in.flag("create"), in.optional("item", Fields.STRING),
-                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("mode", Fields.STRING), in.optional("name", Fields.STRING),
-                    in.optional("owner", Fields.STRING), in.optional("previous_revision", Fields.LONG),
-                    in.optional("principal", Fields.STRING), in.optional("priority", Fields.LONG),
+            var decoded = new HistoryEvent(in.required("family", Fields.STRING),
+                    in.required("op", Fields.STRING), in.required("revision", Fields.LONG),
+                    in.required("time", Fields.INSTANT), in.optional("cause", Fields.STRING), in.flag("create"),
+                    in.optional("item", Fields.STRING), in.optional("key", Fields.STRING),
+                    in.optional("key_base64", Fields.BYTES), in.optional("mode", Fields.STRING),
+                    in.optional("name", Fields.STRING), in.optional("owner", Fields.STRING),
+                    in.optional("previous_revision", Fields.LONG), in.optional("principal", Fields.STRING),
+                    in.optional("priority", Fields.LONG),
                     in.optional("progress", Fields.struct(Progress::fromJson)),
                     in.optional("reason", Fields.STRING), in.optional("session", Fields.STRING),
                     in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
                     in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
                     in.optional("traceparent", Fields.STRING), in.optional("value", Fields.ANY),
                     in.optional("version", Fields.LONG));
+            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+
+        /**
+         * When the written key expires, if it has a deadline.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("family", family(), "op", op(), "revision", revision(), "time", time(),
@@ -1339,7 +1389,19 @@ public final class Model {
                     "mode", mode(), "name", name(), "owner", owner(), "previous_revision", previousRevision(),
                     "principal", principal(), "priority", priority(), "progress", progress(), "reason", reason(),
                     "session", session(), "size", size(), "state", state(), "status", status(), "token", token(),
-                    "traceparent", traceparent(), "value", value(), "version", version());
+                    "traceparent", traceparent(), "value", value(), "version", version(),
+                    "expires_at", expiresAt());
+        }
+
+        @Override public String toString() {
+            return "HistoryEvent[" + String.join(", ", "family=" + family(), "op=" + op(),
+                    "revision=" + revision(), "time=" + time(), "cause=" + cause(), "create=" + create(),
+                    "item=" + item(), "key=" + key(), "keyBytes=" + keyBytes(), "mode=" + mode(),
+                    "name=" + name(), "owner=" + owner(), "previousRevision=" + previousRevision(),
+                    "principal=" + principal(), "priority=" + priority(), "progress=" + progress(),
+                    "reason=" + reason(), "session=" + session(), "size=" + size(), "state=" + state(),
+                    "status=" + status(), "token=" + token(), "traceparent=" + traceparent(), "value=" + value(),
+                    "version=" + version(), "expiresAt=" + expiresAt()) + "]";
         }
     }
 
@@ -1618,7 +1680,7 @@ public final class Model {
      * The state of a key after one change.
      * @param revision The revision of the change.
      * @param cause <code>session_expired</code> or <code>session_closed</code>, if the end of a session made
-     * the change.
+     * the change, or <code>expired</code> for a deadline.
      * @param comment The <code>comment</code> of the write.
      * @param entry The key after the change, or null if the change deleted it.
      * @param key The key, if it is valid UTF-8.
@@ -2696,16 +2758,32 @@ public final class Model {
             @Nullable Entry previous, @Nullable String session, @Nullable Duration validFor) implements JsonResponse {
         public static Put fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Put(in.required("revision", Fields.LONG), in.required("version", Fields.LONG),
+            var decoded = new Put(in.required("revision", Fields.LONG), in.required("version", Fields.LONG),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("previous", Fields.struct(Entry::fromJson)),
                     in.optional("session", Fields.STRING), in.optional("valid_for", Fields.DURATION));
+            EXPIRES_AT.set(decoded, in.optional("expires_at", Fields.INSTANT));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Instant> EXPIRES_AT = new AddedField<>(null);
+
+        /**
+         * When the key expires, if it now has a deadline.
+         * It is not a component of this record.
+         */
+        public @Nullable Instant expiresAt() { return EXPIRES_AT.get(this); }
 
         @Override public Map<String, Object> toJson() {
             return Trees.object("revision", revision(), "version", version(), "key", key(),
                     "key_base64", keyBytes(), "previous", previous(), "session", session(),
-                    "valid_for", validFor());
+                    "valid_for", validFor(), "expires_at", expiresAt());
+        }
+
+        @Override public String toString() {
+            return "Put[" + String.join(", ", "revision=" + revision(), "version=" + version(), "key=" + key(),
+                    "keyBytes=" + keyBytes(), "previous=" + previous(), "session=" + session(),
+                    "validFor=" + validFor(), "expiresAt=" + expiresAt()) + "]";
         }
     }
 
@@ -3757,7 +3835,8 @@ public final class Model {
 
     /**
      * Response to a rollback.
-     * @param deleted The number of keys that were deleted because they did not exist then.
+     * @param deleted The number of keys that were deleted because they did not exist then, or their deadline
+     * has passed.
      * @param revision The revision at which the request was applied or read.
      * @param skipped The number of keys that differ, but were left alone because they are or were attached to
      * a session.

@@ -38,6 +38,8 @@ public final class Query {
     public Query end(@Nullable String end) { set("end", end); return this; }
     public Query exclude(@Nullable List<String> exclude) { set("exclude", exclude); return this; }
     public Query expectLastSeq(long expectLastSeq) { set("expect_last_seq", expectLastSeq); return this; }
+    public Query expiresAt(@Nullable String expiresAt) { set("expires_at", expiresAt); return this; }
+    public Query expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
     public Query family(@Nullable String family) { set("family", family); return this; }
     public Query fatal(boolean fatal) { set("fatal", fatal); return this; }
     public Query from(@Nullable String from) { set("from", from); return this; }
@@ -55,7 +57,9 @@ public final class Query {
     public Query keep(boolean keep) { set("keep", keep); return this; }
     public Query keep(long keep) { set("keep", keep); return this; }
     public Query keepDeleted(@Nullable Duration keepDeleted) { set("keep_deleted", keepDeleted); return this; }
+    public Query keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
     public Query keepSession(boolean keepSession) { set("keep_session", keepSession); return this; }
+    public Query keepValue(boolean keepValue) { set("keep_value", keepValue); return this; }
     public Query key(@Nullable String key) { set("key", key); return this; }
     public Query keysOnly(boolean keysOnly) { set("keys_only", keysOnly); return this; }
     public Query limit(long limit) { set("limit", limit); return this; }
@@ -97,6 +101,7 @@ public final class Query {
     public Query state(@Nullable String state) { set("state", state); return this; }
     public Query status(@Nullable String status) { set("status", status); return this; }
     public Query strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
+    public Query strict(boolean strict) { set("strict", strict); return this; }
     public Query tag(@Nullable List<String> tag) { set("tag", tag); return this; }
     public Query to(@Nullable String to) { set("to", to); return this; }
     public Query to(long to) { set("to", to); return this; }

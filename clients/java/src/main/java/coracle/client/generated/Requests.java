@@ -255,6 +255,12 @@ public final class Requests {
         public Operation ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
         /** The stored value and its content type. */
         public Operation value(Value value) { set("value", value); return this; }
+        /** For <code>put</code>: delete the key at this time, which must be in the future. */
+        public Operation expiresAt(Instant expiresAt) { set("expires_at", expiresAt); return this; }
+        /** For <code>put</code>: delete the key after this time, from a second to 100 years. */
+        public Operation expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
+        /** For <code>put</code>: keep the key's current deadline or session. */
+        public Operation keepExpiry(boolean keepExpiry) { set("keep_expiry", keepExpiry); return this; }
     }
 
     /** Body of <code>PUT /v1/auth/own-tokens/{name}</code>. */
