@@ -318,6 +318,7 @@ token_not_found 404 after_change none
 limit_reached 429 after_change none
 rate_not_found 404 after_change none
 schedule_not_found 404 after_change none
+generation_mismatch 409 after_reread none
 ";
 
     #[test]

@@ -44,9 +44,10 @@ pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRej
     }
     let session = queue_txn.txn.attach(&attach, None)?;
     let mut sent = Vec::with_capacity(messages.len());
+    let generations = generation.map(|requested| (requested, queue_txn.filling_number()));
     for message in &messages {
-        if let Some(number) = generation
-            && let Some(resent) = queue_txn.check_generation(number, message)?
+        if let Some((requested, filling)) = generations
+            && let Some(resent) = queue_txn.check_generation(requested, filling, message)?
         {
             sent.push(resent);
             continue;

@@ -107,12 +107,18 @@ pub fn is_idle(view: View<'_>, wanted: &Receive, now: Timestamp) -> bool {
     may_receive
         && acks.is_empty()
         && visibility.is_none_or(|visibility| check_visibility(visibility).is_ok())
-        && subscription.last_read.is_some_and(|read| read.after(LAST_READ_INTERVAL) > now)
+        // Before losses were numbered, only the receive itself could find a gap.
+        && subscription.last_loss_seen.is_some()
+        && !is_last_read_due(&subscription, now)
         && subscription.in_flight < MAX_IN_FLIGHT
         && !ahead.ready
         && ahead.end
         && !is_cursor_stale(view, from, &subscription)
         && !subscription.has_unreported_gap(view, from)
+}
+
+fn is_last_read_due(subscription: &Subscription, now: Timestamp) -> bool {
+    subscription.last_read.unwrap_or(subscription.created).after(LAST_READ_INTERVAL) <= now
 }
 
 /// Writes the subscription if it has changed, or if `last_read` is due for an update.
@@ -123,8 +129,7 @@ fn save_subscription(
     mut now: Subscription,
 ) {
     if txn.level().numbers_losses() {
-        let read = before.last_read.unwrap_or(before.created);
-        if now == *before && read.after(LAST_READ_INTERVAL) > txn.now() {
+        if now == *before && !is_last_read_due(before, txn.now()) {
             return;
         }
         // This receive has just checked for losses after the cursor.

@@ -3,10 +3,10 @@
 
 use coracle_recipes::queue::Message;
 use coracle_recipes::{Condition, Operation, Outcome, Recipes, Rejection};
-use coracle_store::command::{Expiry, OpenSession, Transaction};
+use coracle_store::command::{Expiry, OpenSession, Precondition, Put, Transaction};
 use coracle_store::{
-    Action, Attach, Command, ContentType, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal,
-    Rejection as StoreRejection, Reply, Revision, Row, SessionId, Store, Timestamp,
+    Action, Attach, Command, ContentType, FeatureLevel, Key, Loader, Millis, Outcome as StoreOutcome,
+    Principal, Rejection as StoreRejection, Reply, ResourceType, Revision, Row, SessionId, Store, Timestamp,
 };
 
 pub struct Driver {
@@ -149,4 +149,18 @@ pub fn message() -> Message {
         headers: Vec::new(),
         item: None,
     }
+}
+
+/// Writes a key with a value of this size.
+pub fn put(key: &str, bytes: usize) -> Action {
+    Action::One(coracle_store::Operation::Put(Put {
+        key: Key::new(ResourceType::KV, key.as_bytes()),
+        value: vec![0; bytes].into(),
+        content_type: ContentType::Binary,
+        attach: Attach::None,
+        precondition: Precondition::None,
+        return_previous: false,
+        deadline: None,
+        keeps_value: None,
+    }))
 }

@@ -12,10 +12,11 @@ use crate::queue::{Message, Rejection, Sent, decoded};
 
 impl QueueTxn<'_, '_> {
     /// Checks an item that may enter only the generation `number`. Returns `None` if that generation is filling, and the
-    /// earlier send if the item was released with it.
+    /// earlier send if the item was released with it. `filling_before` is the generation that filled before the request.
     pub fn check_generation(
         &mut self,
         number: u64,
+        filling_before: u64,
         message: &Message,
     ) -> Result<Option<Sent>, StoreRejection> {
         let slot = self.head.filling;
@@ -23,13 +24,18 @@ impl QueueTxn<'_, '_> {
         if filling.number != number {
             let id = self.released_item(number, message);
             let id =
-                id.ok_or(Rejection::GenerationMismatch { requested: number, filling: filling.number })?;
+                id.ok_or(Rejection::GenerationMismatch { requested: number, filling: filling_before })?;
             return Ok(Some(Sent { id, duplicate: true, generation: Some(number), session: None }));
         }
         if filling.remembers_items.is_none() {
             self.save_generation(slot, &Generation { remembers_items: Some(true), ..filling });
         }
         Ok(None)
+    }
+
+    /// Returns the number of the generation that is filling.
+    pub fn filling_number(&self) -> u64 {
+        self.generation(self.head.filling).number
     }
 
     /// Forgets the ID of an item that has ended, or remembers it for resends if it was released.

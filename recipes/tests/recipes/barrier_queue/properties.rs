@@ -454,8 +454,11 @@ impl Run {
         }
         self.queue(Operation::Configure(QUEUE.into(), None)).unwrap();
         // The count of what was dropped is remembered for two weeks.
-        self.now += 15 * 24 * 3_600_000;
-        self.apply(Action::Advance).unwrap();
+        // The marker that invalidates the item IDs of a deleted queue outlasts them by one window.
+        for _ in 0..2 {
+            self.now += 15 * 24 * 3_600_000;
+            self.apply(Action::Advance).unwrap();
+        }
         prop_assert_eq!(self.store.view().scan(queue::RESOURCE_TYPE, &[]).count(), 0, "no ghosts");
         prop_assert_eq!(self.store.due(), None, "no timers");
         prop_assert_eq!(self.store.live_bytes(), 0);

@@ -194,9 +194,10 @@ fn every_recipe_can_release_at_a_full_quota() {
     else {
         panic!("the news were not received")
     };
+    driver.action(crate::driver::put("ballast", 1 << 20)).unwrap();
     let quota_bytes = driver.store.live_bytes();
     let quota = |quota_bytes| Action::Configure(Settings { quota_bytes, ..Settings::default() });
-    // The data exceeds this quota even without the messages, so it has no reserve.
+    // The data exceeds this quota and its reserve.
     driver.action(quota(1)).unwrap();
     for operation in grow("more") {
         let result = driver.run(&operation);

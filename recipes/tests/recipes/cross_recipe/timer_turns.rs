@@ -3,9 +3,8 @@
 use coracle_recipes::Operation;
 use coracle_recipes::queue::{self, Message, Send};
 use coracle_recipes::topic::{self, NewTopicMessage, Publish};
-use coracle_store::command::{Precondition, Put};
 use coracle_store::testing::work_counter::taken;
-use coracle_store::{Action, Attach, ContentType, FeatureLevel, Key, Millis, ResourceType};
+use coracle_store::{Action, Attach, ContentType, FeatureLevel, Millis};
 
 use crate::driver::{Driver, message};
 
@@ -39,21 +38,11 @@ fn ready(driver: &Driver, queue: &str) -> u64 {
 
 /// Fires timers between unrelated writes until `is_done`. Returns the number of entries, and the most rows of one.
 fn advance_until(driver: &mut Driver, is_done: impl Fn(&Driver) -> bool) -> (u64, u64) {
-    let unrelated = Put {
-        key: Key::new(ResourceType::KV, b"unrelated"),
-        value: b"x".to_vec().into(),
-        content_type: ContentType::Text,
-        attach: Attach::None,
-        precondition: Precondition::None,
-        return_previous: false,
-        deadline: None,
-        keeps_value: None,
-    };
     let (mut entries, mut most_rows) = (0, 0);
     driver.now.0 += 2_000;
     while !is_done(driver) {
         assert!(driver.store.due().is_some_and(|at| at <= driver.now));
-        driver.action(Action::One(coracle_store::Operation::Put(unrelated.clone()))).unwrap();
+        driver.action(crate::driver::put("unrelated", 1)).unwrap();
         let before = taken().rows;
         driver.action(Action::Advance).unwrap();
         (entries, most_rows) = (entries + 1, most_rows.max(taken().rows - before));

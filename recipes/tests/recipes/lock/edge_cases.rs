@@ -172,11 +172,13 @@ fn locks_with_arbitrary_names_do_not_collide() {
 #[test]
 fn lock_can_be_released_at_a_full_quota() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
+    apply(&mut store, crate::driver::put("ballast", 1 << 20)).unwrap();
+    let ballast_bytes = store.live_bytes();
     for id in 1..=3 {
         run(&mut store, private("deploy", id)).unwrap();
     }
-    let quota_bytes = store.live_bytes();
-    apply(&mut store, Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
+    // The data exceeds this quota and its reserve.
+    apply(&mut store, Action::Configure(Settings { quota_bytes: 1, ..Settings::default() })).unwrap();
     let rejection = run(&mut store, private("deploy", 4)).unwrap_err();
     assert!(matches!(rejection, StoreRejection::QuotaExceeded { .. }), "{rejection}");
     let rejection =
@@ -187,7 +189,7 @@ fn lock_can_be_released_at_a_full_quota() {
     run(&mut store, Operation::Transfer(transfer, SessionId(3))).unwrap();
     run(&mut store, release("deploy", 3)).unwrap();
     apply(&mut store, Action::Expire(vec![Expiry { session: SessionId(2), generation: 1 }])).unwrap();
-    assert_eq!(store.live_bytes(), 0);
+    assert_eq!(store.live_bytes(), ballast_bytes);
 }
 
 #[test]

@@ -45,7 +45,9 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
             assert!(!exists(&driver, second.id) && !send(&mut driver, job.clone(), false).duplicate);
 
             run(&mut driver, Operation::Delete("q".into()));
-            driver.wait(30 * 86_400_000);
+            // The marker that invalidates the old IDs outlasts them by one window.
+            driver.wait(86_400_000);
+            driver.wait(86_400_000);
             assert_eq!(driver.store.live_bytes(), 0);
         }
     }

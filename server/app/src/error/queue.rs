@@ -1,5 +1,7 @@
 //! Converts the rejections of queue operations into an [`ApiError`].
 
+use std::cmp::Ordering;
+
 use coracle_api::{ErrorCode, Span};
 use coracle_recipes::queue::{Kind, Rejection};
 use coracle_store::Millis;
@@ -73,9 +75,13 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         }
         Rejection::DelayPastTtl { delay, ttl: most } => delay_too_long(*delay, "ttl", *most),
         Rejection::GenerationMismatch { requested, filling } => {
-            let state = if requested < filling { "has ended" } else { "is not filling yet" };
+            let state = match requested.cmp(filling) {
+                Ordering::Less => "has ended",
+                Ordering::Equal => "would be released before the end of the batch",
+                Ordering::Greater => "is not filling yet",
+            };
             let detail = format!(
-                "the item was not added, because its generation {state} generation={requested} filling={filling}"
+                "nothing was added, because the generation {state} generation={requested} filling={filling}"
             );
             ApiError::new(ErrorCode::GenerationMismatch, detail)
                 .with("generation", requested)

@@ -241,8 +241,8 @@ impl ConversationRunner {
             ("last_read", "<time>"),
             ("until", "<time>"),
             ("sent", "<time>"),
-            ("until", "<time>"),
             ("expires", "<time>"),
+            ("expires_at", "<time>"),
             ("oldest_age", "<span>"),
             ("age", "<span>"),
             ("deadline", "<time>"),
@@ -262,6 +262,10 @@ impl ConversationRunner {
                 text.replace_range(at..end, word);
                 from = at;
             }
+        }
+        if let Some((_, rest)) = text.split_once("years now=") {
+            let now = rest.split(' ').next().expect("a time").to_owned();
+            text = text.replace(&now, "<time>");
         }
         if let Some((before, rest)) = text.split_once("closed_until=") {
             let (_, after) = rest.split_once(' ').expect("a word behind the time");

@@ -50,7 +50,7 @@ params! { struct ReceiveParams {
     wait: Option<Span> = WAIT,
     /// Keep the session's position in the wait queue if the wait times out. Its next receive with `keep` continues
     /// there, and one without `wait` gives the position up. Requires `session`.
-    keep: bool,
+    keep: bool = param().requires("session=7587d8aa00000001"),
     format: Format = JSON_OR_RAW,
     lifetime: Lifetime,
 }}

@@ -59,7 +59,7 @@ params! {
         generation: Option<u64> = positive().problems(&[ErrorCode::GenerationMismatch]),
         /// Replace the undelivered message with the same `dedup_id`, if there is one. The new message is never a
         /// duplicate.
-        replace: bool,
+        replace: bool = param().requires("dedup_id=order-7"),
     }
 
     struct MessageParams {

@@ -152,7 +152,7 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
     let running = start_with_queue().await;
     running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
     let admin = TestPrincipal::anonymous(&running).enable_auth().await;
-    let rules = ["read,write queues/*", "read,write topics/*"];
+    let rules = ["read,write queues/*", "read topics/*", "read,write subscriptions/*"];
     let (owner, other) =
         (admin.token_with_rules("a", &rules).await, admin.token_with_rules("b", &rules).await);
     let session = owner.session("ttl=1h").await;
