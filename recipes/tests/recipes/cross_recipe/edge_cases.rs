@@ -194,11 +194,23 @@ fn every_recipe_can_release_at_a_full_quota() {
     else {
         panic!("the news were not received")
     };
-    driver.action(crate::driver::put("ballast", 1 << 20)).unwrap();
     let quota_bytes = driver.store.live_bytes();
     let quota = |quota_bytes| Action::Configure(Settings { quota_bytes, ..Settings::default() });
-    // The data exceeds this quota and its reserve.
+    // The data exceeds this quota even without the messages, so only claims have a reserve. Locks use it up.
     driver.action(quota(1)).unwrap();
+    for length in [500, 1] {
+        let filler = |number: u32| {
+            let Operation::Lock(lock::Operation::Acquire(request)) = acquire(&format!("{number:0length$}"))
+            else {
+                unreachable!()
+            };
+            Operation::Lock(lock::Operation::Acquire(lock::Acquire {
+                owner: "o".repeat(length).into(),
+                ..request
+            }))
+        };
+        assert!((0..900).any(|number| driver.run(&filler(number)).is_err()));
+    }
     for operation in grow("more") {
         let result = driver.run(&operation);
         assert!(

@@ -172,24 +172,28 @@ fn locks_with_arbitrary_names_do_not_collide() {
 #[test]
 fn lock_can_be_released_at_a_full_quota() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
-    apply(&mut store, crate::driver::put("ballast", 1 << 20)).unwrap();
-    let ballast_bytes = store.live_bytes();
     for id in 1..=3 {
         run(&mut store, private("deploy", id)).unwrap();
     }
-    // The data exceeds this quota and its reserve.
-    apply(&mut store, Action::Configure(Settings { quota_bytes: 1, ..Settings::default() })).unwrap();
+    let quota_bytes = store.live_bytes();
+    apply(&mut store, Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
+    // Other locks use up the reserve.
+    let fillers =
+        100..(100..10_000).find(|id| run(&mut store, private(&id.to_string(), *id)).is_err()).unwrap();
     let rejection = run(&mut store, private("deploy", 4)).unwrap_err();
     assert!(matches!(rejection, StoreRejection::QuotaExceeded { .. }), "{rejection}");
     let rejection =
-        run(&mut store, acquire("other", Attach::Session(SessionId(1)), Mode::Shared)).unwrap_err();
+        run(&mut store, acquire(&"other".repeat(100), Attach::Session(SessionId(1)), Mode::Shared))
+            .unwrap_err();
     assert!(matches!(rejection, StoreRejection::QuotaExceeded { .. }), "{rejection}");
     // What frees, and the grants that follow from it, always work.
     let transfer = LockClaimRef { lock: "deploy".into(), session: SessionId(1), token: None };
     run(&mut store, Operation::Transfer(transfer, SessionId(3))).unwrap();
     run(&mut store, release("deploy", 3)).unwrap();
-    apply(&mut store, Action::Expire(vec![Expiry { session: SessionId(2), generation: 1 }])).unwrap();
-    assert_eq!(store.live_bytes(), ballast_bytes);
+    for id in fillers.chain([2]) {
+        apply(&mut store, Action::Expire(vec![Expiry { session: SessionId(id), generation: 1 }])).unwrap();
+    }
+    assert_eq!(store.live_bytes(), 0);
 }
 
 #[test]
