@@ -132,7 +132,19 @@ impl ApiCall {
 
     /// Reduces the wait to `left`, but never to zero, which would make it a non-waiting call.
     pub(crate) fn shorten_wait(&mut self, left: Duration) {
-        let left = left.max(Duration::from_millis(1)).min(self.wait);
+        self.set_wait(left.max(Duration::from_millis(1)).min(self.wait));
+    }
+
+    /// Makes a repeat of a waiting call return at once. Only a receive that does not wait gives up a kept position.
+    pub(crate) fn end_wait(&mut self) {
+        if self.path.contains("keep=true") {
+            self.set_wait(Duration::ZERO);
+        } else {
+            self.shorten_wait(Duration::ZERO);
+        }
+    }
+
+    fn set_wait(&mut self, left: Duration) {
         // User data cannot match here, because `=` is percent-encoded in names and values.
         let requested = |wait: Duration| format!("wait={}", Span::from(wait));
         self.path = self.path.replacen(&requested(self.wait), &requested(left), 1);

@@ -16,6 +16,7 @@ use crate::backoff::Backoff;
 use crate::call::ApiCall;
 use crate::clock::BootInstant;
 use crate::session_status::SessionLiveness;
+use crate::transport::ApiResponse;
 use crate::{Coracle, Error};
 
 pub(crate) use cancelled_call::{LINGER, send_or_undo};
@@ -82,11 +83,16 @@ impl CleanupTask {
     /// Sends the call now. If no node gives a definite result in time, or the future is dropped, it continues in the
     /// background. [`Coracle::close`] waits for it.
     pub async fn run(self) -> Result<(), Error> {
+        self.run_for_response().await.map(drop)
+    }
+
+    /// Like [`Self::run`], but returns the response.
+    pub async fn run_for_response(self) -> Result<Option<ApiResponse>, Error> {
         let _guard = self.0.as_ref().map(|order| order.client.lifecycle.guard());
         // Declared after the guard, so that the background call is pending before the guard is dropped.
         let task = self;
-        let Some(order) = &task.0 else { return Ok(()) };
-        let result = order.client.send_cleanup(order.call.clone()).await.map(drop);
+        let Some(order) = &task.0 else { return Ok(None) };
+        let result = order.client.send_cleanup(order.call.clone()).await.map(Some);
         if !result.as_ref().is_err_and(Error::is_inconclusive) {
             task.cancel();
         }

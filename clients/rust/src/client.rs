@@ -14,10 +14,12 @@ use coracle_api::auth::Secret;
 use coracle_api::{self as api, ServerLimits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::close::CloseGuard;
 use self::close::Lifecycle;
 use crate::call::{ApiCall, MAX_DURATION};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{PendingCleanups, ShutdownCleanup};
+use crate::keepalive::LossChannel;
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
 use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
@@ -35,6 +37,7 @@ pub struct Coracle {
     pub(crate) pending_cleanups: Arc<PendingCleanups>,
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) loss_channel: Arc<LossChannel>,
     deadline: Duration,
     trace: Option<TraceParent>,
 }
@@ -116,6 +119,7 @@ impl Coracle {
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
+            loss_channel: Arc::default(),
             ..*self
         })
     }

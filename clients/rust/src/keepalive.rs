@@ -3,7 +3,7 @@
 //! Validity is counted from when the last successful renewal was *sent*, so it ends on the client before it ends on the
 //! server. A lost session is never revived; the caller must open a new one.
 
-mod loss_poll;
+mod loss_channel;
 mod renewal;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +23,8 @@ use crate::clock::{self, BootInstant};
 use crate::session_status::{GrantToken, LocalSessionStatus, SessionLiveness, SessionState};
 use crate::{Coracle, Error, LossReason};
 
-use loss_poll::LossListener;
+pub(crate) use loss_channel::LossChannel;
+use loss_channel::LossListener;
 
 /// An open session that is renewed in the background. Clones share the session. Dropping the last clone closes it on a
 /// best-effort basis. Use [`Session::close`] to wait for confirmation.
@@ -233,6 +234,12 @@ impl Session {
         }
     }
 
+    /// Closes the session in the background, also if it is lost, because the cluster may still have it.
+    pub(crate) fn close_later(&self) {
+        let _guard = self.inner.shared.client.lifecycle.guard();
+        drop(self.inner.end());
+    }
+
     /// Closes a claim's dedicated session after the claim's last call. If that call had no definite result, the session
     /// is closed in the background, so that the caller does not wait a second time.
     pub(crate) async fn close_after(&self, error: Option<&Error>) {
@@ -246,10 +253,10 @@ impl Session {
 
 impl KeepAliveState {
     /// Renews the session until it is lost.
-    async fn keep_alive(&self, due: BootInstant) {
+    async fn keep_alive(self: &Arc<Self>, due: BootInstant) {
         let reason = tokio::select! {
             reason = renewal::renew_loop(self, due) => reason,
-            () = loss_poll::poll_for_changes(self) => return,
+            () = loss_channel::listen(self) => return,
         };
         if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
             // The last renewal still holds, so the application has that time to stop cleanly.

@@ -1,5 +1,7 @@
 //! Reads an NDJSON stream, and resumes it from its last position on any node when the connection fails.
 
+mod buffering;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +12,10 @@ use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use self::buffering::{BUFFERED_PAUSE, Buffering, FrameRole};
 use crate::backoff::Backoff;
 use crate::call::{ApiCall, MAX_WAIT};
-use crate::transport::{AttemptError, ConnectFailures, ROTATION_POLL, Route};
+use crate::transport::{AttemptError, ConnectFailures, Liveness, NodeSilent, PROBE_INTERVAL, ROTATION_POLL};
 use crate::{Coracle, Error};
 
 /// Interprets the frames of one kind of stream and tracks the position to resume from.
@@ -79,17 +82,19 @@ pub(crate) fn open_resumable<F: FrameHandler>(
     frames: F,
 ) -> BoxStream<'static, Result<F::Update, Error>> {
     let heartbeat = heartbeat.min(MAX_WAIT);
-    let call = call.flag("watch", true).query("heartbeat", Span::from(heartbeat).to_string());
+    let call = call.flag("watch", true);
     let reader = ResumableReader {
         connect_deadline: Some(Instant::now() + client.deadline()),
+        node: client.transport.routes.liveness(client.transport.routes.in_use()),
         client,
         call: call.header("accept", "application/x-ndjson"),
+        heartbeat,
+        buffering: Buffering::default(),
         idle_timeout: heartbeat.mul_f64(2.5).max(Duration::from_secs(1)),
         frames,
         backoff: Backoff::default(),
         connect_failures: ConnectFailures::default(),
         open: None,
-        route: Route::default(),
         cluster: None,
         generation: 0,
         buffer: BytesMut::new(),
@@ -115,6 +120,8 @@ type Chunks = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
 struct ResumableReader<F: FrameHandler> {
     client: Coracle,
     call: ApiCall,
+    heartbeat: Duration,
+    buffering: Buffering,
     /// The connection is considered dead after this long without data.
     idle_timeout: Duration,
     frames: F,
@@ -123,8 +130,8 @@ struct ResumableReader<F: FrameHandler> {
     connect_deadline: Option<Instant>,
     connect_failures: ConnectFailures,
     open: Option<Chunks>,
-    /// The route on which the stream was opened. Other calls may have failed over since.
-    route: Route,
+    /// The node at which the stream was opened. Other calls may have failed over since.
+    node: Arc<Liveness>,
     /// The cluster that the position belongs to.
     cluster: Option<ClusterIdentity>,
     /// The generation of the credentials with which the stream was opened.
@@ -153,10 +160,24 @@ impl<F: FrameHandler> ResumableReader<F> {
 
     /// Opens the stream at the resume position. A transient failure is reported as an update and then retried.
     async fn reconnect(&mut self) -> Result<Option<F::Update>, Error> {
-        let call = self.client.traced(self.frames.resume(self.call.clone()));
+        let heartbeat = Span::from(self.buffering.heartbeat(self.heartbeat)).to_string();
+        let call = self.call.clone().query("heartbeat", heartbeat);
+        let call = self.frames.resume(call).query_some("limit", self.buffering.start_response());
+        // Marked as waiting, so that abandoning a request that is held back does not count against the node.
+        let call = self.client.traced(call.taking(BUFFERED_PAUSE));
         let transport = &self.client.transport;
         let generation = transport.rotation.generation();
-        match transport.open(&call, transport.attempt_timeout).await? {
+        let timeout = transport.attempt_timeout + self.buffering.head_delay(self.idle_timeout);
+        let node = transport.routes.liveness(transport.routes.in_use());
+        let opened = tokio::select! {
+            biased;
+            opened = transport.open(&call, timeout) => opened?,
+            () = self.buffering.detect(&node) => return Ok(None),
+        };
+        if opened.is_err() {
+            self.buffering.note_failure();
+        }
+        match opened {
             Ok((route, response)) => {
                 let header = response.headers().get(ClusterIdentity::HEADER);
                 let cluster: Option<ClusterIdentity> = header.and_then(|it| it.to_str().ok()?.parse().ok());
@@ -168,7 +189,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 {
                     return self.frames.start_over();
                 }
-                (self.route, self.generation) = (route, generation);
+                (self.node, self.generation) = (transport.routes.liveness(route), generation);
                 self.connect_deadline = None;
                 self.buffer.clear();
                 self.scanned = 0;
@@ -215,23 +236,36 @@ impl<F: FrameHandler> ResumableReader<F> {
 
     /// Reads the next chunk, and keeps the connection unless it has ended.
     async fn read(&mut self, mut chunks: Chunks) -> Result<Option<F::Update>, Error> {
-        match tokio::time::timeout(self.idle_timeout, chunks.next()).await {
-            Ok(Some(Ok(chunk))) => {
+        // A short heartbeat must not end every connection before a buffering proxy is detected.
+        let least =
+            if self.buffering.is_in_doubt() { BUFFERED_PAUSE + PROBE_INTERVAL } else { Duration::ZERO };
+        let chunk = self.client.transport.while_responsive(&self.node, chunks.next());
+        let chunk = tokio::select! {
+            biased;
+            chunk = tokio::time::timeout(self.idle_timeout.max(least), chunk) => chunk,
+            () = self.buffering.detect(&self.node) => return Ok(None),
+        };
+        let detail = match chunk {
+            Ok(Ok(Some(Ok(chunk)))) => {
+                self.node.note_heard();
                 self.buffer.extend_from_slice(&chunk);
                 if self.handle_lines()? {
                     self.open = Some(chunks);
                 }
-                Ok(None)
+                return Ok(None);
             }
-            Ok(Some(Err(error))) => Ok(Some(self.on_disconnect(error.to_string()).await)),
-            Ok(None) => Ok(Some(self.on_disconnect("the connection was closed".to_owned()).await)),
-            Err(_) => Ok(Some(self.on_disconnect("no data or heartbeat arrived in time".to_owned()).await)),
-        }
+            Ok(Ok(Some(Err(error)))) => error.to_string(),
+            Ok(Ok(None)) => "the connection was closed".to_owned(),
+            Ok(Err(NodeSilent)) => "the node is silent, and another one responds".to_owned(),
+            Err(_) => "no data or heartbeat arrived in time".to_owned(),
+        };
+        Ok(Some(self.on_disconnect(detail).await))
     }
 
     /// Handles a lost connection. An incomplete line is discarded, because the server resends it.
     async fn on_disconnect(&mut self, detail: String) -> F::Update {
-        self.client.transport.routes.fail_over(self.route);
+        self.buffering.note_failure();
+        self.client.transport.routes.fail_over(self.node.route());
         tokio::time::sleep(self.backoff.next()).await;
         F::reconnecting(detail)
     }
@@ -271,12 +305,18 @@ impl<F: FrameHandler> ResumableReader<F> {
                 }
                 taken => taken?,
             };
+            match self.buffering.note_frame(&line) {
+                FrameRole::Ordinary => {}
+                FrameRole::Repeated => continue,
+                FrameRole::Limit => return Ok(false),
+            }
             match taken {
                 FrameOutcome::Nothing => {}
                 FrameOutcome::Update(update) => self.ready.push_back(update),
                 FrameOutcome::Last { update, leave } => {
+                    self.buffering.note_failure();
                     if leave {
-                        self.client.transport.routes.fail_over(self.route);
+                        self.client.transport.routes.fail_over(self.node.route());
                     }
                     self.ready.push_back(update);
                     return Ok(false);

@@ -6,6 +6,7 @@ mod dns;
 mod failure;
 mod first_contact;
 mod hedge;
+mod liveness;
 mod rotation;
 mod route;
 pub(crate) mod tls;
@@ -27,6 +28,8 @@ pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
 use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
 pub(crate) use self::first_contact::{ConnectFailures, FirstContact};
+pub(crate) use self::hedge::RenewalTurns;
+pub(crate) use self::liveness::{Liveness, NodeSilent, PROBE_INTERVAL};
 pub use self::rotation::ROTATION_GRACE;
 pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
@@ -41,7 +44,7 @@ const DECODED_SLASH_HINT: &str = "; the name contains a /, which was sent as %2F
 /// The connections and retry state that all clones of a client share.
 #[derive(Debug)]
 pub(crate) struct Transport {
-    pub(crate) routes: Routes,
+    pub(crate) routes: Arc<Routes>,
     /// The timeout of one attempt, excluding a requested wait.
     pub(crate) attempt_timeout: Duration,
     pub(crate) credentials: Option<Arc<Credentials>>,
@@ -52,6 +55,8 @@ pub(crate) struct Transport {
     /// The time (Unix milliseconds) up to which the cluster has expired idempotency keys. It matters if it is later
     /// than the local time, which happens after a clock was ahead.
     pub(crate) keys_expired_until: AtomicU64,
+    /// Limits the renewals of sessions that are in flight.
+    pub(crate) renewal_turns: RenewalTurns,
     pub(crate) contact: FirstContact,
     pub(crate) affinity: Arc<ClusterAffinity>,
     pub(crate) rotation: CredentialRotation,
@@ -99,9 +104,10 @@ impl Transport {
     /// Returns a transport with the same settings and current endpoint, but its own connections.
     pub(crate) fn with_new_connections(&self) -> Self {
         Self {
-            routes: self.routes.with_new_connections(),
+            routes: Arc::new(self.routes.with_new_connections()),
             credentials: self.credentials.clone(),
             keys_expired_until: self.keys_expired_until.load(Ordering::Relaxed).into(),
+            renewal_turns: RenewalTurns::default(),
             contact: FirstContact::default(),
             affinity: self.affinity.clone(),
             rotation: CredentialRotation::default(),
@@ -198,7 +204,7 @@ impl Transport {
                 Err(read_error_response(response).await)
             }
         };
-        Ok(self.attempt(route, call, timeout, exchange).await)
+        Ok(self.attempt(route, call, timeout, Box::pin(exchange)).await)
     }
 
     /// Makes one attempt on the current route, and fails over if the attempt calls for it.
@@ -213,7 +219,7 @@ impl Transport {
             let response = self.send_authenticated(route, call, request).await?;
             read_response(response).await
         };
-        let received = self.attempt(route, call, timeout, exchange).await;
+        let received = self.attempt(route, call, timeout, Box::pin(exchange)).await;
         Ok(received.map(|(status, headers, body)| ApiResponse { status, headers, body, sent }))
     }
 
@@ -257,9 +263,17 @@ impl Transport {
     ) -> Result<T, AttemptError> {
         let started = Instant::now();
         let pending = self.routes.start_attempt(route, call);
-        let result = tokio::time::timeout(timeout, exchange).await;
+        let node = self.routes.liveness(route);
+        let result = tokio::time::timeout(timeout, self.while_responsive(&node, exchange)).await;
         pending.finish();
-        let mut result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
+        let mut result = match result {
+            Ok(Ok(result)) => result,
+            Ok(Err(NodeSilent)) => Err(timed_out(self.routes.endpoint(route), started.elapsed())),
+            Err(_) => Err(timed_out(self.routes.endpoint(route), timeout)),
+        };
+        if matches!(result, Ok(_) | Err(AttemptError::Problem { .. })) {
+            node.note_heard();
+        }
         if let Err(failure) = &mut result
             && self.routes.endpoints.len() > 1
         {

@@ -84,7 +84,7 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
             call = call.query("on_gap", "error");
         }
         let restore = if on_gap_error { RestoreHandling::EndWatch } else { RestoreHandling::NotDetected };
-        let frames = WatchFrameHandler { position, restore, new_snapshot: true, items: PhantomData };
+        let frames = WatchFrameHandler { position, restore, ..WatchFrameHandler::from_snapshot() };
         Watcher { updates: open_resumable(client, call, heartbeat, frames) }
     }
 }
@@ -121,12 +121,19 @@ enum RestoreHandling {
 }
 
 /// Handles the frames of a watch and tracks its resume position.
-struct WatchFrameHandler<I> {
+pub(crate) struct WatchFrameHandler<I> {
     position: ResumePosition,
     restore: RestoreHandling,
     /// Whether the next snapshot chunk starts a new snapshot.
     new_snapshot: bool,
     items: PhantomData<fn() -> I>,
+}
+
+impl<I> WatchFrameHandler<I> {
+    pub(crate) fn from_snapshot() -> Self {
+        let (position, restore) = (ResumePosition::Snapshot, RestoreHandling::NotDetected);
+        Self { position, restore, new_snapshot: true, items: PhantomData }
+    }
 }
 
 impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I> {

@@ -65,7 +65,7 @@ impl Drop for UndoOnCancel<'_> {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await;
             if response.is_err() && !call.wait.is_zero() {
-                call.shorten_wait(Duration::ZERO);
+                call.end_wait();
                 response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
             }
             if let Ok(Ok(response)) = response

@@ -148,12 +148,13 @@ impl Builder {
         let tls = ReloadableTls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
         let transport = Transport {
             affinity: Arc::new(crate::transport::ClusterAffinity::new(endpoints.len())),
-            routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
+            routes: Arc::new(Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3)))),
             attempt_timeout: self.attempt_timeout,
             credentials: self.source.map(Credentials::new).transpose()?.map(Arc::new),
             show_only: self.show_only,
             stale: self.stale,
             keys_expired_until: AtomicU64::new(0),
+            renewal_turns: crate::transport::RenewalTurns::default(),
             contact: FirstContact::new(self.fail_fast, self.on_waiting),
             rotation: CredentialRotation::new(self.on_rejected),
             on_token_expiry: self.on_token_expiry,
@@ -163,6 +164,7 @@ impl Builder {
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
             lifecycle: Arc::default(),
+            loss_channel: Arc::default(),
             deadline: self.deadline,
             trace: None,
         })

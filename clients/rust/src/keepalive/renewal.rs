@@ -30,6 +30,7 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
             }
         };
         clock::timeout_at(due.min(valid_until), sooner).await;
+        let _turn = transport.renewal_turns.take(shared.ttl.min(valid_until.remaining())).await;
         if valid_until.has_passed() {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);
         }

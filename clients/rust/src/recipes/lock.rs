@@ -21,6 +21,9 @@ use crate::session::all_pages;
 use crate::session_status::GrantToken;
 use crate::{ClaimGuard, Coracle, Error, ListQuery, LossReason, Session, WatchBuilder};
 
+/// How often a waiter asks for its position, if it has a callback for that. Each time is a log entry.
+const POSITION_REPORT_INTERVAL: Duration = Duration::from_mins(1);
+
 pub(crate) static LOCKS: ClaimRoutes =
     ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
 
@@ -153,7 +156,7 @@ impl Acquire {
         self
     }
 
-    /// Sets a callback that periodically receives the position in the wait queue.
+    /// Sets a callback that receives the position in the wait queue after 10 s, and then about once per minute.
     pub fn on_waiting(mut self, callback: impl Fn(&Waiting) + Send + Sync + 'static) -> Self {
         self.on_waiting = Some(Arc::new(callback));
         self
@@ -273,6 +276,7 @@ impl Acquire {
             if let Some(value) = &self.value {
                 call = call.body(value.bytes.clone(), &value.content_type);
             }
+            let credentials = self.client.transport.rotation.generation();
             let response = handle.send(call).await?;
             if response.status != StatusCode::ACCEPTED {
                 let revision = response.number_header("coracle-revision");
@@ -285,7 +289,32 @@ impl Acquire {
             if end.is_some_and(|end| Instant::now() >= end) {
                 return Err(Error::NotAcquired { name: self.claim.name.clone(), position: waiting.position });
             }
+            let report_at = self.on_waiting.is_some().then(|| Instant::now() + POSITION_REPORT_INTERVAL);
+            let until = end.into_iter().chain(report_at).min();
+            tokio::select! {
+                () = wait_for_change(&self.client, session, response.number_header("coracle-revision"), until) => {}
+                // The position depends on the token of the latest acquire.
+                () = self.client.transport.rotation.replaced_after(credentials) => {}
+            }
         }
+    }
+}
+
+/// Continues a wait by reading, because each acquire is a log entry. Returns once the session may have changed, as it does
+/// with a grant, or when one more step would reach `until`.
+async fn wait_for_change(
+    client: &Coracle,
+    session: SessionId,
+    mut after: Option<u64>,
+    until: Option<Instant>,
+) {
+    while let Some(revision) =
+        after.filter(|_| until.is_none_or(|until| Instant::now() + MAX_LONG_POLL < until))
+    {
+        let call = ApiCall::get(format!("/v1/sessions/{session}")).query("after", revision.to_string());
+        let response = client.send(call.waiting(MAX_LONG_POLL)).await.ok();
+        let unchanged = response.filter(|response| response.status == StatusCode::NOT_MODIFIED);
+        after = unchanged.and_then(|response| response.number_header("coracle-revision"));
     }
 }
 

@@ -140,7 +140,8 @@ impl DeliverySource {
                 .query("max", options.max.to_string())
                 .query_some("visibility", options.visibility.map(Span::from))
                 .query_some("session", options.session)
-                .query_some("owner", options.owner.as_deref());
+                .query_some("owner", options.owner.as_deref())
+                .flag("keep", options.keeps_position);
             for receipt in std::mem::take(&mut acks) {
                 call = call.query("acks", receipt);
             }
@@ -201,6 +202,8 @@ pub(crate) struct ReceiveOptions {
     pub(crate) session: Option<SessionId>,
     /// Only a queue accepts an owner.
     pub(crate) owner: Option<String>,
+    /// Whether the session keeps its position between two polls. Only a queue accepts this.
+    pub(crate) keeps_position: bool,
 }
 
 /// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
@@ -215,8 +218,14 @@ pub struct Receive<S> {
 
 impl<S> Receive<S> {
     pub(crate) fn new(source: S) -> Self {
-        let options =
-            ReceiveOptions { max: 1, wait: Duration::ZERO, visibility: None, session: None, owner: None };
+        let options = ReceiveOptions {
+            max: 1,
+            wait: Duration::ZERO,
+            visibility: None,
+            session: None,
+            owner: None,
+            keeps_position: false,
+        };
         Self { source, options }
     }
 

@@ -1,6 +1,8 @@
 //! Service discovery: registering, listing, picking and watching instances.
 
 pub(crate) mod cache;
+mod feed;
+mod picker;
 mod resolver;
 
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! A worker receives only as many messages as it has free slots, so no delivery waits in a buffer. The handlers run
 //! inside the worker's future, and the renewals run in a task of their own.
 
+mod acks;
+mod position;
 mod renewal;
 mod source;
 
@@ -15,13 +17,15 @@ use std::time::Duration;
 use coracle_api::queue::{Message, ReceivedBatch};
 use coracle_api::{Effect, ErrorCode, Gap, Span, TopicBatch, TopicDelivery};
 use futures::FutureExt;
-use futures::future::{Fuse, FusedFuture};
+use futures::future::{Fuse, FusedFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 
+use self::position::WorkerPosition;
 use self::renewal::{OpenDelivery, Renewer};
 use self::source::{Settings, WorkBatch};
 use crate::backoff::Backoff;
 use crate::cleanup::wait_for_pending_cleanups;
+use crate::clock::BootInstant;
 use crate::recipes::receive::{DeliverySource, ReceiveOptions};
 use crate::{Error, Nack, Queue, Session, Subscription};
 
@@ -101,8 +105,8 @@ impl<M> Worker<M> {
         self
     }
 
-    /// Receives with `session`, which a `single_active` queue and an exclusive subscription require. Its deliveries end
-    /// with the session, and the worker then fails.
+    /// Receives with `session`, instead of one that the worker opens and replaces by itself. The deliveries end with that
+    /// session, and the worker then fails.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self
@@ -229,19 +233,21 @@ impl<M> Worker<M> {
             settings = self.outlast(|| Settings::read::<B>(&self.source, self.visibility)) => settings?,
         };
         let renewer = Renewer::start(self.source.clone(), settings.visibility);
+        let position = WorkerPosition::new(self.source.client.clone(), settings.visibility, self.concurrency);
         let mut running = FuturesUnordered::new();
         let mut receiving = pin!(Fuse::terminated());
         let mut result = loop {
             let free = self.concurrency.saturating_sub(running.len());
-            if receiving.is_terminated() && free > 0 {
-                receiving.set(self.receive::<B>(free.min(MAX_BATCH), &renewer).fuse());
-            }
             tokio::select! {
                 biased;
                 _ = &mut stop => break Ok(()),
                 Some(settled) = running.next() => if let Err(error) = settled {
                     break Err(error);
                 },
+                // This comes after the handlers, so that one receive serves all that are freed together.
+                () = std::future::ready(()), if receiving.is_terminated() && free > 0 => {
+                    receiving.set(Box::pin(self.receive::<B>(free.min(MAX_BATCH), &renewer, &position)).fuse());
+                }
                 received = &mut receiving, if !receiving.is_terminated() => match received {
                     Ok(deliveries) => running.extend(deliveries.into_iter().map(|(message, delivery)| {
                         // A handler can also panic before it returns its future.
@@ -252,15 +258,31 @@ impl<M> Worker<M> {
                 },
             }
         };
-        receiving.set(Fuse::terminated());
+        // Only closing the session withdraws the receive for certain, and that would end the open deliveries. Until then
+        // the receive continues, and dropping its deliveries requeues them.
+        if !position.has_own_session() {
+            receiving.set(Fuse::terminated());
+        }
         let finish = async {
-            while let Some(settled) = running.next().await {
-                if result.is_ok() {
-                    result = settled;
+            loop {
+                tokio::select! {
+                    biased;
+                    settled = running.next() => match settled {
+                        Some(settled) if result.is_ok() => result = settled,
+                        Some(_) => {}
+                        None => break,
+                    },
+                    _ = &mut receiving, if !receiving.is_terminated() => {}
                 }
             }
         };
-        let _ = tokio::time::timeout(self.grace, finish).await;
+        let is_finished = tokio::time::timeout(self.grace, finish).await.is_ok();
+        receiving.set(Fuse::terminated());
+        drop(running);
+        // Otherwise an acknowledgement may be in flight. It has the last handle of the session, which then closes.
+        if is_finished {
+            position.close().await;
+        }
         result
     }
 
@@ -269,25 +291,51 @@ impl<M> Worker<M> {
         &self,
         max: usize,
         renewer: &Renewer,
+        position: &WorkerPosition,
     ) -> Result<Vec<(M, OpenDelivery)>, Error> {
-        let options = ReceiveOptions {
-            max: u32::try_from(max).unwrap_or(1),
-            wait: Duration::MAX,
-            visibility: Some(renewer.visibility()),
-            session: self.session.as_ref().map(Session::id),
-            owner: self.owner.clone(),
-        };
+        self.outlast(|| async {
+            let own = if self.session.is_some() { None } else { position.own_session().await? };
+            let own_lost = OptionFuture::from(own.as_ref().map(|session| session.wait_for_loss(None)));
+            let session = self.session.as_ref().or(own.as_ref()).map(Session::id);
+            let options = ReceiveOptions {
+                max: u32::try_from(max).unwrap_or(1),
+                wait: Duration::MAX,
+                visibility: Some(renewer.visibility()),
+                session,
+                owner: self.owner.clone(),
+                keeps_position: B::KEEPS_POSITION && session.is_some() && position.may_keep(),
+            };
+            let received = tokio::select! {
+                biased;
+                received = self.receive_batch::<B>(&options) => received,
+                // The next receive has a new session.
+                Some(_) = own_lost => return Ok(Vec::new()),
+            };
+            match received.as_ref().err().and_then(Error::error_code) {
+                Some(ErrorCode::UnknownParameter) if options.keeps_position => {
+                    position.note_keep_rejected();
+                    return Ok(Vec::new());
+                }
+                Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => position.discard_own_session(),
+                _ => {}
+            }
+            let (batch, since) = received?;
+            let items = batch.into_items()?.into_iter();
+            Ok(items.map(|(message, terms)| (message, renewer.open(terms, since, own.clone()))).collect())
+        })
+        .await
+    }
+
+    async fn receive_batch<B: WorkBatch>(&self, options: &ReceiveOptions) -> Result<(B, BootInstant), Error> {
         let on_gap = self.on_gap.clone();
         let report_gap = move |batch: &B| {
             if let (Some(gap), Some(callback)) = (batch.gap(), &on_gap) {
                 callback(&gap);
             }
         };
-        let (batch, since) =
-            self.outlast(|| self.source.receive(&options, Vec::new(), report_gap.clone())).await?;
+        let (batch, since) = self.source.receive(options, Vec::new(), report_gap.clone()).await?;
         report_gap(&batch);
-        let items = batch.into_items()?.into_iter();
-        Ok(items.map(|(message, terms)| (message, renewer.open(terms, since))).collect())
+        Ok((batch, since))
     }
 
     /// Runs one handler, and settles its delivery.
@@ -352,7 +400,7 @@ impl<M> Worker<M> {
     fn survives(&self, error: &Error) -> bool {
         error.is_temporary()
             || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
-            // Servers before 0.1.4 report the end of the session that they opened for the wait.
+            // The next receive has a new session.
             || (self.session.is_none() && error.error_code() == Some(ErrorCode::SessionExpired))
     }
 

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 
 use super::{ApiResponse, AttemptError, Transport};
@@ -18,6 +19,26 @@ const MAX_ATTEMPTS: u32 = 4;
 
 /// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(250);
+
+/// The most renewals of sessions in flight, apart from those that could not wait for their turn.
+const MAX_RENEWALS: usize = 8;
+
+/// Lets many sessions share a few connections.
+#[derive(Debug)]
+pub(crate) struct RenewalTurns(Semaphore);
+
+impl Default for RenewalTurns {
+    fn default() -> Self {
+        Self(Semaphore::new(MAX_RENEWALS))
+    }
+}
+
+impl RenewalTurns {
+    /// Waits for a turn, but for no longer than a twelfth of the TTL.
+    pub(crate) async fn take(&self, ttl: Duration) -> Option<SemaphorePermit<'_>> {
+        tokio::time::timeout(ttl / 12, self.0.acquire()).await.ok()?.ok()
+    }
+}
 
 impl Transport {
     /// Sends a renewal for an object that lasts for `ttl`. Fails once all started attempts have failed, at most after

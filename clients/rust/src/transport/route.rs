@@ -16,10 +16,19 @@ use tokio_rustls::TlsConnector;
 use crate::Error;
 use crate::call::ApiCall;
 use crate::transport::dns::DnsResolver;
+use crate::transport::liveness::Liveness;
 use crate::transport::tls::ReloadableTls;
 
 /// How long an endpoint may leave abandoned attempts without any response before the client leaves it.
 const MAX_SILENCE: Duration = Duration::from_secs(1);
+
+/// How long failovers skip the endpoint of a silent node.
+const AVOID_SILENT: Duration = Duration::from_secs(5);
+/// The least time between two verdicts on a single URL. Behind a load balancer with one frozen node, some probes go
+/// unanswered for as long as that node is frozen.
+const SINGLE_URL_VERDICT_INTERVAL: Duration = Duration::from_secs(30);
+/// Connections are closed after being idle for this long, so that a burst of calls does not keep them.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Identifies a route by the number of failovers that preceded it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,6 +38,10 @@ impl Route {
     /// Returns the index of this route's endpoint, given the number of endpoints.
     pub(super) fn index(self, endpoints: usize) -> usize {
         self.0 % endpoints
+    }
+
+    fn next(self) -> Self {
+        Self(self.0.wrapping_add(1))
     }
 }
 
@@ -40,6 +53,8 @@ pub(crate) struct Routes {
     resolver: Arc<DnsResolver>,
     connect_timeout: Duration,
     current: Mutex<CurrentRoute>,
+    /// The endpoint that was last judged silent, and when.
+    last_silent: Mutex<Option<(usize, Instant)>>,
 }
 
 /// The current route. Its connection pools are created on first use.
@@ -50,6 +65,7 @@ struct CurrentRoute {
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
     /// can fill its flow-control window.
     renewals: Option<reqwest::Client>,
+    liveness: Option<Arc<Liveness>>,
     last_finished: Option<Instant>,
     /// The start of the first attempt that was abandoned after `last_finished`.
     silent_since: Option<Instant>,
@@ -96,6 +112,7 @@ impl Routes {
             resolver: Arc::default(),
             connect_timeout,
             current: Mutex::default(),
+            last_silent: Mutex::default(),
         }
     }
 
@@ -131,10 +148,41 @@ impl Routes {
     /// Switches to the next endpoint with new connections, unless another call has already failed over from `route`.
     /// Calls in progress continue.
     pub(crate) fn fail_over(&self, route: Route) {
+        let avoided =
+            self.last_silent().filter(|(_, at)| at.elapsed() < AVOID_SILENT).map(|(index, _)| index);
         let mut current = self.current();
         if current.route == route {
-            *current = CurrentRoute { route: Route(route.0.wrapping_add(1)), ..CurrentRoute::default() };
+            let is_avoided = avoided == Some(route.next().index(self.endpoints.len()));
+            let route = if is_avoided { route.next().next() } else { route.next() };
+            *current = CurrentRoute { route, ..CurrentRoute::default() };
         }
+    }
+
+    /// Switches from a silent node to the `responsive` endpoint, with the connection that has reached it. Does nothing
+    /// if the client already uses another endpoint.
+    pub(super) fn leave_silent(&self, silent: Route, responsive: usize, pool: reqwest::Client) {
+        let count = self.endpoints.len();
+        *self.last_silent() = Some((silent.index(count), Instant::now()));
+        let mut current = self.current();
+        if current.route.index(count) == silent.index(count) {
+            let mut route = current.route.next();
+            while route.index(count) != responsive {
+                route = route.next();
+            }
+            *current = CurrentRoute { route, calls: Some(pool), ..CurrentRoute::default() };
+        }
+    }
+
+    /// Returns until when a single URL is not judged again.
+    pub(super) fn trusted_until(&self) -> Option<Instant> {
+        let (_, judged) = self.last_silent().filter(|_| self.endpoints.len() == 1)?;
+        Some(judged + SINGLE_URL_VERDICT_INTERVAL)
+    }
+
+    /// Returns what is known about a route's node. Requests on the current route share it.
+    pub(crate) fn liveness(&self, route: Route) -> Arc<Liveness> {
+        let (mut current, new) = (self.current(), || Arc::new(Liveness::new(route)));
+        if current.route == route { Arc::clone(current.liveness.get_or_insert_with(new)) } else { new() }
     }
 
     /// Drops the idle connections. Calls in progress continue.
@@ -186,11 +234,16 @@ impl Routes {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn new_pool(&self) -> Result<reqwest::Client, Error> {
+    fn last_silent(&self) -> MutexGuard<'_, Option<(usize, Instant)>> {
+        self.last_silent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn new_pool(&self) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls().config.clone())
             .dns_resolver(self.resolver.clone())
             .connect_timeout(self.connect_timeout)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
             // Retry in this crate only, where it is known which calls are idempotent.
             .retry(reqwest::retry::never())

@@ -176,8 +176,13 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let mut stream = BufReader::new(stream);
     loop {
         let request = read_request(&mut stream).await?;
-        seen.lock().unwrap().push(request.clone());
-        let reply = (script.lock().unwrap())(&request);
+        // The client's probes depend on timing, so they are not part of a script. The conformance suite tests them.
+        let reply = if request.target == "/livez" {
+            Reply::json(200, "ok")
+        } else {
+            seen.lock().unwrap().push(request.clone());
+            (script.lock().unwrap())(&request)
+        };
         match reply {
             Reply::Cut => return None,
             Reply::Hang => std::future::pending().await,

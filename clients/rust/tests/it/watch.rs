@@ -91,13 +91,14 @@ async fn frames_may_come_in_any_pieces() {
 #[tokio::test]
 async fn silent_stream_is_reconnected() {
     let three = change(3);
-    let server = Fake::start(in_turn(vec![stream(&[&three], Then::Silence)])).await;
+    let synced = "{\"type\":\"synced\",\"revision\":3}\n";
+    let server = Fake::start(in_turn(vec![stream(&[&three, synced], Then::Silence)])).await;
     let other =
         Fake::start(in_turn(vec![stream(&["{\"type\":\"progress\",\"revision\":9}\n"], Then::Silence)]))
             .await;
     let kv = client(&[&server.url, &other.url]).kv();
     let mut watch = kv.watch("a").heartbeat(Duration::from_millis(400)).after(2);
-    assert_eq!(told(&mut watch, 3).await, ["change 3", "reconnecting", "progress 9"]);
+    assert_eq!(told(&mut watch, 4).await, ["change 3", "synced 3", "reconnecting", "progress 9"]);
     assert_eq!(other.lines(), ["GET /v1/kv/a?watch=true&heartbeat=400ms&after=3"]);
 }
 

@@ -13,11 +13,14 @@ use crate::fake::{Fake, Reply, until};
 const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain",
     "deliveries":3,"sent":"2026-11-22T05:40:11Z","valid_for":"30s"}],"revision":9}"#;
 
+const SESSION: &str = r#"{"id":"7587d8aa00000001","ttl":"45s","valid_for":"45s","revision":1}"#;
+
 /// Starts a server with one message in its queue. Later receives get `then`.
 async fn one_message(then: fn() -> Reply) -> (Fake, Queue) {
     let mut message = Some(Reply::json(200, MESSAGE));
     let fake = Fake::start(move |request| match request.method.as_str() {
         "GET" => Reply::problem(ErrorCode::QueueNotFound),
+        _ if request.target == "/v1/sessions" => Reply::json(201, SESSION),
         _ if request.target.contains("/receive") => message.take().unwrap_or_else(then),
         _ => Reply::json(200, r#"{"items":[{"receipt":"r1:7-0.9","ok":true}],"revision":9}"#),
     })
@@ -87,6 +90,43 @@ async fn a_cancelled_handler_requeues_its_message_uncounted() {
         () = started.notified() => {}
     }
     until("the requeue", || settled(&fake) == expected).await;
+}
+
+#[tokio::test]
+async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
+    let (mut message, mut failed_acks) = (Some(Reply::json(200, MESSAGE)), 0);
+    let fake = Fake::start(move |request| match request.target.rsplit('/').next().unwrap() {
+        "mail" => Reply::problem(ErrorCode::QueueNotFound),
+        "sessions" => Reply::json(201, SESSION),
+        "ack" if failed_acks < 3 => {
+            failed_acks += 1;
+            Reply::problem(ErrorCode::Overloaded)
+        }
+        action if action.starts_with("receive") => message.take().unwrap_or(Reply::Hang),
+        _ => Reply::json(200, "{}"),
+    })
+    .await;
+    let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
+    tokio::select! {
+        result = queue.worker().run(async |_| Ok::<_, Error>(())) => panic!("the worker ended: {result:?}"),
+        () = until("the first ack", || !settled(&fake).is_empty()) => {}
+    }
+    until("the close", || fake.lines().iter().any(|line| line.starts_with("DELETE"))).await;
+    assert_eq!(settled(&fake), ["ack"; 4]);
+    assert_eq!(fake.lines().last().unwrap(), "DELETE /v1/sessions/7587d8aa00000001");
+}
+
+#[tokio::test]
+async fn a_worker_receives_without_a_session_while_the_quota_is_full() {
+    let fake = Fake::start(|request| match request.target.as_str() {
+        "/v1/queues/mail" => Reply::problem(ErrorCode::QueueNotFound),
+        "/v1/sessions" => Reply::problem(ErrorCode::QuotaExceeded),
+        _ => denied(),
+    })
+    .await;
+    let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
+    queue.worker().run(async |_| Ok::<_, Error>(())).await.unwrap_err();
+    assert_eq!(fake.lines().last().unwrap(), "POST /v1/queues/mail/receive?max=1&visibility=30s&wait=20s");
 }
 
 #[tokio::test]

@@ -5,16 +5,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coracle_api::{ReceiptResults, Span};
+use futures::future::OptionFuture;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 use super::MAX_BATCH;
+use super::acks::AckSender;
 use super::source::DeliveryTerms;
 use crate::backoff::Backoff;
 use crate::cleanup::CleanupTask;
 use crate::clock::{self, BootInstant};
 use crate::recipes::receive::DeliverySource;
-use crate::{Error, LossReason, Nack};
+use crate::{Error, LossReason, Nack, Session};
 
 /// Runs the task that renews a worker's deliveries, until it is dropped. When the client closes, the task requeues
 /// them, even if the worker is no longer polled.
@@ -29,6 +31,7 @@ struct RenewerShared {
     /// The open deliveries by receipt.
     open: Mutex<BTreeMap<String, DeliveryState>>,
     opened: Notify,
+    acks: AckSender,
 }
 
 struct DeliveryState {
@@ -41,13 +44,21 @@ struct DeliveryState {
 pub(super) struct OpenDelivery {
     shared: Arc<RenewerShared>,
     terms: DeliveryTerms,
+    /// The worker's own session, if the delivery is attached to it.
+    session: Option<Session>,
     valid_until: watch::Receiver<Option<BootInstant>>,
 }
 
 impl Renewer {
     pub fn start(source: DeliverySource, visibility: Duration) -> Self {
-        let shared =
-            Arc::new(RenewerShared { source, visibility, open: Mutex::default(), opened: Notify::new() });
+        let acks = AckSender::new(source.clone());
+        let shared = Arc::new(RenewerShared {
+            source,
+            visibility,
+            open: Mutex::default(),
+            opened: Notify::new(),
+            acks,
+        });
         let (renewer, guard) = (Arc::clone(&shared), shared.source.client.lifecycle.guard());
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -65,13 +76,13 @@ impl Renewer {
     }
 
     /// Starts to renew a delivery whose validity counts from `since`.
-    pub fn open(&self, terms: DeliveryTerms, since: BootInstant) -> OpenDelivery {
+    pub fn open(&self, terms: DeliveryTerms, since: BootInstant, session: Option<Session>) -> OpenDelivery {
         let shared = Arc::clone(&self.shared);
         let (end, valid_until) = watch::channel(Some(shared.end(since, terms.valid_for)));
         let requeue = shared.source.requeue(vec![terms.receipt.clone()]);
         shared.open().insert(terms.receipt.clone(), DeliveryState { end, requeue });
         shared.opened.notify_one();
-        OpenDelivery { shared, terms, valid_until }
+        OpenDelivery { shared, terms, session, valid_until }
     }
 }
 
@@ -147,14 +158,21 @@ impl OpenDelivery {
 
     /// Resolves when the delivery has ended, so that another receiver may have the message.
     pub async fn lost(&mut self) -> Error {
-        let reason = loop {
-            let end = *self.valid_until.borrow_and_update();
-            match end {
-                None => break LossReason::Expired,
-                Some(end) if end.has_passed() => break LossReason::OutOfTime,
-                // The sender exists until `self` is dropped.
-                Some(end) => _ = clock::timeout_at(end, self.valid_until.changed()).await,
+        let timed_out = async {
+            loop {
+                let end = *self.valid_until.borrow_and_update();
+                match end {
+                    None => break LossReason::Expired,
+                    Some(end) if end.has_passed() => break LossReason::OutOfTime,
+                    // The sender exists until `self` is dropped.
+                    Some(end) => _ = clock::timeout_at(end, self.valid_until.changed()).await,
+                }
             }
+        };
+        let session_lost = OptionFuture::from(self.session.as_ref().map(|it| it.wait_for_loss(None)));
+        let reason = tokio::select! {
+            reason = timed_out => reason,
+            Some(reason) = session_lost => reason,
         };
         self.cancel_requeue();
         Error::ClaimLost { name: self.shared.source.path.clone(), reason }
@@ -165,12 +183,11 @@ impl OpenDelivery {
         let lifecycle = &self.shared.source.client.lifecycle;
         let guard = lifecycle.guard();
         self.cancel_requeue();
-        let (source, receipts) = (&self.shared.source, vec![self.terms.receipt.clone()]);
-        let task = match nack {
-            None => source.ack_later(receipts),
-            Some(nack) => source.nack_later(receipts, nack),
+        let receipt = self.terms.receipt.clone();
+        let Some(nack) = nack else {
+            return self.shared.acks.ack(receipt, self.session.clone(), guard).await;
         };
-        let Some(task) = task else { return Ok(()) };
+        let Some(task) = self.shared.source.nack_later(vec![receipt], nack) else { return Ok(()) };
         let run = async move {
             let result = task.run().await;
             drop(guard);

@@ -77,6 +77,9 @@ pub(super) struct DeliveryTerms {
 pub(super) trait WorkBatch: DeliveryBatch + 'static {
     type Message;
 
+    /// Whether a receive can keep its position in the wait queue for the next one.
+    const KEEPS_POSITION: bool;
+
     /// Parses the response to a `GET` of the queue or subscription.
     fn settings(response: &ApiResponse) -> Result<Settings, Error>;
 
@@ -87,6 +90,8 @@ pub(super) trait WorkBatch: DeliveryBatch + 'static {
 
 impl WorkBatch for ReceivedBatch {
     type Message = Message;
+
+    const KEEPS_POSITION: bool = true;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
         #[derive(Deserialize)]
@@ -135,6 +140,8 @@ impl DeliveryBatch for ReceivedBatch {
 
 impl WorkBatch for TopicBatch {
     type Message = TopicDelivery;
+
+    const KEEPS_POSITION: bool = false;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
         Ok(response.json::<StoredSettings>()?.into())

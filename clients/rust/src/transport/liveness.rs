@@ -1,0 +1,237 @@
+//! Judges whether a route's node still responds, once for all calls, waits and streams (ADR 0065).
+//!
+//! Silence alone is no reason to move. If every node is slow, or this process is, repeating the requests elsewhere would
+//! only add load. A node therefore counts as silent only while another one responds.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coracle_api::ClusterIdentity;
+use futures::stream::{FuturesUnordered, StreamExt};
+use reqwest::StatusCode;
+use reqwest::header::HeaderMap;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{ClusterAffinity, Route, Routes, Transport};
+
+/// How long a node with open requests may be quiet before it is probed, and how long that probe may take before the other
+/// nodes are probed too.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to wait for any node to respond to its probe, before starting over.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Lets responses that arrive together count together, as after a pause of this process.
+const VERDICT_DELAY: Duration = Duration::from_millis(200);
+
+/// What is known about the node of one route.
+#[derive(Debug)]
+pub(crate) struct Liveness {
+    route: Route,
+    activity: Mutex<Activity>,
+    /// Notified when the last open request ends.
+    idle: Notify,
+    is_silent: watch::Sender<bool>,
+}
+
+#[derive(Debug)]
+struct Activity {
+    open_requests: usize,
+    is_monitored: bool,
+    /// When the node last sent anything.
+    heard: Option<Instant>,
+    /// When the node last sent anything, or got a request after having none.
+    quiet_since: Instant,
+}
+
+/// The node was judged silent, and the client has moved to one that responds.
+pub(crate) struct NodeSilent;
+
+impl Liveness {
+    pub(super) fn new(route: Route) -> Self {
+        let activity =
+            Activity { open_requests: 0, is_monitored: false, heard: None, quiet_since: Instant::now() };
+        Self {
+            route,
+            activity: Mutex::new(activity),
+            idle: Notify::new(),
+            is_silent: watch::Sender::new(false),
+        }
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        self.route
+    }
+
+    pub(crate) fn note_heard(&self) {
+        let (mut activity, now) = (self.activity(), Instant::now());
+        (activity.heard, activity.quiet_since) = (Some(now), now);
+    }
+
+    pub(crate) fn was_heard_since(&self, start: Instant) -> bool {
+        self.activity().heard.is_some_and(|heard| heard > start)
+    }
+
+    fn activity(&self) -> MutexGuard<'_, Activity> {
+        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts one request as open, until it is dropped.
+struct OpenRequest<'a>(&'a Liveness);
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        let mut activity = self.0.activity();
+        activity.open_requests -= 1;
+        if activity.open_requests == 0 {
+            self.0.idle.notify_waiters();
+        }
+    }
+}
+
+impl Transport {
+    /// Waits for something from a node, unless that node is judged silent first.
+    pub(crate) async fn while_responsive<T>(
+        &self,
+        node: &Arc<Liveness>,
+        response: impl Future<Output = T>,
+    ) -> Result<T, NodeSilent> {
+        let _request = self.open_request(node);
+        let mut is_silent = node.is_silent.subscribe();
+        tokio::select! {
+            biased;
+            response = response => Ok(response),
+            _ = is_silent.wait_for(|is_silent| *is_silent) => Err(NodeSilent),
+        }
+    }
+
+    fn open_request<'a>(&self, node: &'a Arc<Liveness>) -> OpenRequest<'a> {
+        let mut activity = node.activity();
+        activity.open_requests += 1;
+        if activity.open_requests == 1 {
+            activity.quiet_since = Instant::now();
+        }
+        let needs_monitor = !std::mem::replace(&mut activity.is_monitored, true);
+        drop(activity);
+        if needs_monitor {
+            // A task of its own, because the caller may stop polling its request.
+            let (routes, affinity) = (Arc::clone(&self.routes), Arc::clone(&self.affinity));
+            tokio::spawn(Monitor { routes, affinity, node: Arc::clone(node), is_running: true }.run());
+        }
+        OpenRequest(node)
+    }
+}
+
+/// Probes a quiet node while it has open requests.
+struct Monitor {
+    routes: Arc<Routes>,
+    affinity: Arc<ClusterAffinity>,
+    node: Arc<Liveness>,
+    is_running: bool,
+}
+
+/// If the runtime shuts down, the next request starts another monitor.
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        if self.is_running {
+            self.node.activity().is_monitored = false;
+        }
+    }
+}
+
+impl Monitor {
+    async fn run(mut self) {
+        let (node, mut own_pool) = (Arc::clone(&self.node), None);
+        loop {
+            let idle = node.idle.notified();
+            let Some(due) = self.next_probe() else { return };
+            if due > Instant::now() {
+                sleep_until(due).await;
+                continue;
+            }
+            // The probe has its own connection, so that it never waits behind the client's other requests.
+            own_pool = own_pool.or_else(|| self.routes.new_pool().ok());
+            let Some(pool) = &own_pool else { return };
+            let started = Instant::now();
+            let verdict = tokio::select! {
+                () = idle => continue,
+                verdict = timeout(PROBE_TIMEOUT, self.judge(pool)) => verdict,
+            };
+            if let Ok(Some((endpoint, pool))) = verdict {
+                let (from, to) = (self.routes.endpoint(node.route), &self.routes.endpoints[endpoint]);
+                tracing::warn!(from, to, "a node is silent, so its requests move");
+                self.routes.leave_silent(node.route, endpoint, pool);
+                node.is_silent.send_replace(true);
+                return;
+            }
+            sleep_until(started + PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Returns when the node has been quiet for too long, or `None` to end because it has no open request.
+    fn next_probe(&mut self) -> Option<Instant> {
+        let mut activity = self.node.activity();
+        self.is_running = activity.open_requests > 0;
+        activity.is_monitored = self.is_running;
+        let due = self.is_running.then(|| activity.quiet_since + PROBE_INTERVAL)?;
+        drop(activity);
+        Some(self.routes.trusted_until().map_or(due, |until| until.max(due)))
+    }
+
+    /// Returns an endpoint that responds although this node does not, with the connection that reached it.
+    async fn judge(&self, pool: &reqwest::Client) -> Option<(usize, reqwest::Client)> {
+        let started = Instant::now();
+        let is_heard = || self.node.was_heard_since(started);
+        let alternative = async {
+            sleep(PROBE_INTERVAL).await;
+            if is_heard() {
+                return None;
+            }
+            let found = self.find_responsive_endpoint().await;
+            sleep(VERDICT_DELAY).await;
+            (!is_heard()).then_some(found)
+        };
+        tokio::select! {
+            biased;
+            Some(_) = probe(pool, self.routes.endpoint(self.node.route)) => {
+                self.node.note_heard();
+                None
+            }
+            found = alternative => found,
+        }
+    }
+
+    /// Probes all other endpoints, and never resolves if none responds. A single URL may be a load balancer, where a new
+    /// connection can reach another node.
+    async fn find_responsive_endpoint(&self) -> (usize, reqwest::Client) {
+        let endpoints = &self.routes.endpoints;
+        let own = self.node.route.index(endpoints.len());
+        let others = (0..endpoints.len()).filter(|index| *index != own || endpoints.len() == 1);
+        let try_endpoint = |index: usize| async move {
+            let pool = self.routes.new_pool().ok()?;
+            let (status, headers) = probe(&pool, &endpoints[index]).await?;
+            let cluster = headers.get(ClusterIdentity::HEADER).and_then(|it| it.to_str().ok()?.parse().ok());
+            let is_foreign =
+                self.affinity.chosen().zip(cluster).is_some_and(|(chosen, it)| chosen.conflicts_with(&it));
+            // A proxy or web server can respond too, but not with a revision.
+            (status.is_success() && headers.contains_key("coracle-revision") && !is_foreign)
+                .then_some((index, pool))
+        };
+        let mut probes: FuturesUnordered<_> = others.map(try_endpoint).collect();
+        while let Some(found) = probes.next().await {
+            if let Some(found) = found {
+                return found;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Sends a request that needs neither credentials nor a leader, and returns the head of any response.
+async fn probe(pool: &reqwest::Client, base: &str) -> Option<(StatusCode, HeaderMap)> {
+    let response = pool.get(format!("{base}/livez")).send().await.ok()?;
+    let head = (response.status(), response.headers().clone());
+    // Reading the body keeps the connection.
+    let _ = response.bytes().await;
+    Some(head)
+}
