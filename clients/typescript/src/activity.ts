@@ -7,11 +7,10 @@ import { formatDuration } from './duration.js';
 import type { Duration } from './duration.js';
 import { ProtocolError } from './errors.js';
 import type * as api from './generated/types.js';
-import { follow } from './stream.js';
+import { follow, positionIn } from './stream.js';
 import type { Frame, FrameReader, Reconnecting, StreamOptions } from './stream.js';
 import { withQuery } from './transport/url.js';
 import type { Query } from './transport/url.js';
-import { positionIn } from './watch.js';
 import type { Gap } from './watch.js';
 
 interface Selection {

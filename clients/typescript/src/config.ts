@@ -25,7 +25,10 @@ export interface TlsOptions {
 }
 
 export interface ClientOptions {
-  /** The nodes' URLs. Default: `CORACLE_URL`, else `http://127.0.0.1:7070` or a web page's origin. */
+  /**
+   * The nodes' URLs. In a web page, a path such as `/coracle` is relative to the page.
+   * Default: `CORACLE_URL`, else `http://127.0.0.1:7070` or a web page's origin.
+   */
   url?: string | readonly string[] | undefined;
   /** An access token. The first of `token`, `user` and `tokenFile` is used. Default: `CORACLE_TOKEN`. */
   token?: string | undefined;
@@ -85,8 +88,10 @@ export function resolveSettings(options: ClientOptions): Settings {
   };
   // As on the command line, a bare number in the environment means seconds.
   const timeout = variable('TIMEOUT')?.replace(/^[\d.]+$/, '$&s');
+  const page = platform.pageUrl();
+  const defaultUrl = page === undefined ? 'http://127.0.0.1:7070' : new URL(page).origin;
   return {
-    endpoints: parseEndpoints(options.url ?? variable('URL') ?? platform.defaultUrl()),
+    endpoints: parseEndpoints(options.url ?? variable('URL') ?? defaultUrl, page),
     auth: resolveAuth(options, variable),
     tls: resolveTls(options.tls ?? {}, variable),
     timeout: timeLimit(options.timeout ?? timeout ?? '30s', 'timeout (CORACLE_TIMEOUT)'),

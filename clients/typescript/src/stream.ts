@@ -1,20 +1,20 @@
 /** Reads an NDJSON stream, and resumes it from its last position on any node when the connection fails. */
 
-import { platform } from '#platform';
-import { onAbort, throwIfAborted } from './abort.js';
+import { isAborted, onAbort, throwIfAborted } from './abort.js';
 import type { Signals } from './abort.js';
 import { isRecord } from './arguments.js';
-import { MAX_DELAY, now, sleep } from './clock.js';
+import { now, sleep } from './clock.js';
 import type { CallOptions, Core } from './core.js';
 import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
-import { ProtocolError, UnreachableError, messageOf } from './errors.js';
+import { ProtocolError, TlsError, UnreachableError } from './errors.js';
 import type { CoracleError } from './errors.js';
 import { misreadsPositions } from './transport/affinity.js';
 import type { OpenStream } from './transport/attempt.js';
 import { Backoff } from './transport/backoff.js';
 import { toError } from './transport/call.js';
 import type { Call, Failure } from './transport/call.js';
+import { Lines, suspectBuffering } from './transport/lines.js';
 import { parseObject, problemFailure } from './transport/response.js';
 import { withQuery } from './transport/url.js';
 import type { Query } from './transport/url.js';
@@ -51,72 +51,88 @@ export interface StreamSource<U> {
   readonly background?: boolean;
 }
 
-const NEWLINE = 10;
-
-function concat(parts: readonly Uint8Array[]): Uint8Array {
-  const whole = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
-  let offset = 0;
-  for (const part of parts) {
-    whole.set(part, offset);
-    offset += part.length;
-  }
-  return whole;
+/** Returns a position from a frame. A stream that guessed one could skip changes. */
+export function positionIn(frame: Frame, name: string): number {
+  const position = frame[name];
+  if (typeof position === 'number') return position;
+  throw new ProtocolError(`a ${String(frame['type'])} frame has no ${name}`);
 }
 
-/** Yields the lines of one connection, of any length. Returns why it ended. An unfinished line is dropped. */
-async function* lines(stream: OpenStream, silence: number): AsyncGenerator<Uint8Array, string> {
-  let parts: Uint8Array[] = [];
-  let reason: string | undefined;
-  const onSilence = (): void => {
-    reason = `no data or heartbeat arrived for ${silence} ms`;
-    stream.cancel();
-  };
-  for (;;) {
-    const timer = setTimeout(onSilence, Math.min(silence, MAX_DELAY));
-    platform.unref(timer);
-    const next = await stream.chunks.next().catch((error: unknown) => {
-      reason ??= messageOf(error);
-    });
-    clearTimeout(timer);
-    if (!next || next.done) return reason ?? 'the connection was closed';
-    let chunk = next.value;
-    for (let end; (end = chunk.indexOf(NEWLINE)) >= 0; chunk = chunk.subarray(end + 1)) {
-      const line = parts.length > 0 ? concat([...parts, chunk.subarray(0, end)]) : chunk.subarray(0, end);
-      parts = [];
-      if (line.some((byte) => byte > 32)) yield line;
-    }
-    if (chunk.length > 0) parts.push(chunk);
+/** A pause this long between two frames of one response shows that the first was not held back. */
+const UNBUFFERED_PAUSE = 500;
+
+/** Turns a stream into long polls while a proxy holds back each response until it is complete. */
+class Buffering {
+  isDetected = false;
+  /** Makes room in a response for the parts of a large snapshot. */
+  extraFrames = 0;
+  /** Whether the consumer knows that the stream has caught up. A failed connection resets it. */
+  hasSynced = false;
+
+  /** The node ends a limited response after `synced` and one more frame. Heartbeats use up the extra frames. */
+  query(heartbeat: number): Query {
+    if (!this.isDetected) return { heartbeat: `${heartbeat}ms` };
+    return { heartbeat: `${this.extraFrames > 0 ? 1000 : heartbeat}ms`, limit: 2 + this.extraFrames };
   }
+
+  /** How long a response may take to use up its extra frames. */
+  get extraTime(): number {
+    return this.isDetected ? this.extraFrames * 1000 : 0;
+  }
+}
+
+/** One connection of a stream, from its response's head on. */
+interface Connection {
+  readonly stream: OpenStream;
+  readonly lines: Lines;
+  readonly isLimited: boolean;
+  /** Aborts when a proxy turns out to buffer the connection. */
+  readonly buffered: AbortSignal;
+  readonly switched: AbortSignal;
 }
 
 function interruption(detail: string, action: Failure['action'] = 'fail_over'): Failure {
   return { ok: false, type: 'unreachable', detail, effect: 'none', action };
 }
 
-/** Yields the updates of one connection. Returns the failure that ended it. */
+/** Yields the updates of one connection. Returns the failure that ended it, unless the next one simply continues it. */
 async function* updates<U>(
-  stream: OpenStream,
+  { stream, lines, isLimited, buffered, switched }: Connection,
   reader: FrameReader<U>,
-  silence: number,
+  buffering: Buffering,
   signals: Signals,
-  switched: AbortSignal,
-): AsyncGenerator<U, Failure> {
+): AsyncGenerator<U, Failure | undefined> {
   // The connection also closes if the consumer has stopped reading.
-  const stopListening = onAbort([...signals, switched], stream.cancel);
+  const stopListening = onAbort([...signals, switched, buffered], stream.cancel);
   try {
-    for (const source = lines(stream, silence); ;) {
+    for (let previous: Frame | undefined; ;) {
       throwIfAborted(signals);
-      const line = await source.next();
+      const line = await lines.next();
       throwIfAborted(signals);
       if (switched.aborted) return interruption('the client has switched to another cluster', 'repeat');
-      if (line.done) return interruption(`the stream was interrupted: ${line.value}`);
-      const frame = parseObject(line.value);
+      if (buffered.aborted) return undefined;
+      if (!line) return interruption(`the stream was interrupted: ${lines.reason ?? 'the connection was closed'}`);
+      const frame = parseObject(line);
       if (!frame) throw new ProtocolError('the stream contains a line that is not a JSON object: check any proxy');
-      const { type, problem } = frame;
+      if (previous && lines.waited > UNBUFFERED_PAUSE) buffering.isDetected = false;
+      const { type, problem, reason } = frame;
       if (type === 'error') return problemFailure(isRecord(problem) ? problem : {});
       if (type === 'lagged') return interruption('the stream was read too slowly', 'repeat');
-      if (type === 'bye') return interruption(`the node ended the stream: ${String(frame['reason'])}`);
+      if (type === 'bye' && isLimited && reason === 'limit') {
+        const isInSnapshot = previous?.['type'] === 'snapshot' && previous['more'] === true;
+        buffering.extraFrames = isInSnapshot ? 2 * buffering.extraFrames + 2 : 0;
+        // Reading the end of the response keeps the connection.
+        await lines.next();
+        return undefined;
+      }
+      if (type === 'bye') return interruption(`the node ended the stream: ${String(reason)}`);
       if (type === 'snapshot' || type === 'change') decodeValues(frame, 'none');
+      if (type === 'synced' || type === 'summary') lines.onBuffered = undefined;
+      if (type === 'synced') {
+        if (isLimited && buffering.hasSynced) frame['type'] = 'progress';
+        buffering.hasSynced = true;
+      }
+      previous = { type, more: frame['more'] };
       const update = reader.read(frame);
       if (update) yield update;
     }
@@ -151,6 +167,7 @@ async function* connections<U>(
   const heartbeat = Math.ceil(milliseconds(options.heartbeat ?? '5s', 'heartbeat'));
   const silence = Math.max(heartbeat * 2.5, 1000);
   const backoff = new Backoff();
+  const buffering = new Buffering();
   const headers = { accept: 'application/x-ndjson' };
   let deadline = now() + core.timeoutOf(options);
   let hasConnected = false;
@@ -159,15 +176,33 @@ async function* connections<U>(
   for (let failures = 1; ; failures++) {
     if (misreadsPositions(affinity.header, source)) {
       source = affinity.header;
+      buffering.hasSynced = false;
       const gap = reader.startOver();
       if (gap) yield gap;
       continue;
     }
-    const query = { watch: true, heartbeat: `${heartbeat}ms`, ...reader.resume() };
+    const query = { watch: true, ...buffering.query(heartbeat), ...reader.resume() };
     const call: Call = { method: 'GET', target: withQuery(target, query), headers, stream: true, background };
+    const prepared = core.prepare(call, options);
     const route = transport.endpoints.current;
-    const timeout = Math.max(Math.min(transport.attemptTimeout, deadline - now()), 1);
-    const outcome = await transport.attempt(core.prepare(call, options), { route, timeout, signals });
+    const isLimited = buffering.isDetected;
+    const readTimeout = silence + buffering.extraTime;
+    const timeout = Math.max(Math.min(transport.attemptTimeout, deadline - now()), 1) + (isLimited ? readTimeout : 0);
+    const buffered = new AbortController();
+    const onBuffered = (): void => {
+      buffering.isDetected = true;
+      buffered.abort();
+    };
+    const stopSuspecting = isLimited ? undefined : suspectBuffering(route, onBuffered);
+    let outcome;
+    try {
+      outcome = await transport.attempt(prepared, { route, timeout, signals: [...signals, buffered.signal] });
+    } catch (error) {
+      if (buffered.signal.aborted && !isAborted(signals)) continue;
+      throw error;
+    } finally {
+      stopSuspecting?.();
+    }
     if (misreadsPositions(affinity.header, source)) {
       if (outcome.ok) (outcome.data as OpenStream | undefined)?.cancel();
       continue;
@@ -177,8 +212,14 @@ async function* connections<U>(
     if (outcome.ok) {
       if (!outcome.data) throw new ProtocolError(`the stream has status ${outcome.status} and no body`);
       [hasConnected, deadline, source] = [true, Infinity, affinity.header];
-      failure = yield* updates(outcome.data as OpenStream, reader, silence, signals, affinity.switched);
-      if (now() - outcome.sent > 1000) backoff.reset();
+      const stream = outcome.data as OpenStream;
+      const lines = new Lines(stream, route, readTimeout);
+      if (!isLimited) lines.onBuffered = onBuffered;
+      const connection = { stream, lines, isLimited, buffered: buffered.signal, switched: affinity.switched };
+      const ended = yield* updates(connection, reader, buffering, signals);
+      if (!ended || now() - outcome.sent > 1000) backoff.reset();
+      if (!ended) continue;
+      failure = ended;
       // A token can expire during a stream. The next connection shows whether another one is accepted.
       isFinal = failure.action === 'stop' && failure.problem?.status !== 401;
     } else {
@@ -189,11 +230,13 @@ async function* connections<U>(
       const isMisconfigured = failure.type === 'tls' && failures >= transport.endpointCount;
       isFinal = !isPassing && (failure.action === 'stop' || isMisconfigured);
     }
+    buffering.hasSynced = false;
     if (failure.problem?.code === 'epoch_changed' && reader.recoverFromRestore()) continue;
     const delay = backoff.next(failure.retryAfter);
     if (isFinal || now() + delay >= deadline) throw toError(failure, 'none');
     if (failure.action === 'fail_over') transport.endpoints.failOver(route);
-    if (hasConnected) yield { type: 'reconnecting', error: new UnreachableError(failure.detail) };
+    const error = failure.type === 'tls' ? new TlsError(failure.detail) : new UnreachableError(failure.detail);
+    if (hasConnected) yield { type: 'reconnecting', error };
     await sleep(delay, signals, background);
   }
 }

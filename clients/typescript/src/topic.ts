@@ -8,7 +8,7 @@ import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
 import type * as api from './generated/types.js';
 import { checkHeaders } from './queue/queue.js';
-import { follow } from './stream.js';
+import { follow, positionIn } from './stream.js';
 import type { Frame, FrameReader, Reconnecting, StreamOptions } from './stream.js';
 import { Subscription, formatPosition } from './subscription.js';
 import type { StartPosition } from './subscription.js';
@@ -17,7 +17,6 @@ import { segment, withQuery } from './transport/url.js';
 import type { Query } from './transport/url.js';
 import { toValue } from './value.js';
 import type { Value, ValueInput } from './value.js';
-import { positionIn } from './watch.js';
 import type { Gap } from './watch.js';
 
 export interface TopicMessageOptions {

@@ -3,9 +3,9 @@
 import { checkOptions, flag, integer, invalid } from './arguments.js';
 import { CALL } from './core.js';
 import type { Core } from './core.js';
-import { ProblemError, ProtocolError } from './errors.js';
+import { ProblemError } from './errors.js';
 import type * as api from './generated/types.js';
-import { follow } from './stream.js';
+import { follow, positionIn } from './stream.js';
 import type { Frame, FrameReader, Reconnecting, StreamOptions } from './stream.js';
 import type { Query } from './transport/url.js';
 
@@ -41,13 +41,6 @@ export type Update<Item, Event = api.Event> =
 
 /** It connects on the first read. It ends only when the loop is left, or with an error such as an abort. */
 export type Watch<Item, Event = api.Event> = AsyncGenerator<Update<Item, Event>, never>;
-
-/** Returns a position from a frame. A stream that guessed one could skip changes. */
-export function positionIn(frame: Frame, name: string): number {
-  const position = frame[name];
-  if (typeof position === 'number') return position;
-  throw new ProtocolError(`a ${String(frame['type'])} frame has no ${name}`);
-}
 
 export class WatchReader<Item, Event> implements FrameReader<Update<Item, Event>> {
   #position: number | 'now' | 'snapshot';

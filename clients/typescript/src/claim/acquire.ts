@@ -46,7 +46,7 @@ export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, opti
     hasStarted = true;
     let grant: Grant | undefined;
     try {
-      grant = await waitForGrant(request, target, wait, options);
+      grant = await waitForGrant(core, request, target, wait, options);
       // The session may have run out while the grant was on its way.
       throwIfAborted([core.closing, options.signal]);
       request.lease.check();
@@ -86,6 +86,7 @@ export async function run<H extends Held, T>(
 }
 
 async function waitForGrant(
+  core: Core,
   request: ClaimRequest,
   target: ClaimTarget<Held>,
   wait: number,
@@ -95,6 +96,8 @@ async function waitForGrant(
   const end = now() + wait;
   const path = withQuery(call.target, { keep: wait > 0 || undefined });
   for (;;) {
+    // The position depends on the access token of the latest acquire.
+    const { tokenReplaced } = core.transport;
     const headers = { ...call.headers, ...target.headers?.(request) };
     const reply = await request.send<Response | undefined>(
       { ...call, target: path, headers, wait: waitStep(end) },
@@ -106,6 +109,8 @@ async function waitForGrant(
       return { family, names, token, revision: Math.max(revisionOf(reply) ?? 0, token) };
     }
     if (now() >= end) throw notAcquired(target, reply.data ?? {});
+    const revision = revisionOf(reply);
+    if (revision) await request.awaitChange(revision, end, tokenReplaced, options);
   }
 }
 

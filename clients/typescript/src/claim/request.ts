@@ -16,10 +16,10 @@ import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
-import { header } from '../transport/call.js';
+import { header, revisionOf } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { uuid } from '../transport/idempotency.js';
-import { withQuery } from '../transport/url.js';
+import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 
 export interface WaitOptions extends CallOptions {
@@ -99,6 +99,20 @@ export class ClaimRequest {
       if (!isProblem(error, ...SESSION_GONE)) throw unwrapSessionLoss(error);
       this.lease.end(EXPIRED);
       throw new SessionLostError(this.lease.id, EXPIRED);
+    }
+  }
+
+  /**
+   * Continues a wait by reading the session, which a grant or removal changes, because each acquire is a log entry.
+   * It also returns before the wait's last step, when `tokenReplaced` aborts, and after any error: only an acquire decides.
+   */
+  async awaitChange(after: number, end: number, tokenReplaced: AbortSignal, options: CallOptions): Promise<void> {
+    const path = `/v1/sessions/${segment(this.lease.id)}`;
+    while (end - now() > WAIT_STEP) {
+      const call: Call = { method: 'GET', target: withQuery(path, { after }), wait: WAIT_STEP };
+      const reply = await this.#core.send(call, options, [this.lease.signal, tokenReplaced]).catch(() => undefined);
+      if (reply?.status !== 304) return;
+      after = Math.max(after, revisionOf(reply) ?? 0);
     }
   }
 

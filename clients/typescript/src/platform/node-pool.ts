@@ -7,6 +7,8 @@ import type { SecureContext } from 'node:tls';
 import type { Exchange, HttpRequest, HttpResponse, Pool } from './platform.js';
 
 const EMPTY = new Uint8Array();
+/** An agent closes the connections that have been idle for its `timeout`, so those of a burst do not stay. */
+const AGENT = { keepAlive: true, timeout: 10_000 };
 
 export class NodePool implements Pool {
   readonly #agent: http.Agent;
@@ -17,9 +19,7 @@ export class NodePool implements Pool {
 
   constructor(url: URL, secureContext: SecureContext | undefined) {
     this.#isSecure = secureContext !== undefined;
-    this.#agent = secureContext
-      ? new https.Agent({ keepAlive: true, secureContext })
-      : new http.Agent({ keepAlive: true });
+    this.#agent = secureContext ? new https.Agent({ ...AGENT, secureContext }) : new http.Agent(AGENT);
     this.#host = url.hostname.replace(/^\[|\]$/g, '');
     this.#port = url.port;
     this.#prefix = url.pathname.replace(/\/$/, '');

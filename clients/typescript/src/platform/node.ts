@@ -34,7 +34,7 @@ function readFile(path: string, limit: number): FileContents {
 
 export const platform: Platform = {
   env: process.env,
-  defaultUrl: () => 'http://127.0.0.1:7070',
+  pageUrl: () => undefined,
 
   bootTime() {
     // On other systems, the uptime is too coarse or is derived from the wall clock.

@@ -55,7 +55,8 @@ export type FileContents =
 
 export interface Platform {
   readonly env: Readonly<Record<string, string | undefined>>;
-  defaultUrl(): string;
+  /** Returns the URL of the web page, if there is one. */
+  pageUrl(): string | undefined;
   /** Returns milliseconds on a clock that counts suspended time and cannot be set, if there is one. */
   bootTime(): number | undefined;
   unref(timer: ReturnType<typeof setTimeout>): void;

@@ -7,9 +7,15 @@ function needsNode(what: string): InvalidError {
   return new InvalidError(`${what} is supported only in Node`);
 }
 
+function pageUrl(): string | undefined {
+  return (globalThis as { location?: { href: string } }).location?.href;
+}
+
 async function receive(url: string, request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
   const { method, headers, body = null } = request;
-  const response = await fetch(url, { method, headers, body, signal, redirect: 'manual' });
+  // A browser's cache makes a request wait for an earlier one with the same URL, such as a probe or a long poll.
+  const caching = pageUrl() === undefined ? {} : { cache: 'no-store' };
+  const response = await fetch(url, { method, headers, body, signal, redirect: 'manual', ...caching });
   // A browser hides the status of a redirect that it did not follow.
   const status = response.type === 'opaqueredirect' ? 302 : response.status;
   const head = { status, headers: Object.fromEntries(response.headers) };
@@ -38,7 +44,7 @@ function createPool(endpoint: string): Pool {
 
 export const platform: Platform = {
   env: {},
-  defaultUrl: () => (globalThis as { location?: { origin: string } }).location?.origin ?? 'http://127.0.0.1:7070',
+  pageUrl,
   bootTime: () => undefined,
 
   unref(timer) {

@@ -158,17 +158,23 @@ export class DeliveryState {
     else if (this.#core.closing.aborted && !this.#hasHandler) await this.giveBack(CLIENT_CLOSED);
   }
 
-  async settle(verb: 'ack' | 'nack', query: Query, options: WriteOptions): Promise<void> {
+  settle(verb: 'ack' | 'nack', query: Query, options: WriteOptions): Promise<void> {
+    return this.settleBy(verb, (receipt) => {
+      const { transport } = this.#core;
+      const target = withQuery(`${this.#path}/${verb}`, { receipt, ...query });
+      const call = this.#core.prepare({ method: 'POST', target, background: true }, options);
+      return transport.send(call, [transport.closed, options.signal], this.#core.timeoutOf(options));
+    });
+  }
+
+  /** Settles the delivery with `send`, unless it is known to have ended. */
+  async settleBy(verb: 'ack' | 'nack', send: (receipt: string) => Promise<unknown>): Promise<void> {
     this.renewal?.validity.remaining();
-    const [{ receipt }, earlier] = [this, this.#loss];
+    const earlier = this.#loss;
     // After a local timeout, only the cluster knows whether the receipt is still good.
     if (earlier && ['revoked', 'released', 'closed'].includes(earlier.reason)) throw this.errorFor(earlier);
-    const { transport } = this.#core;
-    const target = withQuery(`${this.#path}/${verb}`, { receipt, ...query });
-    const call = this.#core.prepare({ method: 'POST', target, background: true }, options);
-    const timeout = this.#core.timeoutOf(options);
     // Closing the client waits for this request, so that finished work is not repeated.
-    const request = this.#core.track(transport.send(call, [transport.closed, options.signal], timeout));
+    const request = this.#core.track(send(this.receipt));
     await inForeground(this.settleWith(request.then(() => true)));
     await request.catch((cause: unknown) => {
       const isStale = isProblem(cause, 'receipt_stale');

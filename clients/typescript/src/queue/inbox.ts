@@ -58,6 +58,21 @@ export interface InboxSettings {
 export interface Receive {
   readonly call: Call;
   readonly visibility: number;
+  readonly own: OwnSession | undefined;
+}
+
+/** A session that a worker has opened. Closing it withdraws a receive, which therefore outlasts the worker's signal. */
+export interface OwnSession {
+  readonly lease: Lease;
+  /** Ends the receive. The session is closed afterwards. */
+  readonly withdrawn: AbortSignal;
+}
+
+/** What only the receives of a worker have. */
+export interface WorkerTerms {
+  readonly own?: OwnSession | undefined;
+  /** Whether the receive keeps its position in the wait queue for the next one. */
+  readonly keep?: boolean;
 }
 
 interface Received<M> {
@@ -87,15 +102,15 @@ function requeueIfDropped(delivery: Delivery): void {
 
 export class Inbox<M extends Message> {
   readonly core: Core;
-  readonly #path: string;
-  readonly #origin: Origin;
+  readonly path: string;
+  readonly origin: Origin;
   #renewals: DeliveryRenewals[] = [];
   #settings: (InboxSettings & { readonly readAt: number }) | undefined;
 
   constructor(core: Core, path: string, origin: Origin) {
     this.core = core;
-    this.#path = path;
-    this.#origin = origin;
+    this.path = path;
+    this.origin = origin;
   }
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */
@@ -103,7 +118,7 @@ export class Inbox<M extends Message> {
     if (this.#settings && now() - this.#settings.readAt < SETTINGS_LIFETIME) return this.#settings;
     type Source = Partial<api.QueueConfig> & { config?: api.QueueConfig };
     const source = await this.core
-      .fetch<Source>({ method: 'GET', target: this.#path, background }, options)
+      .fetch<Source>({ method: 'GET', target: this.path, background }, options)
       .catch((error: unknown): Source => {
         if (isProblem(error, 'queue_not_found', 'permission_denied')) return {};
         throw error;
@@ -129,27 +144,32 @@ export class Inbox<M extends Message> {
     }
   }
 
-  async prepare(wait: number, options: ReceiveOptions): Promise<Receive> {
+  async visibility(options: InboxOptions): Promise<number> {
+    return milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
+  }
+
+  async prepare(wait: number, options: ReceiveOptions, { own, keep }: WorkerTerms = {}): Promise<Receive> {
     const max = integer(options.max ?? 1, 'max', 1);
-    const visibility = milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
+    const visibility = await this.visibility(options);
     const query = {
       max,
       visibility: formatDuration(visibility, 'visibility'),
       owner: options.owner,
-      session: liveId(options.session),
+      session: own?.lease.id ?? liveId(options.session),
+      keep: keep || undefined,
     };
-    const call: Call = { method: 'POST', target: withQuery(`${this.#path}/receive`, query), wait };
-    return { call: this.core.prepare(call, options), visibility };
+    const call: Call = { method: 'POST', target: withQuery(`${this.path}/receive`, query), wait };
+    return { call: this.core.prepare(call, options), visibility, own };
   }
 
   send(receive: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     return this.core.track(this.#send(receive, options));
   }
 
-  async #send({ call, visibility }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
+  async #send({ call, visibility, own }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
     const { core } = this;
-    const lease = options.session && leaseOf(options.session);
-    const signals = [core.closing, options.signal, lease?.signal];
+    const lease = own?.lease ?? (options.session && leaseOf(options.session));
+    const signals = [...(own ? [core.transport.closed, own.withdrawn] : [core.closing, options.signal]), lease?.signal];
     const keepAlive = await core.keepAlive(options.signal);
     const timeout = core.timeoutOf(options);
     let reply: Reply<Received<M> | undefined> | undefined;
@@ -167,7 +187,7 @@ export class Inbox<M extends Message> {
       if (isProblem(error, 'subscription_busy')) return [];
       if (isProblem(error, ...SESSION_GONE)) lease?.end(EXPIRED);
       const mayHaveReceived = error instanceof CoracleError && error.effect === 'unknown';
-      if (reply || (mayHaveReceived && isAborted(signals))) {
+      if (reply || (mayHaveReceived && !own && isAborted(signals))) {
         await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
       }
       if (!isAborted([core.closing, options.signal])) lease?.check();
@@ -190,7 +210,7 @@ export class Inbox<M extends Message> {
     }
     if (doubtful.length === 0) return deadlines;
     try {
-      const renewed = await this.core.send<api.SettledMany>(renewalCall(this.#path, visibility, doubtful), options);
+      const renewed = await this.core.send<api.SettledMany>(renewalCall(this.path, visibility, doubtful), options);
       for (const { receipt, ok, valid_for } of renewed.data.items) {
         if (ok) deadlines.set(receipt, renewed.sent + (parseDuration(valid_for) ?? visibility));
       }
@@ -210,10 +230,10 @@ export class Inbox<M extends Message> {
     const { receipt } = item;
     const until = deadlines.get(receipt ?? '') ?? -Infinity;
     if (receipt === undefined || until <= now()) return undefined;
-    const state = new DeliveryState(this.core, this.#path, this.#origin, receipt, lease);
+    const state = new DeliveryState(this.core, this.path, this.origin, receipt, lease);
     this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
     let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
-    if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.#path, visibility)));
+    if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.path, visibility)));
     renewals.add(state, until);
     return new Delivery(state, item);
   }
@@ -223,11 +243,11 @@ export class Inbox<M extends Message> {
     const received = known ?? (await this.core.cleanUp<Received<M> | undefined>({ ...call, wait: 0 })).data;
     const receipt = (received?.items ?? []).flatMap((item) => item.receipt ?? []);
     if (receipt.length === 0) return;
-    const target = withQuery(`${this.#path}/nack`, { receipt, count: false, delay: '0s' });
+    const target = withQuery(`${this.path}/nack`, { receipt, count: false, delay: '0s' });
     await this.core.cleanUp({ method: 'POST', target });
   }
 
   readonly #warnOfGap = ({ from, to }: api.Gap): void => {
-    warn(`${this.#path} missed the messages after ${from} up to ${to}, which retention has removed`);
+    warn(`${this.path} missed the messages after ${from} up to ${to}, which retention has removed`);
   };
 }

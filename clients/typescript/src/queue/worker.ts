@@ -6,15 +6,16 @@ import { Alarm, inForeground, now, settlesWithin, sleep } from '../clock.js';
 import { CALL } from '../core.js';
 import { milliseconds, timeLimit } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { UnreachableError, isProblem, messageOf } from '../errors.js';
+import { SessionLostError, UnreachableError, isProblem, messageOf } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { warn } from '../log.js';
 import { leaseOf } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
+import { Acks } from './acks.js';
 import type { Delivery, Message } from './delivery.js';
-import { RECEIVE_STEP } from './inbox.js';
 import type { Inbox, InboxOptions, Receive } from './inbox.js';
 import { MAX_BATCH } from './renewals.js';
+import { WorkerWait } from './worker-wait.js';
 
 /** Processes one message. Returning acknowledges it, and throwing requeues it. */
 export type Handler<M extends Message> = (job: Delivery<M>) => unknown;
@@ -38,6 +39,8 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
 /** How long a shutdown waits for aborted handlers, and for the cluster to take their messages back. */
 const STOP_TIMEOUT = 5000;
+/** How long a shutdown waits for the cluster to close the worker's session, which then continues in the background. */
+const WITHDRAWAL_TIMEOUT = 2000;
 
 function logError(error: unknown): void {
   console.error('coracle: a worker continues after an error:', error);
@@ -61,7 +64,8 @@ export async function work<M extends Message>(
   ]);
   callable(handler, 'the handler');
   for (const name of ['onError', 'onGap'] as const) if (options[name] !== undefined) callable(options[name], name);
-  await inForeground(new Worker(inbox, handler, options).run());
+  // Closing the client waits until the worker has withdrawn its receive.
+  await inForeground(inbox.core.track(new Worker(inbox, handler, options).run()));
 }
 
 class Worker<M extends Message> {
@@ -70,67 +74,107 @@ class Worker<M extends Message> {
   readonly #options: WorkOptions<M>;
   readonly #timeLimit: number;
   readonly #running = new Map<Delivery<M>, Promise<void>>();
+  readonly #wait: WorkerWait<M>;
+  readonly #acks: Acks;
+  /** How many more deliveries the worker may take. */
+  #free = 0;
   #onFreeSlot: (() => void) | undefined;
+  #isStopping = false;
 
   constructor(inbox: Inbox<M>, handler: Handler<M>, options: WorkOptions<M>) {
     this.#inbox = inbox;
     this.#handler = handler;
     this.#options = options;
     this.#timeLimit = timeLimit(options.timeLimit ?? Infinity, 'timeLimit');
+    this.#wait = new WorkerWait(inbox, options);
+    this.#acks = new Acks(inbox.core, inbox.path, (count) => this.#release(count));
   }
 
   async run(): Promise<void> {
     const { signal, concurrency = 1, gracePeriod = '10s' } = this.#options;
     const grace = milliseconds(gracePeriod, 'gracePeriod');
-    integer(concurrency, 'concurrency', 1);
+    this.#free = integer(concurrency, 'concurrency', 1);
     try {
-      await this.#receive(concurrency);
+      await this.#receive();
     } catch (error) {
       if (!signal?.aborted) throw unwrapSessionLoss(error);
     } finally {
-      const finished = Promise.all(this.#running.values());
-      await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
-      for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
-      await settlesWithin(finished, STOP_TIMEOUT);
+      await this.#shutDown(grace);
     }
   }
 
-  async #receive(concurrency: number): Promise<never> {
+  async #shutDown(grace: number): Promise<void> {
+    const { core } = this.#inbox;
+    this.#isStopping = true;
+    const finished = this.#finished();
+    // Closing the session would end the open deliveries. Until they are settled, its receive requeues what it gets.
+    const closed = core.track(finished.then(() => this.#wait.close()));
+    await settlesWithin(abortable(finished, [core.closing]), grace);
+    for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
+    if (await settlesWithin(finished, STOP_TIMEOUT)) await settlesWithin(closed, WITHDRAWAL_TIMEOUT);
+    else this.#wait.stopListening();
+  }
+
+  async #finished(): Promise<void> {
+    while (this.#running.size > 0 && !this.#inbox.core.transport.closed.aborted) {
+      await Promise.all(this.#running.values());
+    }
+  }
+
+  async #receive(): Promise<never> {
     const { signal, session } = this.#options;
     const signals = [this.#inbox.core.closing, signal, session === undefined ? undefined : leaseOf(session).signal];
     const backoff = new Backoff();
     let receive: Receive | undefined;
     for (;;) {
       throwIfAborted(signals);
-      const max = Math.min(concurrency - this.#running.size, MAX_BATCH);
-      if (max === 0) {
+      if (this.#free === 0) {
         await abortable(new Promise<void>((resolve) => (this.#onFreeSlot = resolve)), signals);
         continue;
       }
       try {
-        receive ??= await this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max });
-        const jobs = await this.#inbox.send(receive, this.#options);
+        receive ??= await this.#wait.prepare(Math.min(this.#free, MAX_BATCH));
+        const started = this.#inbox.send(receive, this.#options).then((jobs) => this.#start(jobs));
+        await (receive.own ? abortable(started, signals) : started);
         receive = undefined;
         backoff.reset();
-        for (const job of jobs) this.#running.set(job, job.state.handleWith(this.#process(job)));
       } catch (error) {
-        if (isAborted(signals) || this.#inbox.core.transport.isFinal(error)) throw error;
+        if (isAborted(signals)) throw error;
+        if (this.#wait.dropsKeep(error)) {
+          receive = undefined;
+          continue;
+        }
+        // The session has logged its loss, and the next receive has a new one.
+        const isReplaced = session === undefined && error instanceof SessionLostError;
+        if (!isReplaced && this.#inbox.core.transport.isFinal(error)) throw error;
         // After an outage, the same request recovers the messages of a response that was lost.
         const isOutage = error instanceof UnreachableError || (isProblem(error) && error.status >= 500);
         if (!isOutage) receive = undefined;
-        this.#report(error);
+        if (!isReplaced) this.#report(error);
         await sleep(backoff.next(100), signals);
       }
     }
+  }
+
+  #start(jobs: readonly Delivery<M>[]): void {
+    this.#free -= jobs.length;
+    for (const job of jobs) this.#running.set(job, job.state.handleWith(this.#process(job)));
+  }
+
+  #release(slots: number): void {
+    this.#free += slots;
+    this.#onFreeSlot?.();
   }
 
   async #process(job: Delivery<M>): Promise<void> {
     const { state } = job;
     const { core } = this.#inbox;
     const limit = new Alarm(() => this.#exceed(job));
+    // An acknowledgement frees the slot itself, together with those of its batch.
+    const slot = { isHeld: true };
     try {
       await core.turns.take();
-      if (this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
+      if (this.#isStopping || this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
       job.check();
       if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);
       try {
@@ -145,7 +189,10 @@ class Worker<M extends Message> {
       if (state.isSettled) return;
       // A handler that has seen its abort may have returned early, so its message must not be acknowledged.
       if (state.mayHaveStoppedEarly) job.check();
-      await job.ack();
+      await state.settleBy('ack', (receipt) => {
+        slot.isHeld = false;
+        return this.#acks.send(receipt);
+      });
     } catch (error) {
       const isShutdown = (error as Partial<Loss>).reason === 'closed' || core.closing.aborted;
       if (isShutdown && !state.isOverdue) await state.giveBack(SHUTDOWN);
@@ -153,7 +200,7 @@ class Worker<M extends Message> {
       if (state.isOverdue) await this.#requeue(job, error).catch((failure: unknown) => this.#report(failure, job));
     } finally {
       this.#running.delete(job);
-      this.#onFreeSlot?.();
+      if (slot.isHeld) this.#release(1);
     }
   }
 

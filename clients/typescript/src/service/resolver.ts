@@ -8,9 +8,14 @@ import { ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { LocalCopy } from '../local-copy.js';
 import { warn } from '../log.js';
+import { follow } from '../stream.js';
+import type { Frame } from '../stream.js';
 import { revisionOf } from '../transport/call.js';
 import type { Call } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
+import { WatchReader } from '../watch.js';
+import type { Update } from '../watch.js';
+import { Picker, STRATEGIES } from './picker.js';
 
 export interface LocalPickOptions {
   /** Default: the service's `strategy` setting, else `round_robin`. `weighted` picks at random in proportion to the weights. */
@@ -21,10 +26,24 @@ export interface LocalPickOptions {
   exclude?: readonly string[] | undefined;
 }
 
-const STRATEGIES = ['round_robin', 'random', 'weighted'] as const;
-
 /** The least time between two polls. It combines the changes of a busy service. */
 const POLL_INTERVAL = 100;
+
+/** Also keeps what the frames of a watch report about the service as a whole. */
+class ServiceReader extends WatchReader<api.Instance, ServiceEvent> {
+  degraded = false;
+  strategy: unknown;
+
+  override read(frame: Frame): Update<api.Instance, ServiceEvent> | undefined {
+    const { type } = frame;
+    if (type === 'snapshot' || type === 'change') this.degraded = frame['degraded'] === true;
+    if (type === 'snapshot') this.strategy = frame['strategy'];
+    return super.read(frame);
+  }
+}
+
+/** An instance's event has its new state, or no `value` if it has left the watched set. */
+type ServiceEvent = Omit<api.Event, 'value'> & { value?: api.Instance };
 
 /** The healthy instances of a service. The copy outlasts an outage of the cluster. */
 export class Resolver extends LocalCopy {
@@ -32,11 +51,13 @@ export class Resolver extends LocalCopy {
   readonly #name: string;
   readonly #target: string;
   readonly #options: CallOptions;
-  #instances: readonly api.Instance[] = [];
+  readonly #instances = new Map<string, api.Instance>();
+  readonly #all = new Picker();
+  readonly #zones = new Map<string, Picker>();
+  #sorted: readonly api.Instance[] | undefined;
   #isDegraded = false;
   #strategy: LocalPickOptions['strategy'];
   #hasWarned = false;
-  #turn = Math.floor(Math.random() * 2 ** 16);
 
   /** @internal */
   constructor(core: Core, name: string, target: string, options: CallOptions) {
@@ -47,9 +68,10 @@ export class Resolver extends LocalCopy {
     this.#options = options;
   }
 
+  /** The instances, ordered by ID. */
   get instances(): readonly api.Instance[] {
     this.checkOpen();
-    return this.#instances;
+    return (this.#sorted ??= [...this.#instances.values()].sort((a, b) => (a.id < b.id ? -1 : 1)));
   }
 
   /** Whether too few instances are healthy, so that the service's `protect` setting includes the others. */
@@ -62,27 +84,21 @@ export class Resolver extends LocalCopy {
     checkOptions(options, ['strategy', 'zone', 'exclude']);
     const { strategy = this.#strategy, zone } = options;
     const exclude = list(options.exclude ?? [], 'exclude');
-    const usable = this.instances.filter(({ id, weight }) => weight > 0 && !exclude.includes(id));
-    const nearby = zone === undefined ? [] : usable.filter((instance) => instance.zone === zone);
-    const candidates = nearby.length > 0 ? nearby : usable;
-    if (strategy === undefined) this.#warnOfWeights(candidates);
-    switch (strategy) {
-      case undefined:
-      case 'round_robin':
-        return candidates[this.#turn++ % candidates.length];
-      case 'random':
-        return candidates[Math.floor(Math.random() * candidates.length)];
-      case 'weighted': {
-        let ticket = Math.random() * candidates.reduce((total, { weight }) => total + weight, 0);
-        return candidates.find(({ weight }) => (ticket -= weight) < 0);
-      }
-      default:
-        throw invalid('strategy', '"round_robin", "random" or "weighted"', strategy);
+    this.checkOpen();
+    if (strategy !== undefined && !STRATEGIES.includes(strategy)) {
+      throw invalid('strategy', '"round_robin", "random" or "weighted"', strategy);
     }
+    for (const picker of [zone === undefined ? undefined : this.#zones.get(zone), this.#all]) {
+      const instance = picker?.pick(strategy ?? 'round_robin', exclude);
+      if (!instance) continue;
+      if (strategy === undefined && picker?.hasUnequalWeights) this.#warnOfWeights();
+      return instance;
+    }
+    return undefined;
   }
 
-  #warnOfWeights(candidates: readonly api.Instance[]): void {
-    if (this.#hasWarned || candidates.every(({ weight }) => weight === candidates[0]?.weight)) return;
+  #warnOfWeights(): void {
+    if (this.#hasWarned) return;
     this.#hasWarned = true;
     warn(
       `the instances of services/${this.#name} have unequal weights, which the default strategy round_robin ignores: ` +
@@ -90,29 +106,69 @@ export class Resolver extends LocalCopy {
     );
   }
 
-  /** Long-polls the list, because a watch of an older server ignores `protect`. @internal */
+  /** Replaces one instance, or removes it. */
+  #set(id: string, instance: api.Instance | undefined): void {
+    const oldZone = this.#instances.get(id)?.zone;
+    if (oldZone !== undefined && oldZone !== instance?.zone) {
+      this.#zones.get(oldZone)?.set(id, undefined);
+      if (this.#zones.get(oldZone)?.size === 0) this.#zones.delete(oldZone);
+    }
+    if (instance?.zone !== undefined) {
+      const picker = this.#zones.get(instance.zone) ?? new Picker();
+      this.#zones.set(instance.zone, picker);
+      picker.set(id, instance);
+    }
+    this.#all.set(id, instance);
+    if (instance) this.#instances.set(id, instance);
+    else this.#instances.delete(id);
+    this.#sorted = undefined;
+  }
+
+  #replace(items: readonly api.Instance[], { degraded, strategy }: { degraded: boolean; strategy?: unknown }): void {
+    if (!Array.isArray(items as unknown)) throw new ProtocolError('the service has no items');
+    const ids = new Set(items.map(({ id }) => id));
+    for (const id of this.#instances.keys()) if (!ids.has(id)) this.#set(id, undefined);
+    for (const instance of items) this.#set(instance.id, instance);
+    this.#isDegraded = degraded;
+    this.#strategy = STRATEGIES.find((known) => known === strategy);
+  }
+
+  /** Returns when the settings have changed, because only a new snapshot has the strategy. @internal */
   protected override async follow(signal: AbortSignal): Promise<void> {
+    const reader = new ServiceReader({});
+    const source = { target: this.#target, reader, background: true };
+    for await (const update of follow(this.#core, source, { ...this.#options, signal })) {
+      if (update.type === 'reconnecting') this.interrupted(update.error);
+      if (update.type === 'reconnecting' || update.type === 'gap') continue;
+      // The release that applies `protect` to watches is also the first to identify its cluster.
+      if (this.#core.transport.affinity.header === undefined) break;
+      if (update.type === 'snapshot') this.#replace(update.items, reader);
+      if (update.type === 'change') {
+        if (update.events.some(({ op }) => op === 'configured' || op === 'reset')) return;
+        for (const { item, value } of update.events) if (item !== undefined) this.#set(item, value);
+        this.#isDegraded = reader.degraded;
+      }
+      this.updated(update.revision, update.type === 'snapshot' || update.type === 'change');
+    }
+    await this.#poll(signal);
+  }
+
+  /** Downloads the whole list after each change, until the server has been upgraded. */
+  async #poll(signal: AbortSignal): Promise<void> {
     const { affinity } = this.#core.transport;
-    let { switched } = affinity;
-    for (let after: number | undefined; ;) {
-      if (switched.aborted) [after, switched] = [undefined, affinity.switched];
+    for (let after: number | undefined; affinity.header === undefined;) {
       const started = now();
       const wait = after === undefined ? 0 : WAIT_STEP;
       const call: Call = { method: 'GET', target: withQuery(this.#target, { after }), wait, background: true };
       try {
-        const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal }, [
-          switched,
-        ]);
-        if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
-        if (reply.data) [this.#instances, this.#isDegraded] = [reply.data.items, reply.data.degraded];
-        if (reply.data) this.#strategy = STRATEGIES.find((known) => known === reply.data?.strategy);
+        const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
+        if (reply.data) this.#replace(reply.data.items, reply.data);
         after = revisionOf(reply) ?? reply.data?.revision ?? after;
         this.updated(after ?? 0, reply.data !== undefined);
       } catch (error) {
-        if (switched.aborted) continue;
         if (!isProblem(error, 'service_not_found')) throw error;
-        const hasChanged = after === undefined || this.#instances.length > 0;
-        [this.#instances, this.#isDegraded] = [[], false];
+        const hasChanged = after === undefined || this.#instances.size > 0;
+        this.#replace([], { degraded: false });
         after = Number(error.problem['revision'] ?? 0);
         this.updated(after, hasChanged);
       }

@@ -2,19 +2,19 @@
 
 import { abortable, onAbort } from '../abort.js';
 import { jsonBody } from '../body.js';
-import { now, sleep } from '../clock.js';
+import { now } from '../clock.js';
 import type { CallOptions, Core } from '../core.js';
 import { parseDuration } from '../duration.js';
-import { ProtocolError, SessionLostError, isProblem, isUnauthenticated, messageOf } from '../errors.js';
+import { ProtocolError, SessionLostError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { warn } from '../log.js';
-import { Backoff } from '../transport/backoff.js';
 import { revisionOf } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { segment } from '../transport/url.js';
 import { isRejection } from './keep-alive.js';
 import type { KeepAlive, Renewal, RenewalResult } from './keep-alive.js';
+import type { WatchedSession } from './losses.js';
 import { Validity } from './validity.js';
 
 export const SESSION_GONE = ['session_expired', 'session_not_found', 'epoch_changed'] as const;
@@ -22,10 +22,6 @@ export const EXPIRED: Loss = { reason: 'expired', detail: 'the cluster has ended
 export const SWITCHED: Loss = { reason: 'expired', detail: 'the client has switched to another cluster' };
 const CLOSED: Loss = { reason: 'closed', detail: 'the session was closed' };
 export const CLIENT_CLOSED: Loss = { reason: 'closed', detail: 'the client was closed' };
-
-/** A shorter hold needs no long poll, and a busy session is polled at most twice a second. */
-const POLL_DELAY = 500;
-const POLL_WAIT = 10_000;
 
 /** What a renewal reported. `holds` is the state at `revision`. */
 export interface Holdings {
@@ -38,7 +34,7 @@ export function holdKey(family: string, name: string, token: number | undefined)
   return `${family}/${token ?? ''}/${name}`;
 }
 
-export class Lease {
+export class Lease implements WatchedSession {
   readonly id: string;
   readonly ttl: number;
   /** Called after each renewal, and when the session ends. */
@@ -56,20 +52,24 @@ export class Lease {
   #lossesRevision: number;
   #progress: Pick<Call, 'headers' | 'body'> | undefined;
   #watchers = 0;
-  #isPolling = false;
   #closed: Promise<void> | undefined;
 
-  /** Opens a session. One whose creation is cancelled holds nothing, and expires by itself. */
-  static open(core: Core, settings: api.SessionCreate, options: CallOptions): Promise<Lease> {
+  /** Opens a session, which is closed when `closing` aborts. One whose creation is cancelled expires by itself. */
+  static open(core: Core, settings: api.SessionCreate, options: CallOptions, closing = core.closing): Promise<Lease> {
     const open = async (): Promise<Lease> => {
       const call: Call = { method: 'POST', target: '/v1/sessions', ...jsonBody(settings) };
       const keepAlive = await core.keepAlive(options.signal);
-      return new Lease(core, keepAlive, await core.send(call, options));
+      return new Lease(core, keepAlive, await core.send(call, options), closing);
     };
     return core.track(open());
   }
 
-  private constructor(core: Core, keepAlive: KeepAlive, reply: Reply<Partial<api.SessionCreated> | undefined>) {
+  private constructor(
+    core: Core,
+    keepAlive: KeepAlive,
+    reply: Reply<Partial<api.SessionCreated> | undefined>,
+    closing: AbortSignal,
+  ) {
     const { id, revision = 0 } = reply.data ?? {};
     const ttl = parseDuration(reply.data?.ttl);
     const validFor = parseDuration(reply.data?.valid_for);
@@ -89,11 +89,11 @@ export class Lease {
       this.#onRenewal(result);
     });
     const { switched } = core.transport.affinity;
-    this.#stopListening = onAbort([core.closing, switched], () => {
+    this.#stopListening = onAbort([closing, switched], () => {
       if (switched.aborted) this.end(SWITCHED);
       else void this.close(CLIENT_CLOSED);
     });
-    if (core.closing.aborted) void this.close(CLIENT_CLOSED);
+    if (closing.aborted) void this.close(CLIENT_CLOSED);
   }
 
   /** Aborts with a `SessionLostError` when the session ends. */
@@ -101,6 +101,10 @@ export class Lease {
     this.#ender ??= new AbortController();
     if (this.loss && !this.#ender.signal.aborted) this.#ender.abort(new SessionLostError(this.id, this.loss));
     return this.#ender.signal;
+  }
+
+  get revision(): number {
+    return this.#lossesRevision;
   }
 
   get isSuspended(): boolean {
@@ -124,16 +128,17 @@ export class Lease {
     this.#renewal.update(this.#renewalCall());
   }
 
+  renewNow(): void {
+    this.#renewal.update(this.#renewalCall(), 0);
+  }
+
   /** Detects losses within about a second instead of at the next renewal, until the result is called. */
   watchForLoss(): () => void {
-    this.#watchers++;
-    if (!this.#isPolling && !this.loss) {
-      this.#isPolling = true;
-      this.#poll().catch((error: unknown) => {
-        if (!this.loss) warn(`only renewals now detect the losses of session ${this.id}: ${messageOf(error)}`);
-      });
-    }
-    return () => this.#watchers--;
+    const { losses } = this.#core;
+    if (this.#watchers++ === 0 && !this.loss) losses.add(this);
+    return () => {
+      if (--this.#watchers === 0) losses.remove(this);
+    };
   }
 
   /** Ends the session locally and in the cluster. Closing it again returns the same promise. */
@@ -166,6 +171,7 @@ export class Lease {
     this.#validity.stop();
     this.#renewal.stop();
     this.#stopListening();
+    this.#core.losses.remove(this);
     this.#ender?.abort(new SessionLostError(this.id, loss));
     for (const observer of this.observers) observer();
   }
@@ -192,31 +198,5 @@ export class Lease {
     const keys = new Set(holds.map((hold) => holdKey(hold.family, hold.name, hold.token)));
     this.holdings = { revision: revisionOf(outcome) ?? 0, holds: keys, lost };
     for (const observer of this.observers) observer();
-  }
-
-  /** Long-polls the session. The poll decides nothing: any change only brings the next renewal forward. */
-  async #poll(): Promise<void> {
-    const signals = [this.signal];
-    const backoff = new Backoff();
-    let after = 0;
-    await sleep(POLL_DELAY, signals, true);
-    while (this.#watchers > 0) {
-      after = Math.max(after, this.#lossesRevision);
-      const call: Call = { method: 'GET', target: `${this.#path}?after=${after}`, wait: POLL_WAIT, background: true };
-      const started = now();
-      try {
-        const reply = await this.#core.transport.send(call, signals);
-        backoff.reset();
-        after = Math.max(after, revisionOf(reply) ?? 0);
-        if (reply.status !== 304) this.#renewal.update(this.#renewalCall(), 0);
-        const pause = reply.status === 304 ? started + POLL_DELAY - now() : POLL_DELAY;
-        if (pause > 0) await sleep(pause, signals, true);
-      } catch (error) {
-        if (isProblem(error, ...SESSION_GONE)) this.#renewal.update(this.#renewalCall(), 0);
-        else if (!isUnauthenticated(error) && this.#core.transport.isFinal(error)) throw error;
-        await sleep(backoff.next(POLL_DELAY), signals, true);
-      }
-    }
-    this.#isPolling = false;
   }
 }

@@ -100,17 +100,18 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
       clearTimeout(timer);
       stopListening();
       stopWatching();
+      stopTracking();
       if (outcome instanceof CoracleError) reject(outcome);
       else resolve(outcome);
     };
-    const onTimeout = (): void => {
+    const giveUp = (detail: string): void => {
       if (hasFinished) return;
-      const detail = `${route.endpoint} did not respond within ${Math.round(timeout)} ms`;
       finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'fail_over' });
       cancel();
     };
+    const onTimeout = (): void => giveUp(`${route.endpoint} did not respond within ${Math.round(timeout)} ms`);
     const onResponse = (response: HttpResponse): void => {
-      route.responses++;
+      route.liveness.noteResponse();
       // This response may itself cause a switch.
       stopWatching();
       const outcome = checkCluster(response, route, cluster) ?? classify(response, call, route.endpoint, sent);
@@ -125,6 +126,7 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
     // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
     const timer = setTimeout(() => void platform.nextTurn().then(onTimeout), Math.min(timeout, MAX_DELAY));
     if (call.background) platform.unref(timer);
+    const stopTracking = route.liveness.track(() => giveUp(`${route.endpoint} is silent, and another node responds`));
     const stopListening = onAbort(signals, () => {
       finish(abortError(signals, effect()));
       cancel();

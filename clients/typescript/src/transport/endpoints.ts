@@ -1,12 +1,19 @@
 /** Chooses the node that requests go to. The client stays with one until it fails. */
 
 import { now } from '../clock.js';
+import { warn } from '../log.js';
 import type { Connector, Pool } from '../platform/platform.js';
 import type { Affinity } from './affinity.js';
 import type { FirstContact } from './first-contact.js';
+import { Liveness } from './liveness.js';
+import type { Alternatives } from './liveness.js';
 
 /** How long a route may leave abandoned attempts without a response to anything. */
 const MAX_SILENCE = 1000;
+/** How long failovers skip the endpoint of a silent node. */
+const AVOID_SILENT = 5000;
+/** The least time between two verdicts on a single URL. A load balancer can keep sending some probes to a frozen node. */
+const RECONNECT_INTERVAL = 30_000;
 
 /** What all routes of a transport share. */
 export interface Network {
@@ -14,6 +21,8 @@ export interface Network {
   readonly connector: Connector;
   readonly affinity: Affinity;
   readonly contact: FirstContact;
+  /** Aborts when the transport is closed. */
+  readonly closed: AbortSignal;
 }
 
 /** One period of using an endpoint. Each has new connections, so the host name is resolved again. */
@@ -22,14 +31,14 @@ export class Route {
   readonly number: number;
   readonly index: number;
   readonly endpoint: string;
-  /** How many responses have arrived. */
-  responses = 0;
+  readonly liveness: Liveness;
   #silence: { readonly responses: number; readonly since: number } | undefined;
   #pool: Pool | undefined;
   #tlsVersion = 0;
   #isRetired = false;
 
-  constructor(network: Network, number: number) {
+  constructor(network: Network, number: number, alternatives: Alternatives) {
+    this.liveness = new Liveness(this, alternatives);
     this.network = network;
     this.number = number;
     this.index = number % network.urls.length;
@@ -52,7 +61,7 @@ export class Route {
    * seems frozen. Callers with short deadlines would otherwise never leave it.
    */
   abandon(sent: number, responses: number): boolean {
-    if (responses !== this.responses) return false;
+    if (responses !== this.liveness.responses) return false;
     const since = this.#silence?.responses === responses ? Math.min(this.#silence.since, sent) : sent;
     this.#silence = { responses, since };
     return now() - since >= MAX_SILENCE;
@@ -64,15 +73,17 @@ export class Route {
   }
 }
 
-export class Endpoints {
+export class Endpoints implements Alternatives {
   readonly #network: Network;
+  /** For the index of each endpoint whose node was judged silent: until when failovers skip it. */
+  readonly #avoidedUntil = new Map<number, number>();
   #current: Route;
   #next: Route;
 
   constructor(network: Network) {
     this.#network = network;
-    this.#current = new Route(network, 0);
-    this.#next = new Route(network, 1);
+    this.#current = new Route(network, 0, this);
+    this.#next = this.#after(this.#current);
   }
 
   get current(): Route {
@@ -81,15 +92,45 @@ export class Endpoints {
 
   /** The route that follows a failover. Late renewals try it early. */
   get next(): Route {
+    // While the others elect a leader, their errors must not lead back to the frozen one.
+    while (this.#next.index !== this.#current.index && now() < (this.#avoidedUntil.get(this.#next.index) ?? 0)) {
+      this.#replaceNext(this.#next);
+    }
     return this.#next;
   }
 
   /** Stops using `route`. Calls that fail together on one route cause only one failover. */
   failOver(route: Route): void {
-    if (route === this.#current) this.#current = this.#next;
-    else if (route !== this.#next) return;
-    this.#next = new Route(this.#network, this.#next.number + 1);
-    route.retire();
+    if (route === this.#current) this.#switchTo(this.next);
+    else if (route === this.#next) this.#replaceNext(route);
+  }
+
+  candidates(suspect: Route): Route[] {
+    const length = Math.max(this.#network.urls.length - 1, 1);
+    return Array.from({ length }, (_, skipped) => this.#after(suspect, skipped));
+  }
+
+  leaveSilent(silent: Route, next: Route): void {
+    warn(`${silent.endpoint} is silent, so its requests move to a new connection to ${next.endpoint}`);
+    this.#avoidedUntil.set(silent.index, now() + AVOID_SILENT);
+    if (next.index === silent.index) next.liveness.trustedUntil = now() + RECONNECT_INTERVAL;
+    if (silent === this.#current) this.#switchTo(next);
+    else next.retire();
+  }
+
+  #after(route: Route, skipped = 0): Route {
+    return new Route(this.#network, route.number + 1 + skipped, this);
+  }
+
+  #switchTo(route: Route): void {
+    this.#current.retire();
+    this.#current = route;
+    this.#replaceNext(route);
+  }
+
+  #replaceNext(previous: Route): void {
+    if (this.#next !== this.#current) this.#next.retire();
+    this.#next = this.#after(previous);
   }
 
   close(): void {

@@ -19,12 +19,12 @@ export interface Hedged {
 
 export function sendHedged(transport: Transport, call: Call, ttl: number): Hedged {
   const { endpoints } = transport;
-  const first = endpoints.current;
   const controller = new AbortController();
   const signals = [controller.signal, transport.closed];
   const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
   let running = 0;
-  let timer: ReturnType<typeof setTimeout>;
+  let first: Route;
+  let timer: ReturnType<typeof setTimeout> | undefined;
   let finish: (outcome?: Reply | Failure) => void;
 
   const start = async (route: Route): Promise<void> => {
@@ -49,16 +49,20 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
     timer = setTimeout(hedge, Math.max(ttl / 12, 250));
     platform.unref(timer);
   };
-  hedgeLater();
 
   const outcome = new Promise<Reply | Failure | undefined>((resolve) => {
     finish = (result) => {
       clearTimeout(timer);
       resolve(result);
       if (running > 0) controller.abort(SUPERSEDED);
+      leaveSlot();
     };
   });
-  void start(first);
+  const leaveSlot = transport.renewalSlots.take(ttl / 12, () => {
+    first = endpoints.current;
+    hedgeLater();
+    void start(first);
+  });
   return {
     outcome,
     cancel() {

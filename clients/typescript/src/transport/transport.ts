@@ -21,6 +21,7 @@ import type { Network } from './endpoints.js';
 import { FirstContact } from './first-contact.js';
 import { IdempotencyKeys } from './idempotency.js';
 import { Rejections } from './rejections.js';
+import { RenewalSlots } from './renewal-slots.js';
 import { settlesEarlierAttempts } from './response.js';
 import { RetriedWait } from './retried-wait.js';
 
@@ -34,6 +35,7 @@ export class Transport {
   readonly attemptTimeout: number;
   /** How many renewals are being sent to a second node. */
   hedges = 0;
+  readonly renewalSlots = new RenewalSlots();
   readonly affinity: Affinity;
   readonly files: CredentialFiles;
   readonly rejections: Rejections;
@@ -52,12 +54,18 @@ export class Transport {
     this.files = new CredentialFiles(pipes);
     this.rejections = new Rejections(settings);
     const connector = platform.createConnector(settings.tls, this.files);
-    this.#network = { urls, connector, affinity: this.affinity, contact: new FirstContact(urls, this.closed) };
+    const { affinity, closed } = this;
+    this.#network = { urls, connector, affinity, contact: new FirstContact(urls, closed), closed };
     this.endpoints = new Endpoints(this.#network);
     this.endpointCount = settings.endpoints.length;
     this.timeout = settings.timeout;
     this.attemptTimeout = settings.attemptTimeout;
     this.#credentials = new Credentials(settings.auth, this.files);
+  }
+
+  /** Aborts when the access token that is used now has been replaced. */
+  get tokenReplaced(): AbortSignal {
+    return this.#credentials.replaced;
   }
 
   /** Sends a call until it has a final outcome, or `timeout` has passed on top of its `wait`. */
@@ -121,7 +129,7 @@ export class Transport {
   /** Makes one authenticated attempt, and fails over if its outcome calls for that. Rejects only on an abort. */
   async attempt(call: Call, attempt: Attempt): Promise<Reply | Failure> {
     const { route } = attempt;
-    const [started, responses, tlsVersion] = [now(), route.responses, this.#network.connector.version];
+    const [started, responses, tlsVersion] = [now(), route.liveness.responses, this.#network.connector.version];
     const wasAborted = isAborted(attempt.signals);
     const sending = this.#credentials.isRenewable
       ? this.#sendWithRenewableToken(call, attempt)

@@ -56,8 +56,8 @@ function parameter(value: Scalar, name: string): string {
   throw invalid(name, 'a number within ±(2^53 − 1)', value);
 }
 
-/** Returns base URLs without a trailing slash. The default scheme is `http`. */
-export function parseEndpoints(urls: string | readonly string[]): string[] {
+/** Returns base URLs without a trailing slash. The default scheme is `http`, and a path is relative to `page`. */
+export function parseEndpoints(urls: string | readonly string[], page: string | undefined): string[] {
   const lists: readonly unknown[] = Array.isArray(urls) ? urls : [urls];
   if (lists.some((item) => typeof item === 'string' && item.includes('@'))) {
     throw new InvalidError('a URL must not contain a user or password: use the user and password options');
@@ -65,20 +65,21 @@ export function parseEndpoints(urls: string | readonly string[]): string[] {
   const items = lists.flatMap((item) => text(item, 'url').split(','));
   const endpoints = items.map((item) => item.trim()).filter(Boolean);
   if (endpoints.length === 0) throw new InvalidError('url is empty: give the URL of at least one node');
-  return endpoints.map(parseEndpoint);
+  return endpoints.map((endpoint) => parseEndpoint(endpoint, page));
 }
 
-function parseEndpoint(given: string): string {
+function parseEndpoint(given: string, page: string | undefined): string {
   if (/[?#]/.test(given)) throw new InvalidError("a node's URL must not have a query or fragment");
   const wrong = (): Error => invalid('url', 'like http://127.0.0.1:7070, with commas between nodes', given);
+  const isPath = /^\.{0,2}\/(?!\/)/.test(given);
   let url;
   try {
-    url = new URL(given.includes('://') ? given : `http://${given}`);
+    url = isPath ? new URL(given, page) : new URL(given.includes('://') ? given : `http://${given}`);
   } catch {
     throw wrong();
   }
   // The parser reads `7070` and `10.0.1` as IPv4 addresses, and `http:/host` as the host `http`.
-  const isRewritten = /^[\d.]+$/.test(url.hostname) && !given.includes(url.hostname);
+  const isRewritten = !isPath && /^[\d.]+$/.test(url.hostname) && !given.includes(url.hostname);
   const isMistyped = /^https?$|[;"'${=*]/.test(url.hostname) || /\s|:\/\/.*:\/\//.test(given);
   if (!/^https?:$/.test(url.protocol) || isRewritten || isMistyped) throw wrong();
   if (/^\/v1(\/|$)/.test(url.pathname)) throw invalid('url', `a base URL such as ${url.origin}`, given);
