@@ -52,8 +52,11 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 }
 
 // Run enters a double barrier as the party id, calls work once all parties have arrived, and then leaves and waits for
-// all of them to leave. If work fails, it leaves without waiting. The context of work is canceled if the party's
-// session is lost. It takes the options of [Barrier.Enter], where [Wait] limits only the entry.
+// all of them to leave. It then fails with [ErrBarrierBroken] if another party has crashed or failed, which servers
+// before 0.1.5 do not report. The context of work is canceled if the party's session is lost.
+//
+// If work fails, Run returns without waiting. With [InSession], the others take that party for finished, because only
+// the end of its session can remove it. It takes the options of [Barrier.Enter], where [Wait] limits only the entry.
 func (b *Barrier) Run(
 	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
 ) (err error) {
@@ -66,9 +69,13 @@ func (b *Barrier) Run(
 	}
 	hasLeft := false
 	defer func() {
-		if !hasLeft {
-			err = party.abandon(ctx, err)
+		if hasLeft {
+			return
+		} else if party.ownsSession {
+			// A leave would report unfinished work as finished.
+			party.releases = nil
 		}
+		err = party.abandon(ctx, err)
 	}()
 	inside, cancel := either(ctx, party.session.alive)
 	defer cancel()
@@ -85,8 +92,16 @@ func (b *Barrier) Run(
 		}
 		return err
 	}
-	for !hasLeft {
-		response, err := b.client.transport.send(inside, party.identify(party.releases[0]).Param("wait", maxWaitStep))
+	for isStrict := true; !hasLeft; {
+		leave := party.identify(party.releases[0]).Param("wait", maxWaitStep)
+		if isStrict {
+			leave.Param("strict", true)
+		}
+		response, err := b.client.transport.send(inside, leave)
+		if isStrict && isAny(err, ErrUnknownParameter) {
+			isStrict = false
+			continue
+		}
 		if _, err := decoded[api.Leaving](response, err); err != nil {
 			return err
 		}

@@ -44,6 +44,32 @@ func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 	expect(t, <-fast)
 }
 
+func TestAFailedPartyBreaksADoubleBarrier(t *testing.T) {
+	ctx, client := connect(t)
+	barrier, failure := client.Barrier("double-failed"), errors.New("no result")
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+	other := background(func() error {
+		return barrier.Run(ctx, "other", func(context.Context, coracle.Arrival) error { return nil })
+	})
+	expect(t, barrier.Run(ctx, "failing", func(context.Context, coracle.Arrival) error { return failure }), failure)
+	expect(t, <-other, coracle.ErrBarrierBroken)
+}
+
+func TestADoubleBarrierWorksWithoutStrictLeaves(t *testing.T) {
+	var rejected atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Query().Has("strict") {
+			rejected.Add(1)
+			r.URL.RawQuery += "&unknown=true"
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	barrier := client.Barrier("double-old")
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](1)}))
+	expect(t, barrier.Run(ctx, "a", func(context.Context, coracle.Arrival) error { return nil }))
+	equal(t, rejected.Load(), 1)
+}
+
 func TestGatesAndLatchesCanBeAwaitedBeforeTheyExist(t *testing.T) {
 	ctx, client := connect(t)
 	gate, latch := client.Barrier(time.Now().Format("gate-150405.000000")), client.Latch(time.Now().Format("latch-150405.000000"))

@@ -39,19 +39,37 @@ func (kv *KV) Get(ctx context.Context, key string, options ...Option) (*api.Entr
 	return fetch[api.Entry](ctx, kv.client, withOptions(request, options, "AtRevision Stale"))
 }
 
-// Put writes a key. It takes [IfRevision], [IfAbsent], [TTL], [InSession], [KeepSession], [ReturnPrevious] and
-// [Comment].
+// Put writes a key. It takes [IfRevision], [IfAbsent], [ExpiresIn], [ExpiresAt], [KeepExpiry], [TTL], [InSession],
+// [KeepSession], [ReturnPrevious] and [Comment].
 func (kv *KV) Put(ctx context.Context, key string, value Value, options ...Option) (*api.Put, error) {
 	request := keyRequest("PUT", key).Raw(value.Bytes, value.ContentType)
-	withOptions(request, options, "IfRevision IfAbsent TTL InSession KeepSession ReturnPrevious Comment Fence")
+	const accepted = "IfRevision IfAbsent ExpiresIn ExpiresAt KeepExpiry TTL InSession KeepSession ReturnPrevious Comment Fence"
+	return fetch[api.Put](ctx, kv.client, withOptions(request, options, accepted))
+}
+
+// Expire gives a key a new deadline and keeps its value, or fails with [ErrKeyNotFound]. The deadline is [ExpiresIn] or
+// [ExpiresAt], and replaces the key's session, if any. It takes [IfRevision], [ReturnPrevious] and [Comment].
+func (kv *KV) Expire(ctx context.Context, key string, deadline Option, options ...Option) (*api.Put, error) {
+	request := withOptions(keyRequest("PUT", key), []Option{deadline}, "ExpiresIn ExpiresAt")
+	return kv.keepValue(ctx, request, options)
+}
+
+// Persist makes a key permanent and keeps its value, or fails with [ErrKeyNotFound]. It takes [IfRevision],
+// [ReturnPrevious] and [Comment].
+func (kv *KV) Persist(ctx context.Context, key string, options ...Option) (*api.Put, error) {
+	return kv.keepValue(ctx, keyRequest("PUT", key), options)
+}
+
+func (kv *KV) keepValue(ctx context.Context, request *wire.Request, options []Option) (*api.Put, error) {
+	withOptions(request.Param("keep_value", true), options, "IfRevision ReturnPrevious Comment Fence")
 	return fetch[api.Put](ctx, kv.client, request)
 }
 
 // Append writes a new key that consists of prefix and 20 digits. Such keys sort in the order of their writes. It takes
-// [TTL], [InSession] and [Comment].
+// [ExpiresIn], [ExpiresAt], [TTL], [InSession] and [Comment].
 func (kv *KV) Append(ctx context.Context, prefix string, value Value, options ...Option) (*api.Put, error) {
 	request := keyRequest("POST", prefix).Raw(value.Bytes, value.ContentType)
-	return fetch[api.Put](ctx, kv.client, withOptions(request, options, "TTL InSession Comment Fence"))
+	return fetch[api.Put](ctx, kv.client, withOptions(request, options, "ExpiresIn ExpiresAt TTL InSession Comment Fence"))
 }
 
 // Delete deletes a key. The result counts 0 if it did not exist. It takes [IfRevision], [ReturnPrevious] and [Comment].

@@ -90,3 +90,44 @@ func TestATransactionTakesEveryConditionAndOperation(t *testing.T) {
 	}
 	equal(t, fmt.Sprint(seen), "[mk 2é 3]")
 }
+
+func TestADeadlineCanBeSetKeptChangedAndRemoved(t *testing.T) {
+	ctx, client := connect(t)
+	kv, value, date := client.KV(), coracle.Text("v"), time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
+	deadline := func(key string) int64 { return must(kv.Get(ctx, key)).ExpiresAt.UnixMilli() }
+	first := must(kv.Put(ctx, "deadline/a", value, coracle.ExpiresIn(time.Hour))).ExpiresAt.UnixMilli()
+	must(kv.Put(ctx, "deadline/a", value, coracle.KeepExpiry()))
+	equal(t, first > 0 && deadline("deadline/a") == first, true)
+	must(kv.Expire(ctx, "deadline/a", coracle.ExpiresAt(date.Add(-time.Microsecond))))
+	txn := client.Txn().Put("deadline/a", value, coracle.KeepExpiry()).Put("deadline/b", value, coracle.ExpiresAt(date))
+	must(txn.Put("deadline/c", value, coracle.ExpiresIn(2*time.Hour)).Commit(ctx))
+	appended := must(kv.Append(ctx, "deadline/log/", value, coracle.ExpiresAt(date)))
+	for _, key := range []string{"deadline/a", "deadline/b", appended.Key} {
+		equal(t, deadline(key), date.UnixMilli())
+	}
+	equal(t, deadline("deadline/c") > first, true)
+	must(kv.Persist(ctx, "deadline/a"))
+	entry := must(kv.Get(ctx, "deadline/a"))
+	equal(t, entry.ExpiresAt.IsZero() && entry.Value.String() == "v", true)
+	expect(t, errorOf(kv.Persist(ctx, "deadline/missing")), coracle.ErrKeyNotFound)
+	expect(t, errorOf(kv.Expire(ctx, "deadline/a", coracle.TTL(time.Hour))), coracle.ErrInvalid)
+	expect(t, errorOf(kv.Expire(ctx, "deadline/a", nil)), coracle.ErrInvalid)
+}
+
+func TestWatchesAndMirrorsReportADeadline(t *testing.T) {
+	ctx, client := connect(t)
+	kv := client.KV()
+	mirror := must(kv.Mirror(ctx, "expiring/"))
+	put := must(kv.Put(ctx, "expiring/a", coracle.Text("v"), coracle.ExpiresIn(time.Hour)))
+	eventually(t, "the mirror has the deadline", func() bool {
+		entry, _ := mirror.Get("expiring/a")
+		return entry.ExpiresAt.Equal(put.ExpiresAt)
+	})
+	put = must(kv.Expire(ctx, "expiring/a", coracle.ExpiresIn(time.Second)))
+	for update, err := range kv.Watch(ctx, coracle.Key("expiring/a"), coracle.After(put.Revision)) {
+		if events := must(update, err).Events; len(events) > 0 {
+			equal(t, fmt.Sprint(events[0].Op, " ", events[0].Cause), "delete expired")
+			break
+		}
+	}
+}

@@ -20,7 +20,7 @@ func setMessage(request *wire.Request, value Value, s *settings) (isBatch bool) 
 	if !fitsInHTTPHeaders(s.headers) {
 		fields := s.fields(value)
 		// These apply to the request, not to its item.
-		for _, name := range []string{"expect_last_seq", "session"} {
+		for _, name := range []string{"expect_last_seq", "session", "generation", "replace"} {
 			if value, ok := fields[name]; ok {
 				request.Param(name, value)
 				delete(fields, name)

@@ -63,7 +63,7 @@ func (m *Mirror) apply(update Update[api.Entry]) {
 				created = previous.CreateRevision
 			}
 			m.entries[event.Key] = api.Entry{
-				Key: event.Key, Value: event.Value, Session: event.Session,
+				Key: event.Key, Value: event.Value, Session: event.Session, ExpiresAt: event.ExpiresAt,
 				CreateRevision: created, ModRevision: update.Revision, Version: event.Version,
 			}
 		case "delete":

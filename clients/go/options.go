@@ -23,7 +23,8 @@ func listParam(name, parameter string, values []string) Option {
 }
 
 // TTL sets a time to live. For a claim, membership or registration, which the client renews, it is how long that
-// outlives a crashed process, 15 s by default. A key or message is deleted after it.
+// outlives a crashed process, 15 s by default. A message is deleted after it. A key gets a session with this TTL; for
+// a fixed deadline, use [ExpiresIn].
 func TTL(ttl time.Duration) Option { return setting("TTL", func(s *settings) { s.ttl = &ttl }) }
 
 // InSession attaches a key, item, claim or worker to a session. Claims of one session share a hold, so they do not
@@ -76,6 +77,21 @@ func IfAbsent() Option { return param("IfAbsent", "if_none_match", "*") }
 
 // KeepSession leaves an overwritten key attached to its session. By default, the key becomes permanent.
 func KeepSession() Option { return param("KeepSession", "keep_session", true) }
+
+// ExpiresIn deletes a key after this time, from a second to 100 years. Unlike a [TTL], the deadline survives a failover
+// unchanged.
+func ExpiresIn(after time.Duration) Option {
+	return param("ExpiresIn", "expires_in", api.Duration(after))
+}
+
+// ExpiresAt deletes a key at this time, which must be in the future.
+func ExpiresAt(at time.Time) Option {
+	// The server counts milliseconds, and a key must not expire early.
+	return param("ExpiresAt", "expires_at", at.Add(time.Millisecond-1).UTC().Truncate(time.Millisecond))
+}
+
+// KeepExpiry leaves an overwritten key its deadline or session. By default, the key becomes permanent.
+func KeepExpiry() Option { return param("KeepExpiry", "keep_expiry", true) }
 
 // ReturnPrevious includes the replaced or deleted entry in the result.
 func ReturnPrevious() Option { return param("ReturnPrevious", "return", "previous") }
@@ -178,7 +194,12 @@ func MessageGroup(group string) Option { return param("MessageGroup", "group", g
 // DedupID makes a queue treat later messages with the same ID as duplicates, by default within its dedup_window.
 func DedupID(id string) Option { return param("DedupID", "dedup_id", id) }
 
-// ItemID identifies an item in a barrier queue. Each ID counts once per generation.
+// Replace makes a message replace the one with the same [DedupID] if that was never delivered, instead of counting as
+// its duplicate.
+func Replace() Option { return param("Replace", "replace", true) }
+
+// ItemID identifies an item in a barrier queue. Each ID counts once per generation. Together with [Generation], it makes
+// the item safe to resend at any time.
 func ItemID(id string) Option { return param("ItemID", "id", id) }
 
 // MessageKey sets the key of a published message, which max_per_key and filters use.
@@ -199,7 +220,8 @@ func Preview(bytes int) Option { return param("Preview", "preview", bytes) }
 // ToQueue moves dead letters to this queue instead of their original one.
 func ToQueue(name string) Option { return param("ToQueue", "to", name) }
 
-// Generation lists only the items of one generation of a barrier queue.
+// Generation names a generation of a barrier queue, from 1. [Queue.Messages] lists only its items. A sent item never
+// enters another one: it counts as a duplicate, or the send fails with [ErrGenerationMismatch].
 func Generation(generation int64) Option { return param("Generation", "generation", generation) }
 
 // OnBreak decides what [Queue.BreakGeneration] does with the items: "carry_over", "dead_letter" or "drop". The default

@@ -26,12 +26,12 @@ type Job struct {
 	queue string
 }
 
-// Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL] and [DedupID]. A barrier queue
-// also takes [ItemID] and [InSession], and with "self" delivery a [Wait] of at most 10 minutes, after which the result
-// has a Receipt if the items were released.
+// Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL], [DedupID] and [Replace]. A
+// barrier queue also takes [ItemID], [Generation] and [InSession], and with "self" delivery a [Wait] of at most 10
+// minutes, after which the result has a Receipt if the items were released.
 func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.QueueSent, error) {
 	request := q.write("POST", "/messages")
-	if !setMessage(request, value, parseOptions(request, options, queueMessageOptions+" InSession Wait Fence")) {
+	if !setMessage(request, value, parseOptions(request, options, queueMessageOptions+" Replace Generation InSession Wait Fence")) {
 		return fetch[api.QueueSent](ctx, q.client, request)
 	}
 	batch, err := fetch[api.QueueSentMany](ctx, q.client, request)
@@ -45,10 +45,18 @@ func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.
 	return sent, nil
 }
 
-// SendAll sends several messages atomically and in order.
+// SendAll sends several messages atomically and in order. It takes [Replace] and [Generation], which apply to all.
 func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Option) (*api.QueueSentMany, error) {
-	request := withOptions(q.write("POST", "/messages"), options, "Fence")
+	request := withOptions(q.write("POST", "/messages"), options, "Replace Generation Fence")
 	return fetch[api.QueueSentMany](ctx, q.client, setBatch(request, messages, queueMessageOptions))
+}
+
+// Cancel deletes the message with this [DedupID], and frees the ID. It reports whether such a message was still waiting
+// for its first delivery.
+func (q *Queue) Cancel(ctx context.Context, dedupID string, options ...Option) (bool, error) {
+	request := withOptions(q.write("DELETE", "/messages").Param("dedup_id", dedupID), options, "Fence")
+	result, err := fetch[api.Deleted](ctx, q.client, request)
+	return err == nil && result.Deleted > 0, err
 }
 
 // Work calls handle for each message until ctx is done, and then returns nil once all handlers have returned. It

@@ -99,9 +99,10 @@ func (t *Txn) add(op string, fields map[string]any) *Txn {
 // Get reads a key.
 func (t *Txn) Get(key string) *Txn { return t.add("get", withBytes(map[string]any{}, "key", key)) }
 
-// Put writes a key. It takes [InSession] and [KeepSession].
+// Put writes a key. It takes [ExpiresIn], [ExpiresAt], [KeepExpiry], [InSession] and [KeepSession].
 func (t *Txn) Put(key string, value Value, options ...Option) *Txn {
-	return t.add("put", withBytes(parseOptions(t.request, options, "InSession KeepSession").fields(value), "key", key))
+	fields := parseOptions(t.request, options, "ExpiresIn ExpiresAt KeepExpiry InSession KeepSession").fields(value)
+	return t.add("put", withBytes(fields, "key", key))
 }
 
 // Delete deletes a key.

@@ -42,8 +42,9 @@ func run(ctx context.Context, client *coracle.Client) error {
 	squares := client.Queue("squares")
 	ten := api.QueueBarrierRequest{Size: api.Ptr[int64](10), Delivery: api.QueueDeliveryBatch}
 	err := squares.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &ten})
-	for n := 1; n <= 10 && err == nil; n++ { // usually on ten machines; each ID counts once
-		_, err = squares.Send(ctx, coracle.Text(strconv.Itoa(n*n)), coracle.ItemID(strconv.Itoa(n)))
+	for n := 1; n <= 10 && err == nil; n++ { // usually on ten machines
+		// With its ID and generation, an item is safe to resend.
+		_, err = squares.Send(ctx, coracle.Text(strconv.Itoa(n*n)), coracle.ItemID(strconv.Itoa(n)), coracle.Generation(1))
 	}
 	if err != nil {
 		return err

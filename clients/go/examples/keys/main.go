@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	coracle "coracle.invalid/client"
 )
@@ -35,7 +36,13 @@ func run(ctx context.Context, client *coracle.Client) error {
 	}
 	<-changed
 	color, _ := config.Get("config/web/color") // reads the local copy
+
+	// This key is deleted in a week, also if the cluster restarts meanwhile.
+	_, err = client.KV().Put(ctx, "results/7", coracle.Text("done"), coracle.ExpiresIn(7*24*time.Hour))
 	// docs:end
+	if err != nil {
+		return err
+	}
 	fmt.Println("the color is", color.Value)
 	if color.Value.String() != "blue" {
 		return errors.New("the mirror missed the write")

@@ -1,0 +1,39 @@
+package coracle_test
+
+import (
+	"testing"
+	"time"
+
+	coracle "coracle.invalid/client"
+	"coracle.invalid/client/api"
+)
+
+func TestAWaitingMessageCanBeReplacedAndCanceled(t *testing.T) {
+	ctx, client := connect(t)
+	queue, id, delay := client.Queue("reminders"), coracle.DedupID("ann"), coracle.Delay(time.Hour)
+	must(queue.Send(ctx, coracle.Text("first"), id, delay))
+	for _, header := range []string{"lower", "Upper"} {
+		sent := must(queue.Send(ctx, coracle.Text("next"), id, delay, coracle.Replace(), coracle.Header(header, "x")))
+		equal(t, sent.Duplicate, false)
+	}
+	last := coracle.Message{Value: coracle.Text("last"), Options: []coracle.Option{id, delay}}
+	must(queue.SendAll(ctx, []coracle.Message{last}, coracle.Replace()))
+	for message, err := range queue.Messages(ctx) {
+		equal(t, must(message, err).Value.String(), "last")
+	}
+	equal(t, must(queue.Cancel(ctx, "ann")), true)
+	equal(t, must(queue.Cancel(ctx, "ann")), false)
+}
+
+func TestAResentItemDoesNotEnterTheNextGeneration(t *testing.T) {
+	ctx, client := connect(t)
+	queue := client.Queue(time.Now().Format("resent-150405.000000"))
+	barrier := api.QueueBarrierRequest{Size: api.Ptr[int64](1), Delivery: api.QueueDeliveryBatch}
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{Kind: api.QueueKindBarrier, Barrier: &barrier}))
+	for i, header := range []string{"first", "lower", "Upper"} {
+		sent := must(queue.Send(ctx, coracle.Text("x"), coracle.ItemID("a"), coracle.Generation(1), coracle.Header(header, "x")))
+		equal(t, sent.Duplicate, i > 0)
+	}
+	late := []coracle.Message{{Options: []coracle.Option{coracle.ItemID("b")}}}
+	expect(t, errorOf(queue.SendAll(ctx, late, coracle.Generation(1))), coracle.ErrGenerationMismatch)
+}
