@@ -163,7 +163,7 @@ step_client_typescript() { with_release clients/check typescript; }
 step_client_go() { with_release clients/check go; }
 step_client_java() { need_maven && with_release clients/check java; }
 step_client_rust() { with_release clients/check rust; }
-step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console; }
+step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console browser; }
 step_client_applications() { need_python && need_maven && with_release clients/check applications; }
 step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
 step_company() { install_packages libfaketime && need_python && need_maven && with_release tests/company/run; }

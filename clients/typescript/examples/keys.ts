@@ -17,8 +17,12 @@ await coracle.kv.put('config/web/color', 'red', { ifMatch: revision });
 for await (const current of config.changes()) {
   if (current.get('config/web/color')?.text() === 'red') break;
 }
+
+// This key is deleted in a week, also if the cluster restarts meanwhile.
+await coracle.kv.put('results/7', 'done', { expiresIn: '7d' });
 // docs:end
 
+assert.ok((await coracle.kv.get('results/7'))?.expires_at);
 assert.equal(config.get('config/web/color')?.text(), 'red');
 await assert.rejects(coracle.kv.put('config/web/color', 'green', { ifMatch: revision }), {
   code: 'revision_mismatch',

@@ -1,6 +1,6 @@
 /** Cyclic barriers, double barriers and gates. */
 
-import { checkOptions, text } from './arguments.js';
+import { checkOptions, flag, text } from './arguments.js';
 import { jsonBody } from './body.js';
 import { CLAIM, ClaimRequest, waitEnd, waitStep } from './claim/request.js';
 import type { ClaimOptions, WaitOptions } from './claim/request.js';
@@ -14,6 +14,14 @@ import type { Call } from './transport/call.js';
 import { segment, withQuery } from './transport/url.js';
 import { watch } from './watch.js';
 import type { Watch, WatchOptions } from './watch.js';
+
+export interface LeaveOptions extends WaitOptions {
+  /**
+   * Once no party is inside, fails with `barrier_broken` if one was removed with its session instead of leaving. Use it
+   * with `wait` if the next step needs everyone's work.
+   */
+  strict?: boolean | undefined;
+}
 
 /** A party that has passed a barrier. In a double barrier, it stays inside until it leaves. */
 export class Arrival implements AsyncDisposable {
@@ -41,14 +49,15 @@ export class Arrival implements AsyncDisposable {
    * Leaves a double barrier, and waits up to `wait` for the others. Returns how many parties are still inside.
    * For a cyclic barrier, or a second time, it does nothing and returns 0.
    */
-  async leave(options: WaitOptions = {}): Promise<number> {
-    checkOptions(options, [...CALL, 'wait']);
+  async leave(options: LeaveOptions = {}): Promise<number> {
+    checkOptions(options, [...CALL, 'wait', 'strict']);
+    const strict = flag(options.strict, 'strict') || undefined;
     const end = waitEnd(options);
     const request = this.#request;
     if (!request || this.#hasLeft) return 0;
     this.#hasLeft = true;
     const { generation } = this;
-    const call: Call = { method: 'POST', target: withQuery(this.#leavePath, { generation }) };
+    const call: Call = { method: 'POST', target: withQuery(this.#leavePath, { generation, strict }) };
     let reply;
     try {
       reply = await request.send<api.Leaving>(call, options);

@@ -22,7 +22,7 @@ export { authority } from './service/service.js';
 export { Value } from './value.js';
 
 export type { ChangesOptions, ChangesUpdate, HistoryEvent, HistoryOptions, SummaryUpdate } from './activity.js';
-export type { Arrival, Barrier } from './barrier.js';
+export type { Arrival, Barrier, LeaveOptions } from './barrier.js';
 export type { Block } from './claim/acquire.js';
 export type { Held } from './claim/held.js';
 export type { ClaimOptions, WaitOptions } from './claim/request.js';
@@ -32,6 +32,7 @@ export type { AddOptions, Counter, CounterEvent } from './counter.js';
 export type { Duration } from './duration.js';
 export type { CampaignOptions, Election, Leadership } from './election.js';
 export type { Effect, LossReason, ProblemDocument } from './errors.js';
+export type { ExpiryOptions, KeepExpiryOptions } from './expiry.js';
 export type { Fence, FencingToken } from './fence.js';
 export type { Api } from './generated/api.js';
 export type { ErrorCode } from './generated/codes.js';
@@ -46,7 +47,8 @@ export type { Assignment, JoinOptions, MemberData, Membership } from './membersh
 export type { Mirror } from './mirror.js';
 export type { Delivery, NackOptions } from './queue/delivery.js';
 export type { ReceiveOptions } from './queue/inbox.js';
-export type { GuardOptions, Job, MessageFilter, MessageOptions, Queue, SendOptions } from './queue/queue.js';
+export type { GuardOptions, Job, MessageFilter, MessageOptions, Queue } from './queue/queue.js';
+export type { SendAllOptions, SendOptions } from './queue/queue.js';
 export type { Handler, WorkOptions } from './queue/worker.js';
 export type { RateLimit, RateOptions, TakeOptions } from './rate.js';
 export type { Schedule } from './schedule.js';

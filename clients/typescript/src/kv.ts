@@ -7,6 +7,8 @@ import type { Core, ReadOptions, WriteOptions } from './core.js';
 import { formatDuration } from './duration.js';
 import type { Duration } from './duration.js';
 import { InvalidError, ProtocolError, isProblem } from './errors.js';
+import { EXPIRY, expiryFields } from './expiry.js';
+import type { ExpiryOptions, KeepExpiryOptions } from './expiry.js';
 import type * as api from './generated/types.js';
 import { Mirror } from './mirror.js';
 import { liveId } from './session/session.js';
@@ -68,14 +70,14 @@ export interface DeleteOptions extends CommentOptions {
   returnPrevious?: boolean | undefined;
 }
 
-export interface AppendOptions extends CommentOptions {
+export interface AppendOptions extends CommentOptions, ExpiryOptions {
   /** Deletes the key when this session ends. */
   session?: Session | undefined;
-  /** Deletes the key after this time. */
+  /** Attaches the key to a new session with this TTL, of at most 24 hours. For a fixed deadline, use `expiresIn`. */
   ttl?: Duration | undefined;
 }
 
-export interface PutOptions extends DeleteOptions, AppendOptions {
+export interface PutOptions extends DeleteOptions, AppendOptions, KeepExpiryOptions {
   /** Fails with `revision_mismatch` if the key exists. */
   ifAbsent?: boolean | undefined;
   /** Keeps the key attached to its session. Otherwise a write without `session` or `ttl` makes it permanent. */
@@ -86,7 +88,7 @@ const RANGE = ['prefix', 'start', 'end'] as const;
 const GET = [...READ, 'revision'] as const;
 const LIST = [...GET, ...RANGE, 'contains', 'order', 'pageSize'] as const;
 const DELETE = [...WRITE, 'comment', 'ifMatch', 'returnPrevious'] as const;
-const PUT = [...DELETE, 'session', 'ttl', 'ifAbsent', 'keepSession'] as const;
+const PUT = [...DELETE, ...EXPIRY, 'session', 'ttl', 'ifAbsent', 'keepSession', 'keepExpiry'] as const;
 
 function writeQuery(options: PutOptions): Query {
   const { ifMatch, ifAbsent, returnPrevious, keepSession, session, ttl, comment } = options;
@@ -98,6 +100,7 @@ function writeQuery(options: PutOptions): Query {
     session: liveId(session),
     ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl'),
     comment,
+    ...expiryFields(options),
   };
 }
 
@@ -139,9 +142,28 @@ export class Kv {
 
   /** Writes to a new key that consists of `folder` and 20 digits. Such keys sort in the order of writing. */
   async append(folder: Key, value: ValueInput, options: AppendOptions = {}): Promise<api.Put & { key: string }> {
-    checkOptions(options, [...WRITE, 'comment', 'session', 'ttl']);
+    checkOptions(options, [...WRITE, ...EXPIRY, 'comment', 'session', 'ttl']);
     const target = withQuery(`/v1/kv?key=${encode(folder, 'the folder')}`, writeQuery(options));
     return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
+  }
+
+  /**
+   * Sets a key's deadline to a duration from now or to a date, and keeps its value. The deadline replaces the key's
+   * session, if any. It fails with `key_not_found` if the key does not exist.
+   */
+  async expire(key: Key, when: Duration | Date, options: DeleteOptions = {}): Promise<api.Put> {
+    checkOptions(options, DELETE);
+    if ((when as unknown) === undefined) throw new InvalidError('expire needs a duration or a Date');
+    return this.#keepValue(key, {
+      ...options,
+      ...(typeof when === 'object' ? { expiresAt: when } : { expiresIn: when }),
+    });
+  }
+
+  /** Makes a key permanent, and keeps its value. It fails with `key_not_found` if the key does not exist. */
+  async persist(key: Key, options: DeleteOptions = {}): Promise<api.Put> {
+    checkOptions(options, DELETE);
+    return this.#keepValue(key, options);
   }
 
   /** Deletes a key. If it did not exist, `deleted` is 0. */
@@ -243,6 +265,11 @@ export class Kv {
     checkOptions(options, [...CALL, 'heartbeat']);
     encode(prefix, 'the prefix');
     return new Mirror(this.#core, rangeTarget({ prefix }), options).start(this.#core, options.signal);
+  }
+
+  #keepValue(key: Key, options: PutOptions): Promise<api.Put> {
+    const target = withQuery(keyPath(key), { keep_value: true, ...writeQuery(options) });
+    return this.#core.fetch({ method: 'PUT', target }, options);
   }
 
   #pages(options: ListOptions, keysOnly: boolean): AsyncGenerator<Entry, void> {

@@ -5,6 +5,8 @@ import { callable, checkOptions, integer, invalid, isBytes, text } from './argum
 import { jsonBody } from './body.js';
 import { WRITE } from './core.js';
 import type { Core } from './core.js';
+import { EXPIRY, expiryFields } from './expiry.js';
+import type { ExpiryOptions, KeepExpiryOptions } from './expiry.js';
 import { checkFence } from './fence.js';
 import type { FencingToken } from './fence.js';
 import type * as api from './generated/types.js';
@@ -37,9 +39,13 @@ export class Operations {
     return this.#add({ op: 'get', ...keyField(key) });
   }
 
-  put(key: Key, value: ValueInput, options: { session?: Session; keepSession?: boolean } = {}): this {
-    checkOptions(options, ['session', 'keepSession']);
-    const life = { session: liveId(options.session), keep_session: options.keepSession };
+  put(
+    key: Key,
+    value: ValueInput,
+    options: { session?: Session; keepSession?: boolean } & ExpiryOptions & KeepExpiryOptions = {},
+  ): this {
+    checkOptions(options, [...EXPIRY, 'session', 'keepSession', 'keepExpiry']);
+    const life = { session: liveId(options.session), keep_session: options.keepSession, ...expiryFields(options) };
     return this.#add({ op: 'put', ...keyField(key), value: toValue(value), ...life });
   }
 

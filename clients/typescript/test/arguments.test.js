@@ -125,3 +125,7 @@ test('values from a server that inlines them are exact, or an error', async (t) 
   await assert.rejects(kv.get('string'), { name: 'ProtocolError', message: /upgrade the server/ });
   await assert.rejects(kv.get('null'), ProtocolError);
 });
+
+test('a path is not taken for a host name outside a web page', () => {
+  for (const url of ['/coracle', './coracle']) assert.throws(() => new Coracle({ url, env: {} }), InvalidError);
+});

@@ -106,7 +106,9 @@ test("a subscription's handler that returns without noticing its time limit is a
 test('a registration, a membership, a session and a resolver log why they end', async (t) => {
   const logged = warnings(t);
   let isForbidden = false;
+  let watch;
   const url = await serve(t, (request, response) => {
+    if (request.method === 'GET' && request.url.includes('/services/')) watch = response;
     if (!isForbidden || request.method !== 'GET' || !request.url.includes('/services/'))
       return forward(t, request, response);
     response.writeHead(403).end('{"code":"permission_denied","retry":"never"}');
@@ -117,6 +119,7 @@ test('a registration, a membership, a session and a resolver log why they end', 
   await c.group('ends').join('m');
   const { id } = await c.session('3s');
   isForbidden = true;
+  watch.destroy();
   await c.api.servicesInstancesDelete({ name: 'ends', id: 'i' });
   await c.group('ends').remove('m');
   await c.api.sessionsDelete({ id });

@@ -171,7 +171,7 @@ test('a resolver downloads only the change', async (t) => {
   assert.ok(bytes < 1000, `${bytes} bytes`);
 });
 
-test('a resolver follows protect, the strategy and the deletion of its service', async (t) => {
+test("a resolver follows protect and the service's other settings", async (t) => {
   warnings(t);
   const service = connect(t).service('protected');
   const resolver = await service.resolver();
@@ -186,8 +186,10 @@ test('a resolver follows protect, the strategy and the deletion of its service',
   assert.ok(Array.from({ length: 100 }, () => resolver.pick()).filter(({ id }) => id === 'a').length > 80);
   await b.update({ status: 'passing' });
   await until(() => !resolver.isDegraded);
+  await b.update({ status: 'critical' });
+  await until(() => resolver.isDegraded);
   await service.delete();
-  await until(() => resolver.pick() === undefined);
+  await until(() => !resolver.isDegraded && resolver.instances.length === 1);
 });
 
 test('a resolver polls a server whose watch ignores protect', async (t) => {

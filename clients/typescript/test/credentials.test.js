@@ -99,13 +99,19 @@ test('an acknowledgement, a mirror and a resolver outlast a token that is replac
   let token = 'old';
   const rejected = [];
   const isAccepted = ({ headers, url }) => headers.authorization === `Bearer ${token}` || !rejected.push(url);
-  const url = await serve(t, guard(t, isAccepted));
+  const streams = [];
+  const guarded = guard(t, isAccepted);
+  const url = await serve(t, (request, response) => {
+    if (request.url.includes('watch=true')) streams.push(response);
+    return guarded(request, response);
+  });
   const c = connect(t, { url, tokenFile: write('token', token) });
   const [mirror, resolver] = [await c.kv.mirror('late/'), await c.service('late').resolver()];
   await c.queue('late').send('x');
   const [job] = await c.queue('late').receive();
   const logged = warnings(t);
   token = 'new';
+  for (const stream of streams) stream.destroy();
   const acked = job.ack();
   await connect(t).service('late').register({ address: 'a' });
   await until(() => ['/ack', '/services/'].every((part) => rejected.some((it) => it.includes(part))));

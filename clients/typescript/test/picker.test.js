@@ -18,7 +18,9 @@ test('each instance has its exact share of the draws, whatever has changed', (t)
     const exclude = [`i${below(20)}`, `i${below(20)}`];
     for (const strategy of ['round_robin', 'random', 'weighted']) {
       const share = (weight) => (strategy === 'weighted' ? weight : Math.min(weight, 1));
-      const expected = [...model].flatMap(([id, weight]) => (exclude.includes(id) ? [] : Array(share(weight)).fill(id)));
+      const expected = [...model].flatMap(([id, weight]) =>
+        exclude.includes(id) ? [] : Array(share(weight)).fill(id),
+      );
       const picked = expected.map((_, i) => ((point = (i + 0.5) / expected.length), picker.pick(strategy, exclude).id));
       assert.deepEqual(picked.sort(), expected.sort());
       assert.equal(picker.pick(strategy, [...model.keys()]), undefined);

@@ -1,6 +1,6 @@
 /** Work queues and barrier queues. */
 
-import { checkOptions, invalid, isRecord, list, text } from '../arguments.js';
+import { checkOptions, flag, integer, invalid, isRecord, list, text } from '../arguments.js';
 import { jsonBody, valueBody } from '../body.js';
 import { waitEnd, waitStep } from '../claim/request.js';
 import type { WaitOptions } from '../claim/request.js';
@@ -42,7 +42,17 @@ export interface MessageOptions {
   id?: string | undefined;
 }
 
-export interface SendOptions extends MessageOptions, WriteOptions {
+export interface SendAllOptions extends WriteOptions {
+  /**
+   * The generation of a barrier queue that the item belongs to, from 1. With an `id`, it makes resending safe at any
+   * time: the item counts as a duplicate or fails with `generation_mismatch`, and never enters another generation.
+   */
+  generation?: number | undefined;
+  /** Replaces the message with the same `dedupId` if that was never delivered, instead of counting as its duplicate. */
+  replace?: boolean | undefined;
+}
+
+export interface SendOptions extends MessageOptions, SendAllOptions {
   /** In a barrier queue, withdraws the item if this session ends before the release. */
   session?: Session | undefined;
 }
@@ -91,6 +101,16 @@ function messageQuery({ group, priority, delay, ttl, dedupId, id }: MessageOptio
   };
 }
 
+/** Returns the parameters that apply to all messages of a request. */
+function sendQuery({ session, generation, replace }: SendOptions): Query {
+  return {
+    session: liveId(session),
+    generation: generation === undefined ? undefined : integer(generation, 'generation', 1),
+    // Older servers reject the parameter even if it is false.
+    replace: flag(replace, 'replace') || undefined,
+  };
+}
+
 export class Queue {
   readonly name: string;
   readonly #core: Core;
@@ -106,8 +126,8 @@ export class Queue {
   }
 
   async send(value: ValueInput, options: SendOptions = {}): Promise<api.QueueSent> {
-    checkOptions(options, [...WRITE, ...MESSAGE, 'session']);
-    const path = withQuery(`${this.#path}/messages`, { session: liveId(options.session) });
+    checkOptions(options, [...WRITE, ...MESSAGE, 'session', 'generation', 'replace']);
+    const path = withQuery(`${this.#path}/messages`, sendQuery(options));
     if (options.headers === undefined) {
       const target = withQuery(path, messageQuery(options));
       return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
@@ -121,14 +141,20 @@ export class Queue {
   /** Sends several messages atomically and in order. */
   async sendAll(
     messages: readonly (MessageOptions & { value: ValueInput })[],
-    options: WriteOptions = {},
+    options: SendAllOptions = {},
   ): Promise<api.QueueSentMany> {
-    checkOptions(options, WRITE);
+    checkOptions(options, [...WRITE, 'generation', 'replace']);
     const items = list(messages, 'the messages').map((message) => {
       checkOptions(message, [...MESSAGE, 'value']);
       return messageFields(message.value, message);
     });
-    return this.#sendBatch(`${this.#path}/messages`, items, options);
+    return this.#sendBatch(withQuery(`${this.#path}/messages`, sendQuery(options)), items, options);
+  }
+
+  /** Deletes the message with this `dedupId`, and frees the ID. If none waits for its first delivery, `deleted` is 0. */
+  async cancel(dedupId: string, options: WriteOptions = {}): Promise<api.Deleted> {
+    const target = withQuery(`${this.#path}/messages`, { dedup_id: text(dedupId, 'dedupId') });
+    return this.#core.write({ method: 'DELETE', target }, options);
   }
 
   /**
@@ -137,12 +163,12 @@ export class Queue {
    */
   async sendAndWait(
     value: ValueInput,
-    options: WaitOptions & Pick<SendOptions, 'id' | 'session'>,
+    options: WaitOptions & Pick<SendOptions, 'id' | 'session' | 'generation'>,
   ): Promise<api.QueueSent> {
-    checkOptions(options, [...CALL, 'wait', 'id', 'session']);
+    checkOptions(options, [...CALL, 'wait', 'id', 'session', 'generation']);
     if (options.wait === undefined) throw new InvalidError('sendAndWait needs the option wait');
     const end = waitEnd(options);
-    const target = withQuery(`${this.#path}/messages`, { id: options.id, session: liveId(options.session) });
+    const target = withQuery(`${this.#path}/messages`, { id: options.id, ...sendQuery(options) });
     const signals = [this.#core.closing, options.signal];
     let call = this.#core.prepare({ method: 'POST', target, ...valueBody(value) }, options);
     for (;;) {

@@ -98,7 +98,7 @@ export class Service {
     return this.#core.write({ method: 'POST', target }, options);
   }
 
-  /** Deletes the service with its settings and all its instances. */
+  /** Deletes the service's settings. Its instances stay. */
   delete(options: WriteOptions = {}): Promise<api.Deleted> {
     return this.#core.write({ method: 'DELETE', target: this.#path }, options);
   }
