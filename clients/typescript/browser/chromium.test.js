@@ -11,9 +11,10 @@ import { forward, serve } from '../test/setup.js';
 
 const FLAGS = [
   '--headless',
-  // The sandbox is not available to root or in most containers.
-  '--no-sandbox',
+  // Chromium's sandbox does not start as root.
+  ...(process.getuid?.() === 0 ? ['--no-sandbox'] : []),
   '--disable-gpu',
+  '--disable-quic',
   '--no-first-run',
   '--disable-background-networking',
   '--disable-component-update',

@@ -125,7 +125,6 @@ export class Resolver extends LocalCopy {
   }
 
   #replace(items: readonly api.Instance[], { degraded, strategy }: { degraded: boolean; strategy?: unknown }): void {
-    if (!Array.isArray(items as unknown)) throw new ProtocolError('the service has no items');
     const ids = new Set(items.map(({ id }) => id));
     for (const id of this.#instances.keys()) if (!ids.has(id)) this.#set(id, undefined);
     for (const instance of items) this.#set(instance.id, instance);
@@ -162,6 +161,7 @@ export class Resolver extends LocalCopy {
       const call: Call = { method: 'GET', target: withQuery(this.#target, { after }), wait, background: true };
       try {
         const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
+        if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
         if (reply.data) this.#replace(reply.data.items, reply.data);
         after = revisionOf(reply) ?? reply.data?.revision ?? after;
         this.updated(after ?? 0, reply.data !== undefined);
