@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import unicodedata
 from collections.abc import Mapping, Sequence
@@ -10,6 +11,7 @@ from dataclasses import dataclass, field
 from types import FrameType
 from typing import Any
 
+from .clock import now
 from .errors import (
     ClaimLostError,
     ClosedError,
@@ -28,9 +30,9 @@ from .nesting import Nesting
 from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal
-from .transport.request import Request, write
+from .transport.request import Request, read, segment, write
 from .transport.response import Response
-from .transport.retry import Transport, wait_steps
+from .transport.retry import WAIT_STEP, Transport, wait_steps
 from .value import Value
 
 _BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
@@ -223,7 +225,7 @@ class Claim(Lease):
     async def _wait_for_grant(
         self, transport: Transport, wait: float, aborts: Sequence[Signal]
     ) -> None:
-        target, session = self.target, self.session
+        target, session, end = self.target, self.session, now() + wait
         for step, is_last in wait_steps(wait):
             query = {**target.query, "keep": bool(wait) or None, "generation": self.generation}
             request = self.request(*target.acquire, query)
@@ -232,6 +234,7 @@ class Claim(Lease):
                 request.headers["Coracle-Within"] = enclosing
             if target.body:
                 request.with_value(target.body)
+            token_replaced = transport.credentials.replaced
             try:
                 response = await transport.send(request, aborts=(session.ended, *aborts))
             except CoracleError as error:
@@ -246,6 +249,27 @@ class Claim(Lease):
                 return
             if is_last:
                 raise _not_acquired(target, fields)
+            # A barrier can open without changing the sessions of its parties.
+            if target.family != "barriers":
+                # The position depends on the access token of the latest acquire.
+                ends = (session.ended, token_replaced, *aborts)
+                await self._wait_for_session_change(transport, response.revision, end, ends)
+
+    async def _wait_for_session_change(
+        self, transport: Transport, after: int | None, end: float, aborts: Sequence[Signal]
+    ) -> None:
+        """Continues a wait by reading, because each acquire is a log entry.
+
+        It also returns before the wait's last step and after any error. Only an acquire decides.
+        """
+        path = f"/v1/sessions/{segment(self.session.id)}"
+        with contextlib.suppress(CoracleError):
+            while after and end - now() > WAIT_STEP:
+                request = read(path, {"after": after}, WAIT_STEP)
+                response = await transport.send(request, aborts=aborts)
+                if response.status != 304:
+                    return
+                after = max(after, response.revision or 0)
 
     def _explain(self, error: CoracleError, *, has_waited: bool) -> CoracleError:
         if has_code(error, *SESSION_GONE):

@@ -11,23 +11,22 @@ from .errors import SWITCHED, CoracleError, LossReason, ProblemError, SessionLos
 from .generated import codes
 from .generated.models import SessionCreated, SessionRenewed
 from .lease import Lease
-from .runtime.background import Task, log
+from .loss_channel import LossChannel
+from .runtime.background import log
 from .runtime.engine import Engine
 from .runtime.signal import Signal, wait_async
 from .transport.hedge import hedge_delay, send_hedged
-from .transport.request import read, renewal, segment, write
-from .transport.retry import WAIT_STEP, Backoff, Transport
+from .transport.request import renewal, segment, write
+from .transport.retry import Backoff, Transport
 
 DEFAULT_TTL = 15.0
 SESSION_GONE = (codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND, codes.EPOCH_CHANGED)
 
 BLOCK_GRACE = 2.0
 """How many seconds closing the client waits for the blocks that hold claims to end."""
-MAX_LOSS_POLLS = 256
-"""Each poll takes a file descriptor. Further sessions learn of a loss at their next renewal."""
 _ALIGNMENT = 0.2
-_POLL_DELAY = 0.5
-"""A shorter hold needs no poll, and a busy session is polled at most twice a second."""
+_LISTEN_DELAY = 0.5
+"""A shorter hold causes no request to detect its loss."""
 
 Observer = Callable[[SessionRenewed, int], None]
 """Receives each renewal, and the revision at which the node read its `holds`."""
@@ -55,7 +54,9 @@ class KeepAlive(Lease):
         """Each is set when the application leaves a block that holds a claim of this session."""
         self.last_renewal: tuple[SessionRenewed, int] | None = None
         self.progress: Mapping[str, object] | None = None
-        self.known_revision = 0
+        self.is_internal = False
+        """Whether it serves only a receiver's waits, so that the application never sees it."""
+        self.known_revision = created.revision
         """The changes to the session up to this revision are known not to be losses."""
         self._path = f"/v1/sessions/{segment(self.id)}"
         self._revision = created.revision
@@ -63,7 +64,7 @@ class KeepAlive(Lease):
         self._has_failed = False
         self._rejection: LossReason | None = None
         self._renew_now = Signal()
-        self._poll: Task[None] | None = None
+        self._is_listening = False
         self._switched = switched
         switched.subscribe(self._on_switch)
         engine.closed.subscribe(self.close)
@@ -95,8 +96,12 @@ class KeepAlive(Lease):
         return SessionLostError(self.id, reason, self.cause)
 
     def listen(self) -> None:
-        if self._poll is None and self.loss() is None:
-            self._poll = self.engine.background.spawn(self._poll_for_changes)
+        if not (self._is_listening or self.is_internal or self.loss()):
+            self._is_listening = True
+            self.engine.background.spawn(self._join_loss_channel)
+
+    def renew_now(self) -> None:
+        self._renew_now.set()
 
     def _on_switch(self) -> None:
         self.end("expired", SWITCHED)
@@ -115,7 +120,9 @@ class KeepAlive(Lease):
             self.end("out_of_time")
             self.engine.closed.unsubscribe(self.close)
             self._switched.unsubscribe(self._on_switch)
-        if (reason := self.loss()) and reason != "closed":
+        reason = self.loss()
+        # The cluster may still have a receiver's session, and its position in the wait queue.
+        if reason and reason != "closed" and not (self.is_internal and reason == "out_of_time"):
             # A lost session is left to expire. Closing it would skip its `lock_delay`.
             log.warning("%s", self.error(reason))
         else:
@@ -125,7 +132,7 @@ class KeepAlive(Lease):
                 for left in self.open_blocks.copy():
                     await wait_async((left, self.engine.closed), self.valid_until - now())
             if self.open_blocks:
-                if self.engine.closed.is_set:
+                if self.engine.closed.is_set and not self.is_internal:
                     self.engine.expiring_sessions.append(self.id)
                 return
             timeout = min(max(self.valid_until - now(), 1.0), self.engine.config.timeout)
@@ -190,39 +197,12 @@ class KeepAlive(Lease):
         self._due = self._aligned(response.sent + self.ttl / 3)
         self._has_failed, self._rejection = False, None
         self._revision = max(self._revision, renewed.revision)
+        self.known_revision = max(self.known_revision, renewed.revision)
         self.last_renewal = (renewed, response.revision or 0)
         for observer in list(self.observers):
             observer(*self.last_renewal)
 
-    async def _poll_for_changes(self) -> None:
-        """Brings the renewal forward when the session changes. Only renewals decide on a loss."""
-        engine, ended, after = self.engine, (self.ended,), self.known_revision
-        pause = _POLL_DELAY
-        while True:
-            await wait_async(ended, pause)
-            if self.loss():
-                return
-            if engine.loss_polls >= MAX_LOSS_POLLS:
-                pause = 3 * WAIT_STEP
-                continue
-            engine.loss_polls += 1
-            try:
-                after = await self._wait_for_change(after)
-                pause = _POLL_DELAY
-                self._renew_now.set()
-            except CoracleError as error:
-                pause = max(self.ttl / 3, error.retry_after)
-                if has_code(error, *SESSION_GONE):
-                    self._renew_now.set()
-            finally:
-                engine.loss_polls -= 1
-
-    async def _wait_for_change(self, after: int) -> int:
-        while True:
-            after = max(after, self._revision)
-            request = read(self._path, {"after": after}, WAIT_STEP)
-            response = await self.engine.keepalive.send(request, aborts=(self.ended,))
-            after = response.revision or after
-            if response.status != 304:
-                return after
-            await wait_async((self.ended,), response.sent + _POLL_DELAY - now())
+    async def _join_loss_channel(self) -> None:
+        await wait_async((self.ended,), _LISTEN_DELAY)
+        if not self.loss():
+            LossChannel.add(self.engine, self)

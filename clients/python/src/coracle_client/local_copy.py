@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Generic, TypeVar
 
 from .call_timeout import current_timeout
@@ -12,6 +13,7 @@ from .errors import ClosedError, CoracleError, UnreachableError
 from .runtime.background import log
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal, any_set, wait_blocking
+from .runtime.threads import Mutex
 from .transport.retry import ATTEMPT_TIMEOUT
 
 T = TypeVar("T")
@@ -38,6 +40,12 @@ class LocalCopy(ABC, Generic[T]):
         self._state: T
         self._has_state = self._is_closed = False
         self._following: dict[Engine, _Following] = {}
+        self._mutexes: dict[Engine, AbstractContextManager[object]] = {}
+
+    def mutex(self) -> AbstractContextManager[object]:
+        """Makes a revision appear at once. A forked child gets its own, which no thread holds."""
+        engine = self._core.engine
+        return self._mutexes.get(engine) or self._mutexes.setdefault(engine, Mutex())
 
     @abstractmethod
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[T], None]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from contextlib import AbstractContextManager
 from typing import Self
 
 from .generated.models import Entry
@@ -11,7 +10,6 @@ from .local_copy import LocalCopy
 from .runtime.blocking import blocking
 from .runtime.engine import Core, Engine
 from .runtime.signal import Signal
-from .runtime.threads import Mutex
 from .stream import Reader
 from .value import Value
 from .watch import Change, Snapshot, Update, WatchFrames
@@ -27,12 +25,6 @@ class KeyCopy(LocalCopy[_Keys]):
     def __init__(self, core: Core, target: str, heartbeat: float) -> None:
         super().__init__(core, f"the mirror of {target}")
         self._target, self._heartbeat = target, heartbeat
-        self._mutexes: dict[Engine, AbstractContextManager[object]] = {}
-
-    def mutex(self) -> AbstractContextManager[object]:
-        """Makes a revision appear at once. A forked child gets its own, which no thread holds."""
-        engine = self._core.engine
-        return self._mutexes.get(engine) or self._mutexes.setdefault(engine, Mutex())
 
     async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[_Keys], None]) -> None:
         frames = WatchFrames(Entry, None)
@@ -42,7 +34,8 @@ class KeyCopy(LocalCopy[_Keys]):
             self._target,
             frames,
             self._heartbeat,
-            is_mirror=True,
+            is_endless=True,
+            copy=self._description,
             has_worked=self._has_state,
         )
         stop.subscribe(reader.stopped.set)

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import Any, Generic, Protocol, Self, TypeVar
 
+from .buffering import Buffering
 from .clock import now
 from .duration import Duration, milliseconds, seconds
 from .errors import (
@@ -23,7 +24,7 @@ from .generated import codes
 from .runtime.background import log
 from .runtime.blocking import blocking, run
 from .runtime.engine import Engine
-from .runtime.signal import Signal
+from .runtime.signal import Signal, any_set
 from .transport.credentials import ROTATION_POLL, RotationGrace
 from .transport.endpoints import Route
 from .transport.request import read
@@ -58,13 +59,18 @@ class Reader(Generic[U]):
         handler: FrameHandler[U],
         heartbeat: Duration | None,
         *,
-        is_mirror: bool = False,
+        is_endless: bool = False,
+        copy: str | None = None,
         has_worked: bool = False,
     ) -> None:
-        """With `has_worked`, the stream outlasts an outage even before its first frame."""
+        """With `has_worked`, the stream outlasts an outage even before its first frame.
+
+        With `is_endless`, it waits indefinitely for new credentials. `copy` describes the local
+        copy that it feeds, for a warning at the start of each outage.
+        """
         self._engine, self._transport = engine, transport
         self._target, self._handler = target, handler
-        self._heartbeat = seconds(15 if heartbeat is None else heartbeat, "heartbeat")
+        self._buffering = Buffering(seconds(15 if heartbeat is None else heartbeat, "heartbeat"))
         self.stopped = Signal()
         self._aborts = (self.stopped, engine.closed)
         self._connection: tuple[Route, Body] | None = None
@@ -73,8 +79,10 @@ class Reader(Generic[U]):
         self._backoff = Backoff()
         self._error: CoracleError | None = None
         self._is_established, self._is_reading = has_worked, False
-        self._is_mirror, self._has_warned = is_mirror, False
-        self._grace = RotationGrace(transport.credentials, is_endless=is_mirror)
+        self._copy = copy
+        self.outage: CoracleError | None = None
+        """Why the stream is reconnecting, until its next frame."""
+        self._grace = RotationGrace(transport.credentials, is_endless=is_endless)
         self._affinity = transport.routes.affinity
         self._switched, self._cluster = self._affinity.switched, self._affinity.chosen
         """The cluster that the position and the connection belong to."""
@@ -118,16 +126,17 @@ class Reader(Generic[U]):
             if self.stopped.is_set:
                 return
             self._check_open()
-            if self._switched.is_set and is_transient(error) and now() < deadline:
+            is_redirected = self._switched.is_set or self._buffering.held_back.is_set
+            if is_redirected and is_transient(error) and now() < deadline:
                 return
             pause = self._backoff.next(error)
             if awaits_credentials := self._grace.covers(error):
                 pause = min(pause, ROTATION_POLL)
             may_resume = awaits_credentials or self._may_resume(error)
             if may_resume and (self._is_established or now() + pause < deadline):
-                if self._is_mirror and not self._has_warned:
-                    self._has_warned = True
-                    log.warning("the mirror of %s may be out of date: %s", self._target, error)
+                if self._copy and not self.outage:
+                    log.warning("%s may be out of date: %s", self._copy, error)
+                self.outage = error
                 log.info("reconnecting the stream %s: %s", self._target, error)
                 await self._transport.wire.wait(self._aborts, pause)
             else:
@@ -166,18 +175,14 @@ class Reader(Generic[U]):
             except ProtocolError as error:
                 # A URL that has worked now leads to a proxy's error page, which is an outage.
                 raise UnreachableError(str(error)) if self._is_established else error from None
-            silence = max(2.5 * self._heartbeat, 1.0)
-            if not self._is_established:
-                silence = min(silence, deadline - now())
+            held_back = self._buffering.held_back
             try:
-                chunk = await body.read(silence, (*self._aborts, self._switched))
-                if not chunk:
-                    raise UnreachableError(f"{route.endpoint} closed the stream")
+                chunk = await self._read_chunk(route, body, deadline)
                 # Another request may have found that this node's cluster has been replaced.
                 is_current = self._switched is self._affinity.switched
-                is_usable = is_current and self._handle_lines(chunk)
+                is_usable = is_current and self._handle_lines(chunk) and not held_back.is_set
             except CoracleError as error:
-                if is_transient(error) and not (self.stopped.is_set or self._switched.is_set):
+                if is_transient(error) and not any_set((self.stopped, self._switched, held_back)):
                     self._transport.routes.fail_over(route)
                 raise
         finally:
@@ -185,13 +190,35 @@ class Reader(Generic[U]):
             if not is_usable or self.stopped.is_set or self._engine.closed.is_set:
                 self.disconnect()
 
+    async def _read_chunk(self, route: Route, body: Body, deadline: float) -> bytes:
+        buffering, started = self._buffering, now()
+        silence = buffering.silence
+        if not self._is_established:
+            silence = min(silence, deadline - started)
+        aborts = (*self._aborts, self._switched, route.silenced, buffering.held_back)
+        try:
+            self._transport.routes.add_pending(route, self)
+            chunk = await body.read(silence, aborts, buffering.reminders(route))
+        finally:
+            route.pending.discard(self)
+        if not chunk:
+            raise UnreachableError(f"{route.endpoint} closed the stream")
+        route.last_heard = now()
+        buffering.on_data(now() - started)
+        return chunk
+
     async def _connect(self, deadline: float) -> tuple[Route, Body]:
-        query = {"watch": True, "heartbeat": milliseconds(self._heartbeat)}
+        buffering = self._buffering
+        buffering.connect(is_first=not self._is_established)
+        heartbeat = milliseconds(buffering.heartbeat)
+        query = {"watch": True, "heartbeat": heartbeat, "limit": buffering.limit}
         request = read(self._target, {**query, **self._handler.resume()})
         request.headers["Accept"] = "application/x-ndjson"
-        route, limit = self._transport.routes.current, min(ATTEMPT_TIMEOUT, deadline - now())
+        route = self._transport.routes.current
+        limit = min(ATTEMPT_TIMEOUT + buffering.head_delay, deadline - now())
+        aborts = (*self._aborts, self._switched, buffering.held_back)
         response = await self._transport.attempt(
-            route, request, limit, (*self._aborts, self._switched), is_stream=True
+            route, request, limit, aborts, is_stream=True, reminders=buffering.reminders(route)
         )
         if response.stream:
             self._connection = (route, response.stream)
@@ -223,9 +250,11 @@ class Reader(Generic[U]):
         except (ValueError, KeyError, TypeError, RecursionError):
             raise ProtocolError(f"the stream {self._target} has an invalid frame") from None
         self._is_established = True
+        if self._buffering.ends_poll(frame):
+            return False
         if kind == "bye":
             raise UnreachableError(f"the node ended the stream: {frame.get('reason')}")
-        self._backoff, self._has_warned = Backoff(), False
+        self._backoff, self.outage = Backoff(), None
         self._grace.reset()
         return bool(kind != "lagged")
 

@@ -6,13 +6,14 @@ import math
 import os
 import sys
 from collections.abc import Callable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from ..config import Config
 from ..errors import ClosedError
 from ..nesting import LockBlocks
 from ..transport.credentials import Credentials
 from ..transport.idempotency import IdempotencyKeys
+from ..transport.liveness import Liveness
 from ..transport.request import Request
 from ..transport.response import Response
 from ..transport.retry import Transport
@@ -22,6 +23,9 @@ from ..transport.wire import Wire
 from .background import Background, Task
 from .blocking import run
 from .signal import Signal
+
+if TYPE_CHECKING:
+    from ..loss_channel import LossChannel
 
 T = TypeVar("T")
 
@@ -44,13 +48,15 @@ class Engine:
         """The objects that each unfinished release refers to."""
         self.expiring_sessions: list[str] = []
         """The sessions that closing left open for a running block, until that is reported."""
-        self.loss_polls = 0
+        self.loss_channel: LossChannel | None = None
+        """Exists while a session is listened to. Only the background thread uses it."""
         self.lock_blocks = LockBlocks()
         self.successors: dict[int, Engine] = {}
         """Lets the threads of a forked child agree on the engine that replaces this one."""
         background_wire = BackgroundWire()
         self.background = Background(background_wire.close)
         routes, keys = Routes(config), IdempotencyKeys()
+        routes.monitor = Liveness(routes, self.background, self.closed).monitor
         credentials = Credentials(config, routes, self.background, background_wire)
         self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
         """The transport for the application's threads or event loop."""

@@ -17,7 +17,7 @@ from ..errors import InvalidError
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from .endpoints import Route
 from .response import Response
-from .wire import Attempt, failure
+from .wire import Attempt, Reminder, failure
 
 T = TypeVar("T")
 
@@ -27,20 +27,25 @@ _LARGE_BODY = 1 << 20
 _NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 
 
-async def _within(work: Awaitable[T], timeout: float, aborts: Sequence[Signal]) -> T:
+async def _within(
+    work: Awaitable[T], timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder]
+) -> T:
     """Awaits `work`, and raises `TimeoutError` at the timeout or when a signal is set."""
-    is_running = True
+    is_running, loop = True, asyncio.get_running_loop()
 
     def expire() -> None:
         if is_running and not scope.expired():
             scope.reschedule(0)
 
     async with asyncio.timeout(timeout) as scope:
+        timers = [loop.call_later(it.due - now(), it.callback) for it in reminders]
         try:
-            with OnAny(aborts, on_loop(asyncio.get_running_loop(), expire)):
+            with OnAny(aborts, on_loop(loop, expire)):
                 return await work
         finally:
             is_running = False
+            for timer in timers:
+                timer.cancel()
 
 
 @functools.lru_cache(maxsize=16)
@@ -81,9 +86,11 @@ class _Body:
         self._route, self._pool, self._reply = route, pool, reply
         pool.users += 1
 
-    async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
+    async def read(
+        self, timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder] = ()
+    ) -> bytes:
         try:
-            return await _within(self._reply.content.readany(), timeout, aborts)
+            return await _within(self._reply.content.readany(), timeout, aborts, reminders)
         except _FAILURES as error:
             failed = failure(self._route, error, may_have_sent=True)
         raise failed
@@ -107,19 +114,16 @@ class AiohttpWire:
         if pool is None:
             pool = self._pools[attempt.route] = _Pool()
         pool.users += 1
-        reminder = attempt.reminder
-        timer = loop.call_later(reminder.due - now(), reminder.callback) if reminder else None
         try:
             if len(self._pools) > 1:
                 await self._close_failed_pools()
-            return await _within(self._request(pool, attempt), attempt.timeout, attempt.aborts)
+            request = self._request(pool, attempt)
+            return await _within(request, attempt.timeout, attempt.aborts, attempt.reminders)
         except _FAILURES as error:
             may_have_sent = not isinstance(error, _NOT_CONNECTED)
             failed = failure(attempt.route, error, may_have_sent=may_have_sent)
         finally:
             pool.users -= 1
-            if timer:
-                timer.cancel()
         # Raised here so that it does not refer to aiohttp's error, whose repr shows the token.
         raise failed
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import operator
 import os
 import socket
 import ssl
@@ -18,6 +19,7 @@ from .wire import Reminder
 T = TypeVar("T")
 
 _READ_SIZE = 1 << 16
+_DUE = operator.attrgetter("due")
 
 
 class Waiter(Protocol):
@@ -33,9 +35,9 @@ class Connection:
 
     def __init__(self, route: Route, waiter: Waiter) -> None:
         self.route, self._waiter = route, waiter
-        self.deadline = 0.0
+        self.deadline = self.idle_since = 0.0
         self.aborts: Sequence[Signal] = ()
-        self.reminder: Reminder | None = None
+        self.reminders: Sequence[Reminder] = ()
         self._socket: socket.socket | None = None
         self._tls: ssl.SSLObject | None = None
         self._tls_generation = 0
@@ -165,9 +167,10 @@ class Connection:
         is_ready = False
         while not is_ready:
             left = self._check_deadline()
-            if reminder := self.reminder:
+            if self.reminders:
+                reminder = min(self.reminders, key=_DUE)
                 if now() >= reminder.due:
-                    self.reminder = None
+                    self.reminders = [it for it in self.reminders if it is not reminder]
                     reminder.callback()
                     continue
                 left = min(left, reminder.due - now())

@@ -104,7 +104,21 @@ class Route:
         self.last_response = -math.inf
         self.silent_since: float | None = None
         """When the first abandoned attempt since the last response began."""
+        self.last_heard = -math.inf
+        """When the node last sent anything, including a frame or the response to a probe."""
+        self.pending: set[object] = set()
+        """The requests that have waited for a while, and the streams that are being read."""
+        self.trusted_until = -math.inf
+        """Postpones the first probe."""
+        self.silenced = Signal()
+        """Ends all attempts and streams once the node is judged silent."""
         self._lookup: Lookup | None = None
+
+    def twin(self) -> Route:
+        """Returns a route to the same addresses, whose connections outlast a failover."""
+        twin = Route(self.number, self.endpoint, self.tls)
+        twin._lookup = self.lookup()
+        return twin
 
     def lookup(self) -> Lookup:
         if self._lookup is None:

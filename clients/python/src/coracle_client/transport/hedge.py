@@ -26,6 +26,14 @@ async def send_hedged(
     transport: Transport, request: Request, ttl: float, limit: float, aborts: Sequence[Signal]
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
+    end = now() + limit
+    async with transport.renewal_slots.turn(min(ttl / 12, limit / 2), aborts):
+        return await _send(transport, request, ttl, end - now(), aborts)
+
+
+async def _send(
+    transport: Transport, request: Request, ttl: float, limit: float, aborts: Sequence[Signal]
+) -> Response:
     loop, routes, delay = asyncio.get_running_loop(), transport.routes, hedge_delay(ttl)
     end = now() + min(limit, ATTEMPT_TIMEOUT)
     first: asyncio.Future[Response] = loop.create_future()

@@ -25,10 +25,11 @@ from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route
 from .idempotency import IdempotencyKeys
+from .renewal_slots import RenewalSlots
 from .request import Request, with_query
 from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
-from .wire import Attempt, Wire
+from .wire import Attempt, Reminder, Wire
 
 ATTEMPT_TIMEOUT = 6.0
 _LAST_ATTEMPT = 0.5
@@ -80,6 +81,11 @@ def is_temporary(error: CoracleError) -> bool:
     return is_transient(error) or (isinstance(error, ProblemError) and error.code in _TEMPORARY)
 
 
+def is_unsupported(error: CoracleError) -> bool:
+    """Returns whether the node's release, or its cluster's feature level, lacks a parameter."""
+    return has_code(error, codes.UNKNOWN_PARAMETER, codes.NOT_IMPLEMENTED)
+
+
 def _needs_other_node(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         # A node that was just partitioned does not know it yet, and times out instead.
@@ -115,6 +121,7 @@ class Transport:
         """Whether a call has failed because the client is closed."""
         self.own_delay: Callable[[], float] = lambda: 0.0
         """Returns how long this process recently kept the transport's thread from running."""
+        self.renewal_slots = RenewalSlots()
         self.traceparent: Callable[[], str | None] | None = None
 
     @property
@@ -186,6 +193,7 @@ class Transport:
         *,
         wait: float = 0.0,
         is_stream: bool = False,
+        reminders: tuple[Reminder, ...] = (),
     ) -> Response:
         """Sends the request to one endpoint, and leaves that endpoint if it fails."""
         target = route.endpoint.prefix + request.target
@@ -210,7 +218,7 @@ class Transport:
                 attempt = Attempt(
                     route, request.method, target, headers, request.body, left, connect, aborts
                 )
-                attempt.is_stream = is_stream
+                attempt.is_stream, attempt.reminders = is_stream, reminders
                 response = await self.routes.exchange(self.wire, attempt, is_wait=bool(wait))
                 if response.status != 401 and request.authenticated:
                     self.credentials.were_accepted |= response.status < 500

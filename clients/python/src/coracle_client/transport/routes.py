@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 from ..clock import now
 from ..config import Config
@@ -17,7 +18,12 @@ from .wire import Attempt, Reminder, Wire
 
 SILENCE_LIMIT = 1.0
 """An endpoint is left if it responds to nothing for this long after an abandoned attempt began."""
+PROBE_INTERVAL = 1.0
+"""How long a node with pending requests may be quiet, and how long its probe may then take."""
 _FIRST_CONTACT_LIMIT = 2.0
+_AVOID_SILENT = 5.0
+_RECONNECT_INTERVAL = 30.0
+"""The least time between verdicts on a single URL, which may lead some probes to a frozen node."""
 
 
 class ClusterSwitchedError(UnreachableError):
@@ -34,6 +40,9 @@ class Routes:
         self._current = Route(0, self.endpoints[0], self.tls)
         self._mutex = Mutex()
         self._paused_until: dict[Endpoint, float] = {}
+        self._avoided_until: dict[Endpoint, float] = {}
+        self.monitor: Callable[[Route], None] = lambda _: None
+        """Starts probing a route that has pending requests."""
         self._contact_due: float | None = None
         """When to warn that no node has responded yet. It is infinite once that is unnecessary."""
 
@@ -54,10 +63,35 @@ class Routes:
         """Leaves `failed`, unless a concurrent call has already done so."""
         with self._mutex:
             if self._current is failed:
-                number = failed.number + 1
-                endpoint = self.endpoints[number % len(self.endpoints)]
-                self._current = Route(number, endpoint, self.tls)
+                # While the others elect a leader, their errors must not lead to the frozen one.
+                avoided, others = self._avoided_until, self.alternatives(failed)
+                usable = (it for it in others if avoided.get(it.endpoint, -math.inf) <= now())
+                self._current = next(usable, None) or self._after(failed, len(self.endpoints))
                 failed.has_failed = True
+
+    def alternatives(self, route: Route) -> list[Route]:
+        """Returns new routes to the other endpoints, or to the only one, which may balance load."""
+        return [self._after(route, steps) for steps in range(1, max(len(self.endpoints), 2))]
+
+    def leave_silent(self, silent: Route, responsive: Route) -> None:
+        """Ends all attempts on a route, so that they are repeated on a node that responds."""
+        with self._mutex:
+            self._avoided_until[silent.endpoint] = now() + _AVOID_SILENT
+            if self._current is silent:
+                self._current = responsive
+            if len(self.endpoints) == 1:
+                self._current.trusted_until = now() + _RECONNECT_INTERVAL
+            silent.has_failed = True
+        silent.silenced.set()
+
+    def add_pending(self, route: Route, request: object) -> None:
+        """Has the node probed while it is quiet, until `request` is removed from `pending`."""
+        route.pending.add(request)
+        self.monitor(route)
+
+    def _after(self, route: Route, steps: int) -> Route:
+        number = route.number + steps
+        return Route(number, self.endpoints[number % len(self.endpoints)], self.tls)
 
     def abandon(self, route: Route, sent: float) -> None:
         """Records an attempt whose caller stopped waiting too early to call it a failure."""
@@ -72,10 +106,15 @@ class Routes:
         route, affinity, expected = attempt.route, self.affinity, self.affinity.chosen
         if expected.header:
             attempt.headers["Coracle-Cluster"] = expected.header
+        ticket = object()
         if self._contact_due is None:
             self._contact_due = now() + _FIRST_CONTACT_LIMIT
         if self._contact_due < math.inf and not is_wait:
-            attempt.reminder = Reminder(self._contact_due, self._warn_of_no_contact)
+            attempt.reminders += (Reminder(self._contact_due, self._warn_of_no_contact),)
+        # A prompt response needs no probe, and so no keep-alive thread.
+        slow = Reminder(now() + PROBE_INTERVAL, lambda: self.add_pending(route, ticket))
+        attempt.reminders += (slow,)
+        attempt.aborts = (*attempt.aborts, route.silenced)
         try:
             response = await wire.exchange(attempt)
         except UnreachableError as error:
@@ -84,7 +123,10 @@ class Routes:
             if conflict := affinity.conflict:  # A call reports only its last attempt.
                 error.args = (f"{error.args[0]}; {conflict}",)
             raise
-        route.last_response, route.silent_since = now(), None
+        finally:
+            route.pending.discard(ticket)
+        route.last_response = route.last_heard = now()
+        route.silent_since = None
         header = response.headers.get("coracle-cluster", "")
         if header or not 502 <= response.status <= 504:
             self._contact_due = math.inf

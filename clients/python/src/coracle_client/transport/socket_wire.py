@@ -23,10 +23,11 @@ from .connection import Connection
 from .endpoints import Route
 from .response import Response
 from .response_parser import ResponseParser
-from .wire import MAX_IDLE_CONNECTIONS, Attempt, failure
+from .wire import MAX_IDLE_CONNECTIONS, Attempt, Reminder, failure
 
 _FAILURES = (OSError, EOFError, ValueError, http.client.HTTPException)
 _LONGEST_POLL = 3600.0
+_IDLE_TIMEOUT = 10.0
 
 
 def _serialize(attempt: Attempt) -> bytes:
@@ -41,9 +42,12 @@ class _Body:
     def __init__(self, connection: Connection, parser: ResponseParser) -> None:
         self._connection, self._parser = connection, parser
 
-    async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
+    async def read(
+        self, timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder] = ()
+    ) -> bytes:
         connection = self._connection
-        connection.deadline, connection.aborts, connection.reminder = now() + timeout, aborts, None
+        connection.deadline = now() + timeout
+        connection.aborts, connection.reminders = aborts, reminders
         try:
             while (part := self._parser.body_part()) is None:
                 self._parser.feed(await connection.receive())
@@ -74,7 +78,7 @@ class _SocketWire(ABC):
     async def exchange(self, attempt: Attempt) -> Response:
         start, parser = now(), ResponseParser()
         connection = self._take(attempt.route)
-        connection.aborts, connection.reminder = attempt.aborts, attempt.reminder
+        connection.aborts, connection.reminders = attempt.aborts, attempt.reminders
         is_kept = may_have_sent = False
         try:
             request = _serialize(attempt)
@@ -103,6 +107,7 @@ class _SocketWire(ABC):
                     parts.append(part)
             if is_sent and parser.leaves_connection_usable and not any_set(attempt.aborts):
                 is_kept = True
+                connection.idle_since = now()
                 self._idle.append(connection)
                 self._trim(self._max_idle)
             return Response(head.status, headers, b"".join(parts))
@@ -124,8 +129,10 @@ class _SocketWire(ABC):
             connection.close()
 
     def _trim(self, size: int) -> None:
-        while len(self._idle) > size:
-            with contextlib.suppress(IndexError):
+        """Also closes the connections that a burst has left, because the latest is used first."""
+        oldest = now() - _IDLE_TIMEOUT
+        with contextlib.suppress(IndexError):
+            while len(self._idle) > size or self._idle[0].idle_since < oldest:
                 self._idle.popleft().close()
 
 

@@ -38,13 +38,15 @@ class Attempt:
     aborts: Sequence[Signal]
     """Any of these makes the attempt fail immediately."""
     is_stream: bool = False
-    reminder: Reminder | None = None
+    reminders: tuple[Reminder, ...] = ()
 
 
 class Body(Protocol):
     """The body of a streaming response."""
 
-    async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
+    async def read(
+        self, timeout: float, aborts: Sequence[Signal], reminders: Sequence[Reminder] = ()
+    ) -> bytes:
         """Returns the next bytes, or none at the end. Raises `UnreachableError` on failure."""
 
     def close(self) -> None: ...

@@ -1,0 +1,148 @@
+"""A client's one stream of changes to its sessions. It runs on the keep-alive thread.
+
+It only brings renewals forward. They decide what was lost, so a stream that fails or lags costs
+time but no safety.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol
+
+from .duration import milliseconds
+from .errors import CoracleError, has_code
+from .generated import codes
+from .generated.models import ChangedNames
+from .runtime.background import log
+from .runtime.engine import Engine
+from .runtime.signal import Signal, wait_async
+from .stream import Reader
+from .transport.request import segment, with_query
+
+_INTERVAL = 0.25
+"""Paces the frames, and the renewals that they bring forward."""
+_MAX_DOUBTFUL = 5
+"""How many sessions that only may have changed are renewed in one interval."""
+_HEARTBEAT = 5.0
+_ALL_SESSIONS = with_query(
+    "/v1/changes", {"family": "sessions", "interval": milliseconds(_INTERVAL)}
+)
+
+
+class Listener(Protocol):
+    id: str
+    ended: Signal
+    known_revision: int
+
+    def renew_now(self) -> None: ...
+
+
+class _LossFrames:
+    """Reports each frame as its revision, and the changed IDs or `None` if any may have changed."""
+
+    def __init__(self, only: str | None) -> None:
+        self._only = only
+        self._after: int | None = None
+
+    def resume(self) -> Mapping[str, object]:
+        return {"after": self._after}
+
+    def recover_from_restore(self) -> bool:
+        had_position, self._after = self._after is not None, None
+        return had_position
+
+    def start_over(self) -> Sequence[tuple[int, list[str] | None]]:
+        self._after = None
+        return ()
+
+    def handle(self, frame: Mapping[str, Any]) -> Sequence[tuple[int, list[str] | None]]:
+        kind, is_first = frame["type"], self._after is None
+        if kind not in ("synced", "progress", "gap", "change", "changed"):
+            return ()
+        revision = self._after = frame["to" if kind == "gap" else "revision"]
+        changes = [ChangedNames.decode(it) for it in frame.get("changes", ())]
+        ids = [id for it in changes for id in it.names or ()]
+        if kind == "change" and self._only:
+            ids.append(self._only)
+        # A stream says nothing about the time before it started.
+        is_incomplete = is_first or kind == "gap" or any(it.many for it in changes)
+        return [(revision, ids), (revision, None)] if is_incomplete else [(revision, ids)]
+
+
+class LossChannel:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._sessions: dict[str, Listener] = {}
+        self._changed: set[str] = set()
+        self._doubtful: dict[str, None] = {}
+        self._position = 0
+        """The revision up to which changes have been reported."""
+
+    @classmethod
+    def add(cls, engine: Engine, session: Listener) -> None:
+        """Listens until the session ends."""
+        if (channel := engine.loss_channel) is None:
+            channel = engine.loss_channel = cls(engine)
+            engine.background.spawn(channel._run)
+        sessions = channel._sessions
+        sessions[session.id] = session
+        channel._doubt([session], channel._position)
+        session.ended.subscribe(lambda: sessions.pop(session.id, None))
+
+    async def _run(self) -> None:
+        engine, target, stop = self._engine, "", Signal()
+        try:
+            while not engine.closed.is_set and (ids := list(self._sessions)):
+                # The watch of one session costs the node nothing while other sessions change. But
+                # a client that once had several is likely to have them again.
+                only = ids[0] if len(ids) == 1 and target != _ALL_SESSIONS else None
+                wanted = f"/v1/sessions/{segment(only)}?initial=false" if only else _ALL_SESSIONS
+                if wanted != target:
+                    stop.set()
+                    target, stop = wanted, Signal()
+                    engine.background.spawn(partial(self._follow, target, only, stop))
+                self._renew_changed()
+                await wait_async((engine.closed,), _INTERVAL)
+        finally:
+            engine.loss_channel = None
+            stop.set()
+
+    def _renew_changed(self) -> None:
+        # Sessions that have ended must not use up the turns of the others.
+        self._doubtful = {it: None for it in self._doubtful if it in self._sessions}
+        due, self._changed = self._changed, set()
+        due.update(itertools.islice(self._doubtful, _MAX_DOUBTFUL))
+        for id in due:
+            self._doubtful.pop(id, None)
+            if session := self._sessions.get(id):
+                session.renew_now()
+
+    def _doubt(self, sessions: Iterable[Listener], revision: int) -> None:
+        self._doubtful.update((it.id, None) for it in sessions if it.known_revision < revision)
+
+    async def _follow(self, target: str, only: str | None, stop: Signal) -> None:
+        engine, frames = self._engine, _LossFrames(only)
+        reader = Reader(
+            engine, engine.keepalive, target, frames, _HEARTBEAT, is_endless=True, has_worked=True
+        )
+        stop.subscribe(reader.stopped.set)
+        try:
+            while update := await reader.next():
+                self._position, ids = update
+                if ids is None:
+                    self._doubt(list(self._sessions.values()), self._position)
+                elif ids:
+                    changed = filter(None, map(self._sessions.get, ids))
+                    self._changed |= {it.id for it in changed if it.known_revision < self._position}
+                    # Through a buffering proxy, each frame has its own request, so the node cannot
+                    # keep the interval.
+                    await wait_async((stop,), 0 if only else _INTERVAL / 2)
+        except CoracleError as error:
+            if only and has_code(error, codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND):
+                self._changed.add(only)
+            elif not engine.closed.is_set:
+                log.warning("sessions cannot be watched, so only renewals detect a loss: %s", error)
+        finally:
+            reader.disconnect()

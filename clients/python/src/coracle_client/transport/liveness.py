@@ -1,0 +1,117 @@
+"""Judges once, for all calls, waits and streams, whether a quiet node has fallen silent.
+
+Silence alone is no reason to move. If every node is slow, or this process is, repeating the
+requests elsewhere would only add load. So they move only to a node that responds meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from ..clock import now
+from ..errors import ClosedError, CoracleError
+from ..runtime.background import Background, log
+from ..runtime.signal import Signal, wait_async
+from ..runtime.threads import Mutex
+from .affinity import Cluster
+from .endpoints import Route
+from .response import Response
+from .routes import PROBE_INTERVAL, Routes
+from .socket_wire import BackgroundWire
+from .wire import Attempt
+
+_PROBE_TIMEOUT = 6.0
+_VERDICT_DELAY = 0.2
+"""Lets responses that arrive together count together, as after a pause of this process."""
+
+
+class Liveness:
+    def __init__(self, routes: Routes, background: Background, closed: Signal) -> None:
+        self._routes, self._background, self._closed = routes, background, closed
+        self._mutex = Mutex()
+        self._monitored: set[Route] = set()
+
+    def monitor(self, route: Route) -> None:
+        """Probes a route for as long as it has pending requests. Any thread may call this."""
+        with self._mutex:
+            if route in self._monitored or self._closed.is_set:
+                return
+            # No thread can start while the interpreter exits. The timeouts still apply then.
+            with contextlib.suppress(ClosedError, RuntimeError):
+                self._background.spawn(lambda: self._monitor(route))
+                self._monitored.add(route)
+
+    def _is_needed(self, route: Route) -> bool:
+        with self._mutex:
+            if route.pending and not (self._closed.is_set or route.silenced.is_set):
+                return True
+            self._monitored.discard(route)
+            return False
+
+    async def _monitor(self, route: Route) -> None:
+        # Probes have their own connections, because a pool holds those of only one route.
+        wire, twin = BackgroundWire(), route.twin()
+        try:
+            while self._is_needed(route):
+                due = max(route.last_heard + PROBE_INTERVAL, route.trusted_until)
+                if now() < due:
+                    await wait_async((self._closed,), min(due - now(), PROBE_INTERVAL))
+                elif responsive := await self._judge(route, twin, wire):
+                    log.warning(
+                        "%s is silent, so its requests move to %s",
+                        route.endpoint,
+                        responsive.endpoint,
+                    )
+                    self._routes.leave_silent(route, responsive)
+        finally:
+            await wire.close()
+
+    async def _judge(self, suspect: Route, twin: Route, wire: BackgroundWire) -> Route | None:
+        """Returns a route to a node that responds although the suspect does not."""
+        started, heard, found = now(), Signal(), Signal()
+        ends, others_wire = (heard, self._closed), BackgroundWire()
+        responsive: list[Route] = []
+
+        async def probe_suspect() -> None:
+            if await self._probe(wire, twin):
+                suspect.last_heard = now()
+                heard.set()
+
+        async def probe_other(other: Route) -> None:
+            if (response := await self._probe(others_wire, other)) and self._is_peer(response):
+                responsive.append(other)
+                found.set()
+
+        def is_silent() -> bool:
+            return suspect.last_heard < started and not self._closed.is_set
+
+        probes = [asyncio.create_task(probe_suspect())]
+        try:
+            await wait_async(ends, PROBE_INTERVAL)
+            if is_silent():
+                others = self._routes.alternatives(suspect)
+                probes += [asyncio.create_task(probe_other(it)) for it in others]
+                await wait_async((found, *ends), started + _PROBE_TIMEOUT - now())
+                await wait_async(ends, _VERDICT_DELAY)
+            return responsive[0] if responsive and is_silent() else None
+        finally:
+            if unfinished := [it for it in probes if it.cancel()]:
+                await asyncio.wait(unfinished)
+            await others_wire.close()
+
+    def _is_peer(self, response: Response) -> bool:
+        """A proxy or web server can respond too, but not with a revision."""
+        seen = Cluster.parse(response.headers.get("coracle-cluster", ""))
+        is_node = response.status == 200 and response.revision is not None
+        return is_node and not self._routes.affinity.chosen.conflicts_with(seen)
+
+    async def _probe(self, wire: BackgroundWire, route: Route) -> Response | None:
+        """Returns any response to a request that needs neither credentials nor a leader."""
+        target, headers = f"{route.endpoint.prefix}/livez", {"Host": route.endpoint.authority}
+        try:
+            return await wire.exchange(
+                Attempt(route, "GET", target, headers, None, _PROBE_TIMEOUT, _PROBE_TIMEOUT, ())
+            )
+        except CoracleError:
+            return None
