@@ -19,8 +19,9 @@ from ..stream import AsyncStream, Stream
 from ..transport.request import read, segment, write
 from ..watch import Update, open_watch
 from .health import HealthCheck, Probe
+from .instance_copy import InstanceCopy
 from .registration import AsyncRegistration, Registrar, Registration
-from .resolver import AsyncResolver, InstanceCopy, Resolver
+from .resolver import AsyncResolver, Resolver
 
 Strategy = Literal["round_robin", "random", "weighted", "least", "sticky"]
 
