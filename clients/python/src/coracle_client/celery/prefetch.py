@@ -19,7 +19,8 @@ from uuid import uuid4
 from amqp.exceptions import RecoverableConnectionError
 
 from ..clock import now
-from ..queue.inbox import GIVE_BACK, MAX_MESSAGES, Delivery
+from ..queue.inbox import GIVE_BACK, Delivery
+from ..queue.source import MAX_MESSAGES
 from ..runtime.background import Task
 from ..runtime.blocking import run
 from ..runtime.engine import Engine

@@ -47,10 +47,9 @@ class _Consumer:
     ) -> Worker:
         timeout = None if visibility is None else seconds(visibility, "visibility")
         limit = wait_seconds(time_limit, "time_limit")
-        receiver = {"session": session_id(session), "owner": owner}
         lease = None if session is None else keepalive_of(session)
         return Worker(
-            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, lease, limit
+            self._core.engine, self._source, concurrency, timeout, owner, on_gap, lease, limit
         )
 
     async def _receive(

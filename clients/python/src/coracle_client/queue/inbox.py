@@ -30,11 +30,10 @@ from ..transport.request import Request, renewal, write
 from ..transport.response import Response
 from ..transport.retry import Backoff
 from ..watch import Gap
-from .source import Message, Source
+from .acks import Acks, is_stale
+from .source import MAX_MESSAGES, Message, Source
 
 RECEIVE_STEP = 20.0
-MAX_MESSAGES = 100
-"""The server's limit for the messages of a receive, and the receipts of a renewal or `nack`."""
 _RECOVERY_TIMEOUT = 2.0
 
 GIVE_BACK: Mapping[str, object] = {"count": False, "delay": "0s"}
@@ -143,6 +142,7 @@ class Inbox:
 
     def __init__(self, engine: Engine, source: Source, visibility: float) -> None:
         self.engine, self.source, self.visibility = engine, source, visibility
+        self.acks = Acks(engine, source.path)
         self._open: list[Delivery] = []
         self._changed = Signal()
         self._is_renewing = False
@@ -154,15 +154,22 @@ class Inbox:
         timeout: float | None,
         stop: Signal,
         session: KeepAlive | None,
+        *,
+        closes_session: bool = False,
     ) -> tuple[list[Delivery], Gap | None]:
-        """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed."""
+        """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed.
+
+        With `closes_session`, the caller then withdraws the receive by closing the session.
+        """
         query = {**query, "visibility": milliseconds(self.visibility)}
         request = write("POST", f"{self.source.path}/receive", query, wait)
-        aborts = (stop, self.engine.closed)
+        aborts = [stop, self.engine.closed]
+        if session and session.is_internal:
+            aborts.append(session.ended)
         try:
             response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
         except ClosedError as error:
-            if error.effect == "unknown":
+            if error.effect == "unknown" and not (closes_session or (session and session.loss())):
                 await self._recover(request)
             raise
         deliveries, gap = self._accept(response)
@@ -190,24 +197,30 @@ class Inbox:
                 raise delivery.error(reason)
             return
         delivery.is_settling = True
-        request = write(
-            "POST", f"{self.source.path}/{verb}", {"receipt": delivery.receipt, **query}
-        )
         try:
-            response = await self.engine.keepalive.persist(request, (delivery.finished,))
-            response.decode(SettledMany)
+            if verb == "ack":
+                was_valid = await self.acks.send(delivery.receipt, delivery.finished)
+            else:
+                was_valid = await self._nack(delivery, query)
+            delivery.finish("released" if was_valid else "revoked")
         except ClosedError as error:
             message = f"the {verb} to the {self.source} was not confirmed in time"
             raise UnreachableError(message, error.effect) from None
-        except ProblemError as error:
-            if error.code == codes.RECEIPT_STALE or error.status == 404:
-                delivery.finish("revoked")
-                raise delivery.error("revoked") from None
-            raise
-        else:
-            delivery.finish("released")
         finally:
             delivery.is_settling = False
+        if not was_valid:
+            raise delivery.error("revoked")
+
+    async def _nack(self, delivery: Delivery, query: Mapping[str, object]) -> bool:
+        """Each has its own reason and delay, so they are not combined."""
+        request = write("POST", f"{self.source.path}/nack", {"receipt": delivery.receipt, **query})
+        try:
+            (await self.engine.keepalive.persist(request, (delivery.finished,))).decode(SettledMany)
+        except ProblemError as error:
+            if is_stale(error):
+                return False
+            raise
+        return True
 
     async def give_back(self, deliveries: Sequence[Delivery]) -> None:
         """Requeues messages without counting a failure. If that fails, they time out instead."""
@@ -361,7 +374,7 @@ class Inbox:
                 delivery.lose("revoked")
 
     def _apply_rejection(self, deliveries: list[Delivery], error: ProblemError) -> None:
-        if not (has_code(error, codes.RECEIPT_STALE, codes.EPOCH_CHANGED) or error.status == 404):
+        if not (is_stale(error) or has_code(error, codes.EPOCH_CHANGED)):
             raise error
         for delivery in deliveries:
             if not delivery.is_settling:

@@ -17,6 +17,8 @@ from ..watch import Gap
 
 Message = models.QueueMessage | models.TopicDelivery
 
+MAX_MESSAGES = 100
+"""The server's limit for the messages of a receive, and the receipts of one request."""
 _DEFAULT_VISIBILITY = 30.0
 _SETTINGS_MAX_AGE = 60.0
 

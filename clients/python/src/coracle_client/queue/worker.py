@@ -8,7 +8,7 @@ import inspect
 import math
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from ..errors import (
@@ -20,7 +20,7 @@ from ..errors import (
     has_code,
 )
 from ..generated import codes
-from ..keepalive import KeepAlive
+from ..keepalive import SESSION_GONE, KeepAlive
 from ..lease import CancelOnLoss
 from ..runtime.background import log
 from ..runtime.blocking import run
@@ -31,11 +31,13 @@ from ..transport.credentials import ROTATION_POLL, RotationGrace
 from ..transport.retry import Backoff, is_temporary
 from ..value import InexactValueError
 from ..watch import Gap
-from .inbox import MAX_MESSAGES, RECEIVE_STEP, Delivery, Inbox
+from .inbox import Delivery, Inbox
 from .job import AsyncJob, Job, conclude
-from .source import Source
+from .receiver import Receiver
+from .source import MAX_MESSAGES, Source
 
 _STOP_POLL = 0.1
+_ACK_PATIENCE = 1.0
 _SETTLE_TIMEOUT = 5.0
 """How many seconds a stopped worker retries an `ack` or `nack`. The message then times out."""
 
@@ -55,7 +57,7 @@ class Worker:
         source: Source,
         concurrency: int,
         visibility: float | None,
-        receiver: Mapping[str, object],
+        owner: str | None,
         on_gap: Callable[[Gap], object] | None,
         session: KeepAlive | None,
         time_limit: float,
@@ -68,14 +70,17 @@ class Worker:
         self.concurrency, self._time_limit = concurrency, time_limit
         self._timers: dict[Delivery, asyncio.TimerHandle] = {}
         self._engine, self._source, self._visibility = engine, source, visibility
-        self._receiver, self._on_gap = receiver, on_gap
-        self._session = session
+        self._owner, self._on_gap = owner, on_gap
+        self._session, self._receiver = session, Receiver(session, concurrency)
         self._active: set[Delivery] = set()
         self._running: set[Delivery] = set()
         """The active deliveries whose handler has not ended."""
         self._gaps: deque[Gap] = deque()
         self._slot_freed, self._stop = Signal(), Signal()
         self._interrupted = Signal()
+        self._settled = Signal()
+        """Set once the worker is stopping, and has no active delivery."""
+        self._stop.subscribe(self._check_settled)
 
     async def supervise(
         self, dispatch: Callable[[Delivery], object], stop: StopFlag | None, grace: float
@@ -117,6 +122,10 @@ class Worker:
         else:
             self._engine.background.spawn(lambda: self._conclude(delivery, error))
 
+    def _check_settled(self) -> None:
+        if self._stop.is_set and not self._active:
+            self._settled.set()
+
     def _report_gaps(self) -> None:
         while self._gaps:
             gap = self._gaps.popleft()
@@ -147,6 +156,7 @@ class Worker:
             log.warning("a message may be delivered again: %s", failure)
         finally:
             self._active.discard(delivery)
+            self._check_settled()
             self._slot_freed.set()
 
     async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
@@ -158,6 +168,7 @@ class Worker:
             while self._active and not closed.is_set:
                 self._slot_freed = Signal()
                 await wait_async((self._slot_freed, closed))
+            await self._receiver.close()
 
     async def _keep_receiving(self, dispatch: Callable[[Delivery], object]) -> None:
         engine, aborts = self._engine, (self._stop, self._engine.closed)
@@ -165,21 +176,23 @@ class Worker:
         backoff, has_received = Backoff(), False
         grace, loop = RotationGrace(engine.keepalive.credentials), asyncio.get_running_loop()
         while not (self._stop.is_set or engine.closed.is_set):
-            free = self.concurrency - len(self._active)
-            if not free:
+            if len(self._active) == self.concurrency:
                 self._slot_freed = Signal()
                 await wait_async((self._slot_freed, *aborts))
                 continue
+            if inbox and (acked := inbox.acks.in_flight):
+                # One receive then also serves the handlers that this request frees.
+                await wait_async((acked, *aborts), _ACK_PATIENCE)
+                await asyncio.sleep(0)
             try:
                 if (visibility := self._visibility) is None:
                     await self._source.load_settings(engine, aborts)
                     visibility = self._source.visibility
                 if inbox is None or inbox.visibility != visibility:
                     inbox = Inbox(engine, self._source, visibility)
-                query = {"max": min(free, MAX_MESSAGES), **self._receiver}
-                deliveries, gap = await inbox.receive(
-                    query, RECEIVE_STEP, None, self._stop, self._session
-                )
+                free = self.concurrency - len(self._active)
+                query = {"max": min(free, MAX_MESSAGES), "owner": self._owner}
+                deliveries, gap = await self._receiver.wait(inbox, query, self._stop, self._settled)
             except ClosedError:
                 return
             except CoracleError as error:
@@ -188,8 +201,8 @@ class Worker:
                     continue
                 if has_code(error, codes.SUBSCRIPTION_BUSY):
                     continue  # Another session was the exclusive consumer for the whole wait.
-                # Servers before 0.1.4 report the end of the session that they opened for the wait.
-                is_unnamed = not self._session and has_code(error, codes.SESSION_EXPIRED)
+                # The next receive has a new session, unless the caller has passed one.
+                is_unnamed = not self._session and has_code(error, *SESSION_GONE)
                 if not (is_unnamed or _may_pass(error, has_received)):
                     raise
                 if self._session and not engine.closed.is_set:

@@ -1,0 +1,94 @@
+"""Waits for messages again and again, with a session that keeps the position in the wait queue.
+
+An idle receiver then writes nothing to the log. It runs on the keep-alive thread.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from ..clock import now
+from ..duration import milliseconds
+from ..errors import ClosedError, CoracleError, ProblemError, SessionLostError, has_code
+from ..generated import codes
+from ..keepalive import DEFAULT_TTL, SESSION_GONE, KeepAlive
+from ..runtime.signal import Signal, any_set, wait_async
+from ..transport.retry import is_unsupported
+from ..watch import Gap
+from .inbox import RECEIVE_STEP, Delivery, Inbox
+
+_MAX_SESSION_DELIVERIES = 900
+"""Stays clear of the 1,000 items that can be attached to a session."""
+_MAX_SESSION_TTL = 86400.0
+_KEEP_RETRY_INTERVAL = 600.0
+_WITHDRAWAL_TIMEOUT = 2.0
+_NO_SPACE = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED)
+
+
+class Receiver:
+    def __init__(self, session: KeepAlive | None, capacity: int) -> None:
+        """Without `session`, it opens its own. At most `capacity` deliveries are open at once."""
+        self._given = session
+        self._own: KeepAlive | None = None
+        self._next_session = -math.inf if capacity <= _MAX_SESSION_DELIVERIES else math.inf
+        self._next_keep = -math.inf
+
+    async def wait(
+        self, inbox: Inbox, query: Mapping[str, object], stop: Signal, settled: Signal
+    ) -> tuple[list[Delivery], Gap | None]:
+        """Makes one receive, and raises `ClosedError` if `stop` was set meanwhile.
+
+        A proxy may keep a request open after its client has left, so only `close` withdraws it for
+        certain. That also ends the open deliveries. So after `stop`, the request stays open until
+        `settled` is set, and its messages are requeued.
+        """
+        session = self._given or await self._own_session(inbox, stop)
+        own, ends = self._own, (stop, inbox.engine.closed)
+        keeps = session and "queue" in inbox.source.identity and now() >= self._next_keep
+        query = {**query, "session": session and session.id, "keep": True if keeps else None}
+        try:
+            deliveries, gap = await inbox.receive(
+                query,
+                RECEIVE_STEP,
+                None,
+                settled if own else stop,
+                session,
+                closes_session=bool(own),
+            )
+        except CoracleError as error:
+            if keeps and is_unsupported(error):
+                self._next_keep = now() + _KEEP_RETRY_INTERVAL
+                return [], None
+            if own and has_code(error, *SESSION_GONE):
+                own.end("expired")
+            if not (own and isinstance(error, ClosedError | SessionLostError)):
+                raise
+            deliveries, gap = [], None  # The next receive has a new session.
+        if any_set(ends):
+            await inbox.give_back(deliveries)
+            raise ClosedError
+        return deliveries, gap
+
+    async def close(self) -> None:
+        """Withdraws the last receive, and requeues its messages without counting their delivery."""
+        if own := self._own:
+            own.close()
+            await wait_async((own.task.done, own.engine.closed), _WITHDRAWAL_TIMEOUT)
+
+    async def _own_session(self, inbox: Inbox, stop: Signal) -> KeepAlive | None:
+        if self._own and self._own.loss():
+            self._own = None
+        if self._own is None and now() >= self._next_session:
+            # With this TTL, the session outlasts any outage that a delivery would.
+            ttl = min(max(1.5 * inbox.visibility, DEFAULT_TTL), _MAX_SESSION_TTL)
+            engine, settings = inbox.engine, {"ttl": milliseconds(ttl)}
+            try:
+                aborts = (stop, engine.closed)
+                self._own = await KeepAlive.open(engine, engine.keepalive, settings, aborts)
+                self._own.is_internal = True
+            except ProblemError as error:
+                if error.code not in _NO_SPACE:
+                    raise
+                self._next_session = now() + RECEIVE_STEP  # A full cluster needs its workers most.
+        return self._own
