@@ -7,8 +7,8 @@ with Coracle() as c:
     squares = c.queue("squares")
     squares.configure(kind="barrier", barrier={"size": 10, "delivery": "batch"})
 
-    for n in range(1, 11):  # Map: this usually runs on ten machines. Each ID counts once.
-        squares.send(str(n * n), id=f"part-{n}")
+    for n in range(1, 11):  # Map: this usually runs on ten machines.
+        squares.send(str(n * n), id=f"part-{n}", generation=1)  # This is safe to resend.
 
     for job in squares.receive(wait="1m"):  # Reduce: one message with all ten items.
         with job:  # Acknowledges at the end, or requeues on an exception.

@@ -6,6 +6,7 @@ with Coracle() as c:
     # docs:begin
     put = c.kv.put("config/web/color", "blue")
     c.kv.put("config/web/color", "red", if_match=put.revision)  # Fails if the key has changed.
+    c.kv.put("results/7", "done", expires_in="7d")  # The server deletes it after a week.
 
     with c.kv.mirror("config/web/") as config:  # A mapping that stays current.
         color = config["config/web/color"].text()
@@ -16,5 +17,6 @@ with Coracle() as c:
             break
     # docs:end
 
+    assert c.kv.get("results/7").expires_at
     assert color == "red"
     assert [event.key for event in update.events] == ["config/web/color"]

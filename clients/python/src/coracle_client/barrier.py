@@ -16,7 +16,8 @@ from .runtime.blocking import blocking, blocking_as, run
 from .runtime.opening import opening
 from .session import BaseSession
 from .transport.request import Request, utf8, with_query, write
-from .transport.retry import wait_steps
+from .transport.response import Response
+from .transport.retry import is_unsupported, wait_steps
 
 
 class BaseParty:
@@ -33,7 +34,8 @@ class BaseParty:
         """Raises `ClaimLostError` if the party is no longer inside. It sends no request."""
         self._claim.check()
 
-    async def _leave(self, wait: float) -> None:
+    async def _leave(self, wait: float, strict: bool | None) -> None:
+        """With `strict=None`, it is strict if the server supports that."""
         claim = self._claim
         if claim.loss():
             await claim.release()
@@ -42,11 +44,14 @@ class BaseParty:
         has_left = False
         try:
             for step, _ in wait_steps(wait):
-                request = claim.release_request(*claim.target.releases[0])
-                request.wait = step
-                if has_left:  # The claim has ended, and only the wait for the others remains.
-                    request.headers.pop("Coracle-Claim", None)
-                response = await claim.engine.caller.send(request)
+                try:
+                    response = await self._send_leave(step, strict is not False, has_left)
+                except ProblemError as error:
+                    has_left |= error.code == codes.BARRIER_BROKEN
+                    if not (strict is None and is_unsupported(error)):
+                        raise
+                    strict = False
+                    response = await self._send_leave(step, strict, has_left)
                 has_left = True
                 if response.status != 202 or not wait:
                     return
@@ -54,23 +59,42 @@ class BaseParty:
             claim.start_release(is_needed=not has_left)
         raise NotAcquiredError(f"the wait for {claim.target} has ended: other parties are inside")
 
+    async def _send_leave(self, wait: float, strict: bool, has_left: bool) -> Response:
+        method, target = self._claim.target.releases[0]
+        request = self._claim.release_request(
+            method, with_query(target, {"strict": strict or None})
+        )
+        request.wait = wait
+        if has_left:  # The claim has ended, and only the wait for the others remains.
+            request.headers.pop("Coracle-Claim", None)
+        return await self._claim.engine.caller.send(request)
+
     async def _leave_block(self, error: BaseException | None) -> None:
-        await (self._leave(self._wait) if error is None else leave_block(self._claim, error))
+        if error is None:
+            await self._leave(self._wait, None)
+        else:
+            self._claim.end_with_session()  # Leaving would report that the work is done.
+            await leave_block(self._claim, error)
 
 
 class AsyncParty(BaseParty):
     """A party that has passed a cyclic barrier, or is inside a double barrier.
 
-    The end of its block leaves a double barrier, and waits for the others unless the block raised.
+    The end of its block leaves a double barrier, and waits for the others. It raises the problem
+    `barrier_broken` if one of them was removed instead of leaving. A block that raises does not
+    wait, and its party is removed, unless it has a shared `session`: that party leaves.
     """
 
     @property
     def lost(self) -> AsyncLossEvent:
         return AsyncLossEvent(self._claim)
 
-    async def leave(self, wait: Duration | None = None) -> None:
-        """Leaves a double barrier, and waits for the others unless `wait` is 0."""
-        await self._leave(wait_seconds(wait))
+    async def leave(self, wait: Duration | None = None, *, strict: bool = False) -> None:
+        """Leaves a double barrier, and waits for the others unless `wait` is 0.
+
+        With `strict`, it raises the problem `barrier_broken` if a party was removed instead.
+        """
+        await self._leave(wait_seconds(wait), bool(strict))
 
     async def __aenter__(self) -> Self:
         self._claim.enter_block()

@@ -163,6 +163,10 @@ class Claim(Lease):
         if not self.engine.is_orphaned:
             self.start_release()
 
+    def end_with_session(self) -> None:
+        """Makes the release only close the claim's session, if it has its own."""
+        self._needs_release &= not self._owns_session
+
     def start_release(self, *, is_needed: bool = True) -> Task[bool]:
         """Ends the claim in the background. The result is whether it was still held."""
         if self._release is None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import builtins
 import re
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, Literal, TypeVar
 from urllib.parse import quote_from_bytes
 
 from .duration import Duration, milliseconds, seconds
 from .errors import InvalidError, ProblemError, ProtocolError
+from .expiry import expiry_fields
 from .fence import Fencing, fenced
 from .generated import codes
 from .generated.models import (
@@ -75,6 +77,12 @@ class _Kv:
                 return pages
             position = {"cursor": pages[-1].next_cursor}
 
+    async def _set_lifetime(
+        self, key: Key, query: Mapping[str, object], fence: Fencing | None
+    ) -> Put:
+        request = write("PUT", key_target(key), {"keep_value": True, **query})
+        return (await self._core.send(fenced(request, fence))).decode(Put)
+
     def _watch(
         self, key: Key | None, prefix: Key | None, after: int | None, heartbeat: Duration | None
     ) -> Reader[Update[Entry]]:
@@ -111,11 +119,16 @@ class AsyncKv(_Kv):
         ttl: Duration | None = None,
         keep_session: bool = False,
         comment: str | None = None,
+        expires_in: Duration | None = None,
+        expires_at: datetime | None = None,
+        keep_expiry: bool = False,
     ) -> Put:
         """Writes a key.
 
         `if_match` requires that `mod_revision`, and `if_absent` requires a new key. The key is
-        deleted when `session` ends, or after `ttl`, which the client does not renew.
+        deleted at the deadline `expires_in` or `expires_at`, or when `session` ends, or after
+        `ttl`, which is a session that the client does not renew. Otherwise the key becomes
+        permanent, unless `keep_expiry` or `keep_session` keeps its deadline or session.
         `comment` is stored with the version that the write creates under a versioned prefix.
         """
         query = {
@@ -123,11 +136,33 @@ class AsyncKv(_Kv):
             "if_none_match": "*" if if_absent else None,
             "session": session_id(session),
             "ttl": milliseconds(ttl, "ttl"),
-            "keep_session": keep_session or None,
+            "keep_session": keep_session or keep_expiry or None,  # Older servers have one name.
             "comment": comment,
+            **expiry_fields(expires_in, expires_at),
         }
         request = write("PUT", key_target(key), query).with_value(value)
         return (await self._core.send(fenced(request, fence))).decode(Put)
+
+    async def expire(
+        self,
+        key: Key,
+        expires_in: Duration | None = None,
+        *,
+        expires_at: datetime | None = None,
+        if_match: int | None = None,
+        fence: Fencing | None = None,
+    ) -> Put:
+        """Gives a key a deadline without rewriting its value, or raises `key_not_found`."""
+        if expires_in is None and expires_at is None:
+            raise InvalidError("pass expires_in or expires_at; persist() removes a deadline")
+        query = {"if_match": if_match, **expiry_fields(expires_in, expires_at)}
+        return await self._set_lifetime(key, query, fence)
+
+    async def persist(
+        self, key: Key, *, if_match: int | None = None, fence: Fencing | None = None
+    ) -> Put:
+        """Removes a key's deadline or session but keeps its value, or raises `key_not_found`."""
+        return await self._set_lifetime(key, {"if_match": if_match}, fence)
 
     async def append(
         self,
@@ -138,12 +173,15 @@ class AsyncKv(_Kv):
         session: BaseSession | None = None,
         ttl: Duration | None = None,
         comment: str | None = None,
+        expires_in: Duration | None = None,
+        expires_at: datetime | None = None,
     ) -> Put:
         """Writes a new key under a prefix that ends with `/`. Such keys sort in write order."""
         query = {
             "session": session_id(session),
             "ttl": milliseconds(ttl, "ttl"),
             "comment": comment,
+            **expiry_fields(expires_in, expires_at),
         }
         request = write("POST", key_target(prefix), query).with_value(value)
         return (await self._core.send(fenced(request, fence))).decode(Put)
@@ -265,6 +303,8 @@ class Kv(_Kv):
 
     get = blocking(AsyncKv.get)
     put = blocking(AsyncKv.put)
+    expire = blocking(AsyncKv.expire)
+    persist = blocking(AsyncKv.persist)
     append = blocking(AsyncKv.append)
     delete = blocking(AsyncKv.delete)
     delete_range = blocking(AsyncKv.delete_range)

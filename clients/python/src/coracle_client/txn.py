@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Literal, Self
 
 from .duration import Duration, milliseconds
 from .errors import InvalidError
+from .expiry import expiry_fields
 from .fence import Fencing, FencingToken, HasFence, fenced
 from .generated.models import TxnResult
 from .kv import Key
@@ -81,8 +83,13 @@ class BaseTxn:
         *,
         session: BaseSession | None = None,
         keep_session: bool = False,
+        expires_in: Duration | None = None,
+        expires_at: datetime | None = None,
+        keep_expiry: bool = False,
     ) -> Self:
-        fields = {"session": session_id(session), "keep_session": keep_session or None}
+        """Writes a key. See `kv.put()` for the options."""
+        fields = expiry_fields(expires_in, expires_at)
+        fields.update(session=session_id(session), keep_session=keep_session or keep_expiry or None)
         return self._add("put", {**_key(key), "value": as_value(value), **fields})
 
     def delete(self, key: Key) -> Self:

@@ -49,11 +49,22 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         id: str | None = None,
         session: BaseSession | None = None,
         fence: Fencing | None = None,
+        generation: int | None = None,
+        replace: bool = False,
     ) -> models.QueueSent:
-        """Sends a message. In a barrier queue, an `id` counts once and `session` withdraws it."""
+        """Sends a message. With `replace`, it removes the undelivered one with its `dedup_id`.
+
+        In a barrier queue, an item with an `id` and its `generation` is safe to resend, because it
+        counts once and enters no other generation. The end of `session` withdraws it.
+        """
         fields = {"group": group, "priority": priority, "dedup_id": dedup_id, "id": id}
         fields |= {"delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl")}
-        path, query = f"{self._path}/messages", {"session": session_id(session)}
+        path = f"{self._path}/messages"
+        query = {
+            "session": session_id(session),
+            "generation": generation,
+            "replace": replace or None,
+        }
         if not headers:
             request = write("POST", path, {**fields, **query}).with_value(value)
             return (await self._core.send(fenced(request, fence))).decode(models.QueueSent)
@@ -64,22 +75,34 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         return models.QueueSent.decode({**sent.items[0].raw, "revision": sent.revision})
 
     async def send_many(
-        self, messages: Sequence[ValueLike | bodies.QueueSend], *, fence: Fencing | None = None
+        self,
+        messages: Sequence[ValueLike | bodies.QueueSend],
+        *,
+        fence: Fencing | None = None,
+        generation: int | None = None,
+        replace: bool = False,
     ) -> models.QueueSentMany:
         """Sends messages atomically. Each is a value, or a dict with `value` and its options."""
-        request = write("POST", f"{self._path}/messages", {"batch": True})
+        query = {"batch": True, "generation": generation, "replace": replace or None}
+        request = write("POST", f"{self._path}/messages", query)
         request.with_json({"items": batch_items(messages)})
         return (await self._core.send(fenced(request, fence))).decode(models.QueueSentMany)
 
     async def send_and_wait(
-        self, value: ValueLike, *, id: str, wait: Duration | None = None
+        self,
+        value: ValueLike,
+        *,
+        id: str,
+        wait: Duration | None = None,
+        generation: int | None = None,
     ) -> models.QueueSent:
         """Sends an item to a barrier queue with `delivery="self"`, and waits for its release.
 
         Pass the result's `receipt` to `ack`. If it is `None`, the item is still waiting.
         """
         # All steps share one idempotency key, or a late one would start the next generation.
-        request = write("POST", f"{self._path}/messages", {"id": id}).with_value(value)
+        query = {"id": id, "generation": generation}
+        request = write("POST", f"{self._path}/messages", query).with_value(value)
         for step, _ in wait_steps(wait_seconds(wait)):
             request.wait = step
             response = await self._core.send(request)
@@ -157,6 +180,13 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """Deletes one message, in any state."""
         request = write("DELETE", f"{self._path}/messages/{segment(id, 'the ID')}")
         (await self._core.send(request)).decode(models.Deleted)
+
+    async def cancel(self, dedup_id: str) -> bool:
+        """Deletes the undelivered message with this `dedup_id`. Returns whether there was one."""
+        if not isinstance(dedup_id, str) or not dedup_id:
+            raise InvalidError(f"dedup_id must be a non-empty str, not {dedup_id!r}")
+        request = write("DELETE", f"{self._path}/messages", {"dedup_id": dedup_id})
+        return (await self._core.send(request)).decode(models.Deleted).deleted > 0
 
     async def redrive(
         self, *, to: str | None = None, limit: int | None = None, rate: int | None = None
@@ -244,6 +274,7 @@ class Queue(Consumer, Resource[models.Queue]):
     messages = blocking(AsyncQueue.messages)
     message = blocking(AsyncQueue.message)
     delete_message = blocking(AsyncQueue.delete_message)
+    cancel = blocking(AsyncQueue.cancel)
     redrive = blocking(AsyncQueue.redrive)
     redrive_ids = blocking(AsyncQueue.redrive_ids)
     purge = blocking(AsyncQueue.purge)
