@@ -134,7 +134,7 @@ class Reader(Generic[U]):
                 pause = min(pause, ROTATION_POLL)
             may_resume = awaits_credentials or self._may_resume(error)
             if may_resume and (self._is_established or now() + pause < deadline):
-                if self._copy and not self.outage:
+                if self._copy and self._is_established and not self.outage:
                     log.warning("%s may be out of date: %s", self._copy, error)
                 self.outage = error
                 log.info("reconnecting the stream %s: %s", self._target, error)
