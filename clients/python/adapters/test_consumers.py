@@ -10,6 +10,7 @@ from kombu import Connection, Consumer, Exchange, Queue
 from test_kombu import bodies, consume
 
 from coracle_client import ProblemError
+from coracle_client.queue.receiver import Receiver
 
 
 def publish(connection, payloads, **options):
@@ -120,3 +121,22 @@ def test_the_readers_of_a_private_queue_share_its_broadcasts(connect):
     channels[0].close()
     publish(connection, [3], exchange="e")
     assert sorted(drain_until(connection, messages, 3)) == [0, 1, 2, 3]
+
+
+def test_an_idle_consumer_writes_nothing_and_its_message_outlasts_it(connect, coracle, monkeypatch):
+    waits, wait = [], Receiver.wait
+    monkeypatch.setattr("coracle_client.queue.receiver.RECEIVE_STEP", 1.0)
+    monkeypatch.setattr(Receiver, "wait", lambda *it: waits.append(it) or wait(*it))
+    connection, received = connect(), []
+    queue, stored = Queue("idle"), coracle.queue("celery.idle")
+    with connection.Consumer([queue], on_message=received.append):
+        wait_for(lambda: len(waits) >= 2)
+        revision, seen = coracle.api.queues_list().revision, len(waits)
+        wait_for(lambda: len(waits) >= seen + 2)
+        assert coracle.api.queues_list().revision == revision
+        connection.Producer().publish("task", routing_key="idle")
+        connection.drain_events(timeout=DEADLINE)
+    assert stored.show().in_flight == 1
+    received[0].ack()
+    wait_for(lambda: not coracle.api.sessions_list().items)
+    assert stored.show().length == 0

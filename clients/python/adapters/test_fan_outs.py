@@ -66,7 +66,7 @@ def test_replaced_and_refused_values_leave_no_chunks(app: Celery, coracle: Corac
     backend.mark_as_done("t", 1)
     backend.mark_as_done("t", LARGE)
     assert backend.decode(backend._store.read(stale))["result"] == 1
-    assert len(coracle.kv.keys("celery.")) == 2
+    assert coracle.kv.keys("celery.") == ["celery.results/task/t"]
 
 
 def test_chunks_follow_a_lower_value_limit(cluster: Cluster, deployment: Deployment) -> None:
@@ -149,11 +149,15 @@ def test_old_and_new_clients_read_each_others_results(app: Celery, released: Bac
 def test_old_and_new_clients_expire_each_others_results(
     app: Celery, released: Backend, coracle: Coracle
 ) -> None:
-    for writer, sweeper, value in ((app.backend, released, LARGE), (released, app.backend, 1)):
-        writer._store.keep_sweeping = lambda *_: None
-        writer.expires = -1
-        writer.mark_as_done("t", value)
-        assert writer.get_state("t") == sweeper.get_state("t") == "PENDING"
-        assert coracle.kv.keys("celery.")
-        sweeper.cleanup()
-        assert not coracle.kv.keys("celery.")
+    released._store.keep_sweeping = lambda *_: None
+    released.expires = app.backend.expires = -1
+    released.mark_as_done("old", 1)
+    assert app.backend.get_state("old") == "PENDING"
+    assert coracle.kv.keys("celery.")
+    app.backend.cleanup()
+    assert not coracle.kv.keys("celery.")
+
+    released.mark_as_started("new")
+    app.backend.mark_as_done("new", LARGE)
+    assert released.get_state("new") == "PENDING"
+    wait_for(lambda: not coracle.kv.keys("celery."))

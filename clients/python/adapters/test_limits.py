@@ -1,6 +1,7 @@
 """Workers at a full quota, and at the limits of their role."""
 
 import itertools
+import math
 import secrets
 import signal
 from collections.abc import Callable, Iterator
@@ -197,6 +198,7 @@ def test_expired_results_are_freed_when_full(
     limited: Limited, deployment: Deployment, process: str
 ) -> None:
     store, keys = Store(limited.client, "celery"), (f"celery.r/{it}" for it in itertools.count())
+    store.expiry._indexes_until = math.inf  # The server expires all other keys by itself.
     store.keep_sweeping = store.make_space = lambda *_: None
     for size in (300_000, 30_000, 3_000, 0):
         until_full(lambda size=size: store.put_many([next(keys)], bytes(size), -1))

@@ -1,6 +1,7 @@
 """The result backend. Celery's own suite, in `upstream`, covers the shapes of canvases."""
 
 import itertools
+import math
 import os
 import pickle
 import signal
@@ -14,7 +15,9 @@ from conftest import Deployment
 
 from coracle_client import Coracle
 from coracle_client.celery.store import Store
-from coracle_client.errors import CoracleError
+from coracle_client.errors import CoracleError, ProblemError
+from coracle_client.transport.request import Request
+from coracle_client.transport.response import Response
 from coracle_client.transport.retry import Transport
 
 
@@ -70,6 +73,36 @@ def test_each_write_sets_the_expiry_and_a_success_stays(app: Celery, coracle: Co
         assert result.get(DEADLINE) == name
         result.forget()
     assert coracle.kv.keys("celery.") == []
+
+
+def test_results_need_no_index_and_no_sweeper(app: Celery, coracle: Coracle) -> None:
+    app.backend.mark_as_done("small", 1)
+    app.backend.mark_as_done("large", "x" * 1_100_000)
+    app.backend.set_chord_size("g", 2)
+    entries = coracle.kv.list("celery.")
+    assert len(entries) == 6
+    assert all(it.expires_at for it in entries)
+    assert not app.backend._store._sweeping_pid
+
+
+def test_results_expire_on_a_server_without_deadlines(
+    app: Celery, coracle: Coracle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rejected, send = [], Transport.send
+
+    async def reject_deadlines(transport: Transport, request: Request) -> Response:
+        if b"expires_in" in (request.body or b""):
+            rejected.append(request)
+            detail = "then[0].expires_in: unknown field `expires_in`"
+            raise ProblemError({"code": "invalid_argument", "detail": detail, "effect": "none"})
+        return await send(transport, request)
+
+    monkeypatch.setattr(Transport, "send", reject_deadlines)
+    app.backend.expires = 1
+    app.backend.mark_as_done("large", "x" * 1_100_000)
+    app.backend.mark_as_done("small", 1)
+    assert len(rejected) == 1
+    wait_for(lambda: not coracle.kv.keys("celery."))
 
 
 @pytest.mark.parametrize("count", [1, 20])
@@ -151,6 +184,7 @@ def test_a_stale_index_entry_deletes_no_live_value(
 ) -> None:
     monkeypatch.setattr(Store, "keep_sweeping", lambda *_: None)
     store = Store(coracle, "n")
+    store.expiry._indexes_until = math.inf
     store.put_many([f"n.k/{it}" for it in [*range(40), "deleted"]], b"old", -5)
     coracle.kv.delete("n.k/deleted")
     for key, ttl in {"n.k/later": 999, "n.k/never": None, "n.k/twice": -1}.items():

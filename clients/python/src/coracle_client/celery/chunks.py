@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from ..client import Coracle
 from ..errors import CoracleError, ProblemError
 from ..runtime.background import log
-from .deadlines import Index, unexpired
+from .deadlines import Expiry, Put, unexpired
 from .space import check_size
 
 MAX_VALUE = 1024 * 1024
@@ -29,8 +29,8 @@ def is_reference(text: str) -> bool:
 
 
 class Chunks:
-    def __init__(self, client: Coracle, namespace: str) -> None:
-        self._client, self._namespace, self._index = client, namespace, Index(namespace)
+    def __init__(self, client: Coracle, namespace: str, expiry: Expiry) -> None:
+        self._client, self._namespace, self._expiry = client, namespace, expiry
 
     @contextlib.contextmanager
     def stored(self, data: bytes, deadline: str) -> Iterator[str]:
@@ -63,15 +63,18 @@ class Chunks:
             log.warning("the keys %s* stay until they expire: %s", self._prefix(header), error)
 
     def prefixes(self, reference: str) -> list[str]:
-        """Returns the prefixes of the chunks and their index entries, to delete in that order."""
+        """Returns the prefixes of the chunks and any index entries, to delete in that order."""
         prefix = self._prefix(reference)
-        return [prefix, self._index.key(reference.split("+")[0], prefix)]
+        return [prefix, self._expiry.index_key(reference.split("+")[0], prefix)]
 
     def _write(self, prefix: str, data: bytes, deadline: str) -> None:
+        def write(put: Put) -> None:
+            put(self._client.txn(), f"{prefix}{at:010}", deadline, chunk).commit()
+
         at, size = 0, _CHUNK
         while chunk := data[at : at + size]:
             try:
-                self._index.put(self._client.txn(), f"{prefix}{at:010}", deadline, chunk).commit()
+                self._expiry.write(write)
                 at += size
             except ProblemError as error:
                 size = error.members.get("max", 0) - len(deadline) - 1

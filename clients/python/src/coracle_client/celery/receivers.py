@@ -9,6 +9,7 @@ from typing import Any
 
 from ..errors import CoracleError, ProblemError
 from ..queue.inbox import RECEIVE_STEP, Delivery, Inbox
+from ..queue.receiver import Receiver
 from ..runtime.background import log
 from ..runtime.signal import OnAny, wait_async
 from ..stream import Reader
@@ -39,9 +40,12 @@ def start(
     consumer.tasks.append(prefetch.engine.background.spawn(receive_and_report))
 
 
+def _query(count: int) -> dict[str, object]:
+    return {"max": count, "owner": f"{socket.gethostname()}:{os.getpid()}"}
+
+
 async def receive(consumer: Consumer, inbox: Inbox, count: int, wait: float) -> list[Delivery]:
-    query = {"max": count, "owner": f"{socket.gethostname()}:{os.getpid()}"}
-    return (await inbox.receive(query, wait, None, consumer.stop, None))[0]
+    return (await inbox.receive(_query(count), wait, None, consumer.stop, None))[0]
 
 
 async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> None:
@@ -51,12 +55,34 @@ async def from_queue(prefetch: Prefetch, consumer: Consumer, inbox: Inbox) -> No
     An empty one waits for a single message without reserving room, and gives it back if the room
     is gone by then, so that the message does not wait here while another worker is idle.
     """
+    receiver = Receiver(None)
+    try:
+        await _keep_receiving(prefetch, consumer, inbox, receiver)
+    finally:
+        # The tasks of a cancelled consumer can still run, so its session may have to outlast it.
+        prefetch.engine.background.spawn(receiver.close)
+
+
+async def _wait_for_one(
+    prefetch: Prefetch, consumer: Consumer, inbox: Inbox, receiver: Receiver
+) -> list[Delivery]:
+    if consumer.no_ack:  # The consumer of an `rpc://` result is too brief to be worth a session.
+        return await receive(consumer, inbox, 1, RECEIVE_STEP)
+    while True:
+        deliveries, _ = await receiver.wait(inbox, _query(1), consumer.stop, None)
+        if deliveries or not prefetch.room(consumer):
+            return deliveries
+
+
+async def _keep_receiving(
+    prefetch: Prefetch, consumer: Consumer, inbox: Inbox, receiver: Receiver
+) -> None:
     backoff = Backoff()
     while not consumer.stop.is_set:
         try:
             if not await _take_turn(prefetch, consumer, inbox) and not consumer.stop.is_set:
                 prefetch.set_checking(consumer, False)
-                deliveries = await receive(consumer, inbox, 1, RECEIVE_STEP)
+                deliveries = await _wait_for_one(prefetch, consumer, inbox, receiver)
                 prefetch.set_checking(consumer, True)
                 await inbox.give_back(prefetch.offer(consumer, deliveries))
             backoff = Backoff()

@@ -59,7 +59,7 @@ def needs_upgrade(task_id: str) -> EncodeError:
 
 
 def start_sweeping(sender: Any, **details: Any) -> None:
-    """Receives the signal `worker_ready`. At a full quota, no task arrives to start the sweeper."""
+    """Receives the signal `worker_ready`. Indexed results may be left from before an upgrade."""
     if isinstance(backend := sender.app.backend, Results):
         backend._store.keep_sweeping(backend.expires or math.inf)
 

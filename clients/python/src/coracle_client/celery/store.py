@@ -1,8 +1,8 @@
 """Keys that expire, for results, chords and revocations.
 
-A key's own TTL does not fit: it is at most a day, and starts again with each new leader. Instead, a
-value starts with its deadline, and the same transaction writes one entry in an index by deadline.
-Readers ignore expired values, and every worker and every process that writes deletes them.
+The server deletes them at their deadline. Only keys that release 0.1.4 wrote, or that were written
+to a server without deadlines, are in an index. Every worker, and every process that writes such
+keys, deletes the expired ones.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ..runtime.background import log
 from ..txn import Txn
 from ..value import Value
 from .chunks import MAX_VALUE, Chunks, is_reference
-from .deadlines import Index, deadline_after, header_of, timestamp, unexpired
+from .deadlines import Expiry, Put, deadline_after, header_of, timestamp, unexpired
 from .headroom import Headroom, byte_limit
 from .space import wait_for_space, warn_full
 
@@ -51,8 +51,10 @@ def _unreadable() -> bytes:
 
 class Store:
     def __init__(self, client: Coracle, namespace: str) -> None:
-        self.client, self._index = client, Index(namespace)
-        self.chunks = Chunks(client, namespace)
+        # A cycle would keep the store, and so its sweeper, alive until a garbage collection.
+        store = weakref.proxy(self)
+        self.client, self.expiry = client, Expiry(namespace, lambda ttl: store.keep_sweeping(ttl))
+        self.chunks = Chunks(client, namespace, self.expiry)
         self.headroom = Headroom(client, namespace)
         self._sweeping_pid = 0
 
@@ -109,20 +111,25 @@ class Store:
             entry = response.results[0].entry
 
     def put_many(self, keys: Sequence[str], data: bytes, ttl: float) -> None:
-        self.keep_sweeping(ttl)
-        for batch in _batches(keys):
+        def create(batch: Sequence[str], put: Put) -> TxnResult:
             txn = self.client.txn()
             for key in batch:
-                self._put(txn, key, deadline_after(ttl), data, None)
-            if not wait_for_space(txn.commit, self).succeeded:
+                put(txn.when_exists(key, False), key, deadline_after(ttl), data)
+            return txn.commit()
+
+        for batch in _batches(keys):
+            write = partial(self.expiry.write, partial(create, batch))
+            if not wait_for_space(write, self).succeeded:
                 for key in batch:
                     self.update(key, lambda _: data, ttl)
 
     def put_beside(self, anchor: str, key: str, data: bytes) -> None:
         """Writes a key with the deadline of the key `anchor`, if that exists. It never waits."""
         if entry := self.client.kv.get(anchor):
-            txn = self.client.txn().when_revision(anchor, entry.mod_revision)
-            self._index.put(txn, key, header_of(entry.value), data).commit()
+            header = header_of(entry.value)
+            self.expiry.write(
+                lambda put: put(self._if_unchanged(anchor, entry), key, header, data).commit()
+            )
 
     def delete(self, key: str) -> None:
         while (entry := self.client.kv.get(key)) and not self.delete_entries([entry]):
@@ -147,9 +154,9 @@ class Store:
             warn_full("freeing space for Celery failed", error)
 
     def sweep(self, until: float = math.inf) -> None:
-        """Deletes the expired keys. It yields to another process that does the same."""
-        end = self._index.prefix + timestamp()
-        read = partial(self.client.api.kv_list, start=self._index.prefix, end=end, limit=_BATCH)
+        """Deletes the index's expired keys. It yields to another process that does the same."""
+        end = self.expiry.index + timestamp()
+        read = partial(self.client.api.kv_list, start=self.expiry.index, end=end, limit=_BATCH)
         while now() < until and (page := read()):
             # A value has the revision of its index entry, unless an operator has changed either.
             due = {it.key.split("/", 2)[2]: it for it in page.items}
@@ -180,11 +187,14 @@ class Store:
         commit: Callable[[Txn], TxnResult],
     ) -> TxnResult:
         def write(header: str, data: bytes) -> TxnResult:
-            txn = self._put(self.client.txn(), key, header, data, old)
-            return commit(txn.otherwise().get(key))
+            def write_with(put: Put) -> TxnResult:
+                txn = self._if_unchanged(key, old)
+                if old and not old.expires_at and header_of(old.value) != header:
+                    txn.delete(self._index_key(old))
+                return commit(put(txn, key, header, data).otherwise().get(key))
 
-        if ttl:
-            self.keep_sweeping(ttl)
+            return self.expiry.write(write_with)
+
         try:
             if len(data) < MAX_VALUE:
                 return write(deadline_after(ttl), data)
@@ -197,17 +207,12 @@ class Store:
             self.chunks.discard(reference)
         return response
 
-    def _put(self, txn: Txn, key: str, header: str, data: bytes, old: Entry | None) -> Txn:
-        if old is None:
-            txn.when_exists(key, False)
-        else:
-            txn.when_revision(key, old.mod_revision)
-            if header_of(old.value) != header:
-                txn.delete(self._index_key(old))
-        return self._index.put(txn, key, header, data)
+    def _if_unchanged(self, key: str, old: Entry | None) -> Txn:
+        txn = self.client.txn()
+        return txn.when_revision(key, old.mod_revision) if old else txn.when_exists(key, False)
 
     def _index_key(self, entry: Entry) -> str:
-        return self._index.key(header_of(entry.value), entry.key)
+        return self.expiry.index_key(header_of(entry.value), entry.key)
 
     def _delete(self, batch: Sequence[tuple[str, int, str]]) -> bool:
         txn = self.client.txn()

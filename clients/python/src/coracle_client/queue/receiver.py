@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from functools import partial
 
 from ..clock import now
 from ..duration import milliseconds
@@ -27,24 +28,26 @@ _NO_SPACE = (codes.QUOTA_EXCEEDED, codes.DISK_FULL, codes.LIMIT_REACHED)
 
 
 class Receiver:
-    def __init__(self, session: KeepAlive | None, capacity: int) -> None:
-        """Without `session`, it opens its own. At most `capacity` deliveries are open at once."""
+    def __init__(self, session: KeepAlive | None, concurrency: int = 1) -> None:
+        """Without `session`, it opens its own."""
         self._given = session
         self._own: KeepAlive | None = None
-        self._next_session = -math.inf if capacity <= _MAX_SESSION_DELIVERIES else math.inf
+        self._next_session = -math.inf if concurrency <= _MAX_SESSION_DELIVERIES else math.inf
         self._next_keep = -math.inf
+        self._attached: set[Delivery] = set()
+        """The open deliveries that would end with its own session."""
 
     async def wait(
-        self, inbox: Inbox, query: Mapping[str, object], stop: Signal, settled: Signal
+        self, inbox: Inbox, query: Mapping[str, object], stop: Signal, settled: Signal | None
     ) -> tuple[list[Delivery], Gap | None]:
         """Makes one receive, and raises `ClosedError` if `stop` was set meanwhile.
 
         A proxy may keep a request open after its client has left, so only `close` withdraws it for
         certain. That also ends the open deliveries. So after `stop`, the request stays open until
-        `settled` is set, and its messages are requeued.
+        `settled` is set, and its messages are requeued. Without `settled`, `stop` cancels it.
         """
         session = self._given or await self._own_session(inbox, stop)
-        own, ends = self._own, (stop, inbox.engine.closed)
+        own, ends = None if self._given else session, (stop, inbox.engine.closed)
         keeps = session and "queue" in inbox.source.identity and now() >= self._next_keep
         query = {**query, "session": session and session.id, "keep": True if keeps else None}
         try:
@@ -52,9 +55,9 @@ class Receiver:
                 query,
                 RECEIVE_STEP,
                 None,
-                settled if own else stop,
+                settled if own and settled else stop,
                 session,
-                closes_session=bool(own),
+                closes_session=bool(own and settled),
             )
         except CoracleError as error:
             if keeps and is_unsupported(error):
@@ -68,15 +71,25 @@ class Receiver:
         if any_set(ends):
             await inbox.give_back(deliveries)
             raise ClosedError
+        for delivery in deliveries if own else ():
+            self._attached.add(delivery)
+            delivery.finished.subscribe(partial(self._attached.discard, delivery))
         return deliveries, gap
 
     async def close(self) -> None:
-        """Withdraws the last receive, and requeues its messages without counting their delivery."""
+        """Waits for the open deliveries, and then withdraws the last receive.
+
+        That requeues its messages without counting their delivery.
+        """
         if own := self._own:
+            for delivery in self._attached.copy():
+                await wait_async((delivery.finished, own.ended))
             own.close()
             await wait_async((own.task.done, own.engine.closed), _WITHDRAWAL_TIMEOUT)
 
     async def _own_session(self, inbox: Inbox, stop: Signal) -> KeepAlive | None:
+        if len(self._attached) >= _MAX_SESSION_DELIVERIES:
+            return None
         if self._own and self._own.loss():
             self._own = None
         if self._own is None and now() >= self._next_session:
