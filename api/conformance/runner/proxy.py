@@ -101,6 +101,7 @@ class Proxy:
                 fault = self._take_fault(exchange.request)
                 responding = asyncio.create_task(self._handle(exchange, message, node_port, fault))
                 exchange.task = responding
+                self._register(exchange, responding)
                 lingers = fault.options.get("linger", False)
         except wire.CONNECTION_ERRORS:
             pass
@@ -112,6 +113,12 @@ class Proxy:
             writer.close()
             del self.connections[writer]
             self._timeline.notify()
+
+    def _register(self, exchange: Exchange, responding: asyncio.Task[None]) -> None:
+        """Lists an exchange as soon as it has its fault, so that `interrupt` cannot miss it."""
+        self.exchanges.append(exchange)
+        # A task that is cancelled before it starts runs none of its own code.
+        responding.add_done_callback(lambda _: self.exchanges.remove(exchange))
 
     def _record(self, endpoint: str, message: Message) -> dict[str, Any]:
         method, target, _ = message.start.split(" ")
@@ -170,7 +177,6 @@ class Proxy:
     async def _handle(
         self, exchange: Exchange, message: Message, node_port: int, fault: Fault
     ) -> None:
-        self.exchanges.append(exchange)
         try:
             if fault.action == "reset":
                 exchange.client.close()
@@ -191,8 +197,6 @@ class Proxy:
             raise
         except Exception as error:
             self._timeline.abort(f"the proxy failed: {error!r}")
-        finally:
-            self.exchanges.remove(exchange)
 
     async def _forward(
         self, exchange: Exchange, message: Message, node_port: int, fault: Fault
