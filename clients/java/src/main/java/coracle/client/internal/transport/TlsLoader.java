@@ -8,11 +8,14 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
+import java.security.InvalidKeyException;
 import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.Signature;
 import java.security.SignatureException;
 import java.security.cert.Certificate;
+import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -132,17 +135,33 @@ final class TlsLoader {
         if (settings.certFile() == null) {
             return null;
         }
-        List<Certificate> chain = files.get(settings.certFile()).certificates(Der.Purpose.CLIENT);
-        Pem keyFile = files.get(Objects.requireNonNullElse(settings.keyFile(), settings.certFile()));
-        PrivateKey key = keyFile.privateKey(chain.get(0).getPublicKey());
-        if (isMismatched(key, chain.get(0))) {
-            throw keyFile.unusable("the private key", "it does not match the certificate");
-        }
+        var chain = new ArrayList<>(files.get(settings.certFile()).certificates(Der.Purpose.CLIENT));
+        PrivateKey key =
+                moveOwnToFront(chain, files.get(Objects.requireNonNullElse(settings.keyFile(), settings.certFile())));
         KeyStore store = emptyStore();
         store.setKeyEntry("client", key, NO_PASSWORD, chain.toArray(new Certificate[0]));
         var factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
         factory.init(store, NO_PASSWORD);
         return factory.getKeyManagers();
+    }
+
+    /** Starts a chain in any order with the certificate that matches the key in {@code keyFile}, and returns that key. */
+    private static PrivateKey moveOwnToFront(List<Certificate> chain, Pem keyFile) throws GeneralSecurityException {
+        TlsException failure = null;
+        for (int index = 0; index < chain.size(); index++) {
+            try {
+                PrivateKey key = keyFile.privateKey(chain.get(index).getPublicKey());
+                if (!isMismatched(key, chain.get(index))) {
+                    Collections.rotate(chain.subList(0, index + 1), 1);
+                    return key;
+                }
+                failure = keyFile.unusable("the private key", "it does not match the certificate");
+            } catch (TlsException unreadable) {
+                // A CA can have another type of key. A mismatch says more, because the key was readable.
+                failure = Objects.requireNonNullElse(failure, unreadable);
+            }
+        }
+        throw Objects.requireNonNull(failure);
     }
 
     private static boolean isMismatched(PrivateKey key, Certificate certificate) throws GeneralSecurityException {
@@ -152,14 +171,14 @@ final class TlsLoader {
         }
         byte[] message = {1};
         var signature = Signature.getInstance(algorithm);
-        signature.initSign(key);
-        signature.update(message);
-        byte[] signed = signature.sign();
-        signature.initVerify(certificate.getPublicKey());
-        signature.update(message);
         try {
+            signature.initSign(key);
+            signature.update(message);
+            byte[] signed = signature.sign();
+            signature.initVerify(certificate.getPublicKey());
+            signature.update(message);
             return !signature.verify(signed);
-        } catch (SignatureException otherKeySize) {
+        } catch (InvalidKeyException | SignatureException otherKindOfKey) {
             return true;
         }
     }
