@@ -3,6 +3,7 @@ package coracle.client;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Fields;
+import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
 import java.util.ArrayList;
 import java.util.List;
@@ -21,7 +22,7 @@ final class ChangeFrames<I> implements ResumableStream.Frames<Update<I>> {
     private boolean wantsSnapshot;
     private boolean hasSeenRestore;
 
-    private ChangeFrames(Supplier<Call> request, Function<Map<?, ?>, I> decoder, WatchOption.Settings settings) {
+    ChangeFrames(Supplier<Call> request, Function<Map<?, ?>, I> decoder, WatchOption.Settings settings) {
         this.request = request;
         this.decoder = decoder;
         after = settings.after;

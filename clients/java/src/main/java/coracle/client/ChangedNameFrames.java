@@ -4,6 +4,7 @@ import coracle.client.generated.Model;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Fields;
+import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.util.Optional;

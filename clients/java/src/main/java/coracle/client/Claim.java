@@ -108,7 +108,7 @@ public final class Claim implements AutoCloseable {
         }
     }
 
-    /** Returns a future that completes when the claim is lost or released. While it is pending, a poll detects a loss early. */
+    /** Returns a future that completes when the claim is lost or released. While it is pending, a stream detects a loss early. */
     public CompletableFuture<Void> lost() {
         return keepAlive.whenCancelled(ended);
     }
@@ -209,10 +209,10 @@ public final class Claim implements AutoCloseable {
         return done;
     }
 
-    /** Runs a short action when the claim is lost, and polls for that, until the returned action runs. */
+    /** Runs a short action when the claim is lost, and watches for that, until the returned action runs. */
     Runnable onLoss(Runnable action) {
         leaveBlock = session().enterBlock();
-        Runnable stopPolling = keepAlive.pollForLosses();
+        Runnable stopWatching = keepAlive.watchForLosses();
         Runnable detach = ended.onCancel(reason -> {
             if (releasing.get() == null) {
                 action.run();
@@ -220,7 +220,7 @@ public final class Claim implements AutoCloseable {
         });
         return () -> {
             detach.run();
-            stopPolling.run();
+            stopWatching.run();
             leaveBlock.run();
         };
     }

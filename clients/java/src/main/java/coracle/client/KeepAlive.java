@@ -39,7 +39,6 @@ final class KeepAlive {
     private final Cancellation ended = new Cancellation();
     private final Backoff backoff = new Backoff();
     private final Recurring renewals;
-    private final LossPoll poll;
     private final Set<Consumer<Report>> listeners = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable Map<String, Object>> progress = new AtomicReference<>();
     private Moment validUntil;
@@ -60,7 +59,6 @@ final class KeepAlive {
         revision = created.revision();
         validUntil = sent.plus(created.validFor());
         renewals = new Recurring(scheduler, ended, this::renew);
-        poll = new LossPoll(context, path, ended, () -> revision, this::renewNow);
     }
 
     /** Starts renewing. A session from a replayed response has already used up part of its TTL. */
@@ -129,21 +127,28 @@ final class KeepAlive {
         return () -> listeners.remove(listener);
     }
 
-    /** Polls for losses until the returned action runs. */
-    Runnable pollForLosses() {
-        return poll.subscribe();
+    /** Renews after each change of the session, until it ends or the returned action runs. */
+    Runnable watchForLosses() {
+        var unwanted = new Cancellation();
+        Runnable stopListening = context.engine().losses().listen(id, () -> revision, this::renewNow);
+        Runnable detach = ended.onCancel(unwanted::cancel);
+        unwanted.onCancel(reason -> {
+            stopListening.run();
+            detach.run();
+        });
+        return () -> unwanted.cancel(new CancellationException("nothing waits for a loss"));
     }
 
-    /** Returns a future for the application that completes with {@code signal}, and polls for losses until then. */
+    /** Returns a future for the application that completes with {@code signal}, and watches for losses until then. */
     CompletableFuture<Void> whenCancelled(Cancellation signal) {
         if (hasEnded() || signal.isCancelled()) {
             return CompletableFuture.completedFuture(null);
         }
         var future = new CompletableFuture<Void>();
-        Runnable stopPolling = pollForLosses();
+        Runnable stopWatching = watchForLosses();
         Runnable detach = signal.onCancel(reason -> scheduler.execute(() -> future.complete(null)));
         future.whenComplete((value, error) -> {
-            stopPolling.run();
+            stopWatching.run();
             detach.run();
         });
         return future;
@@ -165,6 +170,12 @@ final class KeepAlive {
                 })
                 .runBy(scheduler.now());
         return () -> stop.cancel(new CancellationException("the session is no longer needed"));
+    }
+
+    /** Ends the session, because the cluster has reported with {@code error} that it no longer exists. */
+    void noteGone(RuntimeException error) {
+        ended.cancel(new SessionLostException(
+                "session " + id + " has expired or was ended by another client", Failures.visible(error)));
     }
 
     private void renewNow() {
@@ -238,8 +249,7 @@ final class KeepAlive {
     private Moment afterFailure(RuntimeException error) {
         lastFailure = Failures.visible(error);
         if (Failures.isSessionGone(error)) {
-            ended.cancel(new SessionLostException(
-                    "session " + id + " has expired or was ended by another client", lastFailure));
+            noteGone(error);
         }
         if (context.transport().isDeniedForGood(error)) {
             Engine.LOG.log(

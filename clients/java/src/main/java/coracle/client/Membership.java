@@ -171,7 +171,7 @@ public final class Membership implements AutoCloseable {
                 .findAny()
                 .ifPresent(lost -> end(new ClaimLostException(
                         "the member " + id + " was removed from the group " + group + ": " + lost.reason(), null))));
-        keepAlive.pollForLosses();
+        keepAlive.watchForLosses();
         keepAlive.ended().onCancel(reason -> {
             if (reason instanceof SessionLostException) {
                 rejoin();

@@ -2,6 +2,7 @@ package coracle.client;
 
 import coracle.client.generated.Model;
 import coracle.client.internal.json.Fields;
+import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
 import java.util.Objects;
 import java.util.Optional;

@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
+import coracle.client.errors.ProtocolException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
@@ -12,59 +13,57 @@ import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Json;
+import coracle.client.internal.stream.ResumableStream;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.ClusterId;
 import coracle.client.internal.transport.Failures;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CancellationException;
+import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
-import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 
 /** A local copy of a service's healthy instances. Picking sends no request, and works while the cluster is unreachable. */
 public final class Resolver implements AutoCloseable {
-    private static final Duration WAIT = Duration.ofSeconds(20);
-    /** The least time between polls, so that a service that changes constantly does not keep the client busy. */
+    /** The least time between requests, so that a service that changes constantly does not keep the client busy. */
     private static final Duration PAUSE = Duration.ofMillis(50);
 
     private final Context context;
     private final Supplier<Call> request;
     private final Cancellation stop = new Cancellation();
     private final Backoff backoff = new Backoff();
-    private volatile @Nullable Long after;
-    private List<Model.Instance> instances = List.of();
-    private Map<String, Long> credits = new HashMap<>();
-    /** The service's setting, which may be unknown to this client. */
-    private @Nullable String strategy;
-    /** The cluster to which {@link #after} refers. */
-    private volatile ClusterId source = ClusterId.UNKNOWN;
-
+    private final CompletableFuture<Resolver> loaded = new CompletableFuture<>();
+    private final Map<String, Model.Instance> byId = new TreeMap<>();
+    private @Nullable List<Model.Instance> copy;
+    private Picker picker = new Picker(null);
     private boolean isDegraded;
     private volatile boolean isConnected;
+    /** Is set for a server before 0.1.2, which applies {@code protect} only to lists. */
+    private volatile boolean mustPoll;
+
+    private volatile @Nullable Long polledRevision;
 
     Resolver(Context context, Supplier<Call> request) {
         this.context = context;
-        this.request = request;
+        this.request = () -> request.get().flag("healthy", true);
     }
 
     CompletableFuture<Resolver> start(Cancellation cancellation) {
-        return poll(cancellation).thenApply(ignored -> {
-            Runnable detach = context.engine().calls().onCancel(stop::cancel);
-            stop.onCancel(reason -> detach.run());
-            Futures.repeat(() -> Futures.again(context.scheduler()
-                    .sleep(PAUSE, stop)
-                    .thenCompose(rested -> Futures.recover(pollUntilSwitch(), this::afterFailure))));
-            return this;
+        Runnable detach = context.engine().calls().onCancel(stop::cancel);
+        stop.onCancel(reason -> detach.run());
+        Futures.repeat(() -> Futures.again(Futures.recover(Futures.attempt(this::update), this::afterFailure)));
+        return cancellation.bind(stop.bind(loaded)).whenComplete((resolver, error) -> {
+            if (error != null) {
+                close();
+            }
         });
     }
 
@@ -74,33 +73,33 @@ public final class Resolver implements AutoCloseable {
      * credentials are rejected for good.
      */
     public Optional<Model.Instance> pick() {
-        return pick(instance -> true);
+        synchronized (this) {
+            stop.check();
+            return picker.pick();
+        }
     }
 
-    /** Picks among the instances that match, for example to prefer a zone or to avoid one that just failed. */
+    /**
+     * Picks among the instances that match, for example to prefer a zone or to avoid one that just failed. Unlike {@link
+     * #pick()}, it examines every instance.
+     */
     public Optional<Model.Instance> pick(Predicate<Model.Instance> filter) {
-        var candidates = instances().stream()
+        var matching = instances().stream()
                 .filter(instance -> instance.weight() > 0)
                 .filter(filter)
                 .toList();
         synchronized (this) {
-            if ("random".equals(strategy) && !candidates.isEmpty()) {
-                return Optional.of(candidates.get(ThreadLocalRandom.current().nextInt(candidates.size())));
-            }
-            ToLongFunction<Model.Instance> share =
-                    "round_robin".equals(strategy) ? instance -> 1 : Model.Instance::weight;
-            // Each candidate earns its share, and the richest pays the total. That interleaves the picks evenly.
-            candidates.forEach(instance -> credits.merge(instance.id(), share.applyAsLong(instance), Long::sum));
-            long total = candidates.stream().mapToLong(share).sum();
-            var richest = candidates.stream().max(Comparator.comparing(instance -> credits.get(instance.id())));
-            richest.ifPresent(instance -> credits.merge(instance.id(), -total, Long::sum));
-            return richest;
+            return picker.pickAmong(matching);
         }
     }
 
+    /** Returns the current instances, ordered by ID. */
     public synchronized List<Model.Instance> instances() {
         stop.check();
-        return instances;
+        if (copy == null) {
+            copy = List.copyOf(byId.values());
+        }
+        return copy;
     }
 
     /** Whether too few instances are healthy for the service's {@code protect} setting, so that all are included. */
@@ -108,7 +107,7 @@ public final class Resolver implements AutoCloseable {
         return isDegraded;
     }
 
-    /** Returns false after a poll has failed, when the copy may be out of date. */
+    /** Returns false while the resolver reconnects, when the copy may be out of date. */
     public boolean isConnected() {
         return isConnected && !stop.isCancelled();
     }
@@ -118,78 +117,135 @@ public final class Resolver implements AutoCloseable {
         stop.cancel(new ClosedException("the resolver is closed", Effect.NONE));
     }
 
-    /** The position means nothing to another cluster, so a retry must not carry it there. */
-    private CompletableFuture<Void> pollUntilSwitch() {
-        var switched = new Cancellation();
-        Runnable detach = context.transport()
-                .onSwitch(
-                        () -> switched.cancel(new CancellationException("the client has switched to another cluster")));
-        if (source.conflictsWith(context.transport().cluster())) {
-            after = null;
-        }
-        return stop.orElse(switched, this::poll).whenComplete((value, error) -> {
-            detach.run();
-            if (switched.isCancelled()) {
-                after = null;
-            }
-        });
+    /** The release that applies {@code protect} to watches is also the first to identify its cluster. */
+    private boolean isServerOld() {
+        return context.transport().cluster().equals(ClusterId.UNKNOWN);
     }
 
-    private CompletableFuture<Void> poll(Cancellation cancellation) {
-        Long position = after;
-        Call call = request.get()
-                .flag("healthy", true)
-                .query("after", position)
-                .waiting(position == null ? Duration.ZERO : WAIT);
+    /** Follows one watch or makes one poll. */
+    private CompletableFuture<Void> update() {
+        var frames = new ServiceFrames(request);
+        CompletableFuture<?> ended = mustPoll && isServerOld()
+                ? poll()
+                : ResumableStream.follow(
+                        context,
+                        frames,
+                        stop,
+                        update -> completedFuture(apply(update, frames) ? Optional.empty() : Optional.of(true)));
+        return ended.thenCompose(ignored -> context.scheduler().sleep(PAUSE, stop));
+    }
+
+    /** Returns whether the watch can continue. */
+    private boolean apply(Update<Model.Instance> update, ServiceFrames frames) {
+        if (update instanceof Update.Snapshot && isServerOld()) {
+            mustPoll = true;
+            return false;
+        }
+        if (update instanceof Update.Snapshot<Model.Instance> snapshot) {
+            replace(snapshot.items(), frames.isDegraded(), frames.strategy());
+        } else if (update instanceof Update.Change<Model.Instance> change) {
+            // Only a snapshot has the strategy.
+            if (change.events().stream().map(Model.Event::op).anyMatch(Set.of("configured", "reset")::contains)) {
+                return false;
+            }
+            change(change.events(), frames.isDegraded());
+        } else if (update instanceof Update.Reconnecting<Model.Instance> outage) {
+            noteOutage(outage.detail());
+        } else {
+            isConnected = update instanceof Update.Synced;
+        }
+        return true;
+    }
+
+    private CompletableFuture<Void> poll() {
+        Long after = polledRevision;
+        Call call = request.get().query("after", after).waiting(after == null ? Duration.ZERO : Context.WAIT_STEP);
         return Futures.then(
-                context.send(call, cancellation),
+                context.send(call, stop),
                 response -> {
                     var service = response.decodeIfPresent(Model.ServiceInstances::fromJson);
-                    source = context.transport().cluster();
                     service.ifPresent(found -> replace(found.items(), found.degraded(), found.strategy()));
-                    after = service.map(Model.ServiceInstances::revision)
+                    polledRevision = service.map(Model.ServiceInstances::revision)
                             .or(response::revision)
-                            .orElse(position);
-                    backoff.reset();
-                    isConnected = true;
+                            .orElse(after);
                     return completedFuture(null);
                 },
                 error -> {
                     if (!Failures.hasCode(error, ErrorCode.SERVICE_NOT_FOUND)) {
                         return failedFuture(error);
                     }
-                    source = context.transport().cluster();
                     replace(List.of(), false, null);
-                    after = Failures.member(error, "revision") instanceof Long revision ? revision : 0L;
-                    isConnected = true;
-                    return position == null
-                            ? completedFuture(null)
-                            : context.scheduler().sleep(PAUSE.multipliedBy(4), cancellation);
+                    polledRevision = Failures.member(error, "revision") instanceof Long revision ? revision : 0L;
+                    return context.scheduler().sleep(PAUSE.multipliedBy(4), stop);
                 });
     }
 
     private CompletableFuture<Void> afterFailure(RuntimeException error) {
         stop.check();
-        isConnected = false;
         // The position may be from before a restore.
-        after = null;
-        Engine.LOG.log(Level.WARNING, "a resolver cannot update its instances: " + error.getMessage());
-        if (context.transport().endsDiscovery(error)) {
+        polledRevision = null;
+        if (!loaded.isDone()) {
+            stop.cancel(error);
+        } else if (context.transport().endsDiscovery(error)) {
             Engine.LOG.log(Level.WARNING, "a resolver has stopped, because its credentials were rejected");
             stop.cancel(error);
+        } else {
+            noteOutage(error.getMessage());
         }
         return context.scheduler().sleep(backoff.next(), stop);
     }
 
-    private synchronized void replace(List<Model.Instance> current, boolean degraded, @Nullable String configured) {
-        if (!Objects.equals(strategy, configured)) {
-            strategy = configured;
-            credits.clear();
+    private void noteOutage(String detail) {
+        if (isConnected) {
+            Engine.LOG.log(Level.WARNING, "a resolver cannot update its instances, and keeps trying: " + detail);
         }
-        var kept = new HashMap<String, Long>();
-        current.forEach(instance -> kept.put(instance.id(), credits.getOrDefault(instance.id(), 0L)));
-        credits = kept;
-        instances = current;
+        isConnected = false;
+    }
+
+    private void replace(List<Model.Instance> current, boolean degraded, @Nullable String strategy) {
+        var changed = new HashMap<String, Optional<Model.Instance>>();
+        synchronized (this) {
+            if (!picker.follows(strategy)) {
+                picker = new Picker(strategy);
+            }
+            byId.keySet().forEach(id -> changed.put(id, Optional.empty()));
+            current.forEach(instance -> changed.put(instance.id(), Optional.of(instance)));
+            store(changed, degraded);
+        }
+        backoff.reset();
+        loaded.complete(this);
+    }
+
+    private void change(List<Model.Event> events, boolean degraded) {
+        // Decode everything first, so that a malformed event leaves the copy at one revision.
+        var changed = new HashMap<String, Optional<Model.Instance>>();
+        for (Model.Event event : events) {
+            if (event.item() != null) {
+                changed.put(event.item(), Optional.ofNullable(event.value()).map(Resolver::decode));
+            }
+        }
+        store(changed, degraded);
+    }
+
+    private static Model.Instance decode(Value value) {
+        return Model.Instance.fromJson(Json.parseObject(value.bytes())
+                .orElseThrow(
+                        () -> new ProtocolException("the value of a service's event is not an instance", Effect.NONE)));
+    }
+
+    /** Replaces instances, and removes those without a value. */
+    private synchronized void store(Map<String, Optional<Model.Instance>> changed, boolean degraded) {
+        changed.forEach((id, instance) -> {
+            if (instance.isPresent()) {
+                byId.put(id, instance.get());
+                picker.put(instance.get());
+            } else {
+                byId.remove(id);
+                picker.remove(id);
+            }
+        });
+        copy = null;
         isDegraded = degraded;
+        isConnected = true;
     }
 }

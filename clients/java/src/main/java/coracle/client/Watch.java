@@ -11,6 +11,7 @@ import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.stream.ResumableStream;
 import java.time.Duration;
 import java.util.Iterator;
 import java.util.NoSuchElementException;

@@ -4,21 +4,28 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** A proxy whose target can change while earlier requests stay open. It removes credentials. */
 final class Relay implements AutoCloseable {
     private final HttpServer server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private volatile String target;
+    private final List<String> requests = new CopyOnWriteArrayList<>();
+    private final AtomicLong responseBytes = new AtomicLong();
     private volatile boolean isDenying;
+    private volatile boolean isBuffering;
+    private volatile String droppedHeader = "";
 
     Relay(String target) throws IOException {
         this.target = target;
@@ -40,7 +47,31 @@ final class Relay implements AutoCloseable {
         isDenying = true;
     }
 
+    /** Passes on only complete responses. */
+    void buffer() {
+        isBuffering = true;
+    }
+
+    /** Removes a header from all further responses. */
+    void drop(String header) {
+        droppedHeader = header;
+    }
+
+    /** Counts the requests so far whose method, path and query match a pattern. */
+    long count(String pattern) {
+        return requests.stream().filter(request -> request.matches(pattern)).count();
+    }
+
+    long responseBytes() {
+        return responseBytes.get();
+    }
+
+    Coracle newClient() {
+        return new Coracle(new Config().url(url()));
+    }
+
     private void forward(HttpExchange exchange) throws IOException {
+        requests.add(exchange.getRequestMethod() + " " + exchange.getRequestURI());
         try (exchange) {
             if (isDenying) {
                 exchange.getResponseHeaders().add("Content-Type", "application/problem+json");
@@ -63,14 +94,16 @@ final class Relay implements AutoCloseable {
             }
             int status = node.getResponseCode();
             node.getHeaderFields().forEach((name, values) -> {
-                if (name != null && !name.equalsIgnoreCase("Content-Length")) {
+                if (name != null && !name.equalsIgnoreCase("Content-Length") && !name.equalsIgnoreCase(droppedHeader)) {
                     exchange.getResponseHeaders().put(name, values);
                 }
             });
-            exchange.sendResponseHeaders(status, List.of(204, 304).contains(status) ? -1 : 0);
-            try (var body = status < 400 ? node.getInputStream() : node.getErrorStream()) {
+            try (var source = status < 400 ? node.getInputStream() : node.getErrorStream()) {
+                var body = isBuffering ? new ByteArrayInputStream(source.readAllBytes()) : source;
+                exchange.sendResponseHeaders(status, List.of(204, 304).contains(status) ? -1 : 0);
                 byte[] buffer = new byte[8192];
                 for (int count = body.read(buffer); count > 0; count = body.read(buffer)) {
+                    responseBytes.addAndGet(count);
                     exchange.getResponseBody().write(buffer, 0, count);
                     exchange.getResponseBody().flush();
                 }

@@ -24,6 +24,7 @@ public final class Call {
     private final Map<String, String> headers = new LinkedHashMap<>();
     private byte @Nullable [] body;
     private Duration wait = Duration.ZERO;
+    private Duration headDelay = Duration.ZERO;
     private boolean isKeyed;
     private boolean isAnonymous;
     private volatile @Nullable String idempotencyKey;
@@ -142,6 +143,12 @@ public final class Call {
         return this;
     }
 
+    /** Allows a stream's response to start this much later, because a proxy holds it back until it is complete. */
+    public Call buffered(Duration delay) {
+        headDelay = delay;
+        return this;
+    }
+
     public boolean isRead() {
         return method.equals("GET");
     }
@@ -157,6 +164,15 @@ public final class Call {
 
     Duration waitTime() {
         return wait;
+    }
+
+    Duration headDelay() {
+        return headDelay;
+    }
+
+    /** Returns how long a healthy node may take before its response is due. */
+    Duration idleTime() {
+        return wait.plus(headDelay);
     }
 
     boolean lacksIdempotencyKey() {
@@ -181,6 +197,7 @@ public final class Call {
         copy.query.putAll(query);
         copy.headers.putAll(headers);
         copy.body = body;
+        copy.headDelay = headDelay;
         copy.isKeyed = isKeyed;
         copy.isAnonymous = isAnonymous;
         copy.idempotencyKey = idempotencyKey;

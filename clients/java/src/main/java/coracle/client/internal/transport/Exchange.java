@@ -48,6 +48,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             Duration timeout,
             Cancellation cancellation) {
         String endpoint = lease.route().endpoint();
+        if (wantsStream && call.headDelay().isZero()) {
+            lease.liveness().detectBuffering(response);
+        }
         Runnable cancelTimer = scheduler.after(
                 timeout,
                 () -> response.completeExceptionally(AttemptFailure.unreachable(
@@ -56,6 +59,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                         null)));
         var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster), info -> {
             head = info;
+            lease.liveness().noteHeard();
             return this;
         }));
         sending = started;
@@ -79,6 +83,26 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                 .toRepeat());
     }
 
+    Routes.Lease lease() {
+        return lease;
+    }
+
+    /** Ends the exchange as a timeout, because its node is silent. */
+    void abandon() {
+        String why = lease.route().endpoint() + " is silent, while another node responds";
+        response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, call.effectIfSent(), null));
+        var stream = lines;
+        if (stream != null) {
+            stream.close();
+            stream.end(why);
+        }
+    }
+
+    private void release() {
+        lease.liveness().remove(this);
+        lease.pool().release();
+    }
+
     /** Closes the connection, unless the response is already complete. */
     private void abort() {
         if (hasEnded.compareAndSet(false, true)) {
@@ -90,7 +114,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
             if (reading != null) {
                 reading.cancel();
             }
-            lease.pool().release();
+            release();
         }
     }
 
@@ -100,7 +124,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
         if (hasEnded.get()) {
             given.cancel();
         } else if (wantsStream && Objects.requireNonNull(head).statusCode() == 200) {
-            lines = new LineStream(given, this::abort);
+            lines = new LineStream(given, lease.liveness(), this::abort);
             finish();
         } else {
             given.request(Long.MAX_VALUE);
@@ -109,6 +133,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     @Override
     public void onNext(List<ByteBuffer> buffers) {
+        lease.liveness().noteHeard();
         for (ByteBuffer buffer : buffers) {
             byte[] bytes = new byte[buffer.remaining()];
             buffer.get(bytes);
@@ -147,7 +172,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     private void end(String why) {
         if (hasEnded.compareAndSet(false, true)) {
-            lease.pool().release();
+            release();
         }
         var stream = lines;
         if (stream != null) {

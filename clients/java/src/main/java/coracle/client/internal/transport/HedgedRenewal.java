@@ -25,11 +25,13 @@ final class HedgedRenewal<T> {
     private final Scheduler scheduler;
     private final Call call;
     private final Function<Response, T> reader;
+    private final Duration patience;
     private final Duration delay;
     private final Duration timeout;
     private final CompletableFuture<T> result = new CompletableFuture<>();
     private final Cancellation losers = new Cancellation();
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
+    private final AtomicBoolean hasStarted = new AtomicBoolean();
     private final AtomicInteger running = new AtomicInteger();
 
     HedgedRenewal(Transport transport, Scheduler scheduler, Call call, Duration ttl, Function<Response, T> reader) {
@@ -37,14 +39,26 @@ final class HedgedRenewal<T> {
         this.scheduler = scheduler;
         this.call = call;
         this.reader = reader;
-        delay = Durations.max(ttl.dividedBy(12), MIN_DELAY);
+        patience = ttl.dividedBy(12);
+        delay = Durations.max(patience, MIN_DELAY);
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
     }
 
     CompletableFuture<T> run(Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
-        start(1);
+        // Renewals that are due together share connections, but a claim matters more than a connection.
+        transport.renewalSlots().acquire(losers, this::startFirst);
+        if (!hasStarted.get()) {
+            Runnable cancelTimer = scheduler.after(patience, this::startFirst);
+            losers.onCancel(reason -> cancelTimer.run());
+        }
         return ended;
+    }
+
+    private void startFirst() {
+        if (hasStarted.compareAndSet(false, true)) {
+            start(1);
+        }
     }
 
     private void start(int number) {

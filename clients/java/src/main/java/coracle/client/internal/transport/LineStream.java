@@ -19,19 +19,27 @@ import org.jspecify.annotations.Nullable;
 /** Splits a response body at the byte {@code \n}. It reads from the network only while a line is wanted. */
 public final class LineStream {
     private final Flow.Subscription subscription;
+    private final Liveness liveness;
     private final Runnable abort;
     private final Deque<byte[]> ready = new ArrayDeque<>();
     private ByteArrayOutputStream unfinished = new ByteArrayOutputStream();
     private @Nullable CompletableFuture<Void> arrival;
     private @Nullable String endReason;
 
-    LineStream(Flow.Subscription subscription, Runnable abort) {
+    LineStream(Flow.Subscription subscription, Liveness liveness, Runnable abort) {
+        this.liveness = liveness;
         this.subscription = subscription;
         this.abort = abort;
     }
 
-    /** Returns the next line. Fails with an {@link AttemptFailure} if the stream ends, or is silent for too long. */
-    public CompletableFuture<byte[]> next(Scheduler scheduler, Duration silence, Cancellation cancellation) {
+    /**
+     * Returns the next line. Fails with an {@link AttemptFailure} if the stream ends, or is silent for too long. If the
+     * line {@code isDue} at once, it can also fail with a {@link BufferedStreamException}.
+     */
+    public CompletableFuture<byte[]> next(
+            Scheduler scheduler, Duration limit, boolean isDue, Cancellation cancellation) {
+        // A short heartbeat must not end every connection before the cause is found.
+        Duration silence = isDue ? Durations.max(limit, Liveness.BUFFERED_PAUSE.plus(Liveness.PROBE_INTERVAL)) : limit;
         return Futures.repeat(() -> {
             var awaited = new CompletableFuture<Void>();
             synchronized (this) {
@@ -47,6 +55,9 @@ public final class LineStream {
                     scheduler.now().plus(silence),
                     () -> end("no data or heartbeat arrived within " + Durations.format(silence)));
             awaited.whenComplete((ignored, error) -> cancelTimer.run());
+            if (isDue) {
+                liveness.detectBuffering(awaited);
+            }
             subscription.request(1);
             return Futures.again(cancellation.bind(awaited));
         });

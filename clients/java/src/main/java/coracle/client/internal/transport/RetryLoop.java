@@ -52,7 +52,7 @@ final class RetryLoop {
     }
 
     CompletableFuture<Response> run(Duration timeout) {
-        endNanos = System.nanoTime() + timeout.plus(call.waitTime()).toNanos();
+        endNanos = System.nanoTime() + timeout.plus(call.idleTime()).toNanos();
         if (call.lacksIdempotencyKey()) {
             call.setIdempotencyKey(keys.next(scheduler.now()));
             mayReplaceKey = true;
@@ -63,8 +63,8 @@ final class RetryLoop {
             }
             Duration wait = waits.next();
             Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
-            var attempt =
-                    transport.attempt(call.withWait(wait), kind, limit.plus(wait), cancellation, mayReauthenticate);
+            Call next = call.withWait(wait);
+            var attempt = transport.attempt(next, kind, limit.plus(next.idleTime()), cancellation, mayReauthenticate);
             return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
         });
     }

@@ -23,6 +23,10 @@ public final class Transport {
     /** A waiting request that has lasted this long was accepted, whatever ends it. */
     private static final Duration ACCEPTED_AFTER = Duration.ofSeconds(1);
 
+    /** How many connections the renewals share while the cluster keeps up. */
+    private static final int MAX_RENEWALS = 8;
+
+    /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
     private static final int MAX_HEDGED_RENEWALS = 64;
 
     /** How an attempt is carried. */
@@ -34,7 +38,9 @@ public final class Transport {
 
     private final Scheduler scheduler;
     private final Routes routes;
-    private final HedgeSlots hedgeSlots;
+    private final Cancellation background;
+    private final RenewalSlots renewalSlots;
+    private final RenewalSlots hedgeSlots;
     private final AccessTokens tokens;
     private final IdempotencyKeys keys = new IdempotencyKeys();
     private final TlsLoader tls;
@@ -43,15 +49,16 @@ public final class Transport {
     private final FirstContact firstContact;
     private final boolean hasTokenFile;
 
-    /** Creates the transport without any IO. {@code loginCancellation} ends a login, which calls share. */
+    /** Creates the transport without any IO. {@code background} ends logins and probes, which calls share. */
     public Transport(
             List<String> endpoints,
             Credentials credentials,
             Tls tls,
             Duration loginTimeout,
             Scheduler scheduler,
-            Cancellation loginCancellation) {
+            Cancellation background) {
         this.scheduler = scheduler;
+        this.background = background;
         this.tls = new TlsLoader(tls, endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:")));
         affinity = new Affinity(endpoints.size());
         hasTokenFile = credentials instanceof Credentials.TokenFile;
@@ -59,9 +66,13 @@ public final class Transport {
                 || (credentials instanceof Credentials.Login login && login.isFromFile())
                 || (credentials instanceof Credentials.None && tls.certFile() != null));
         firstContact = new FirstContact(scheduler, endpoints);
-        routes = new Routes(endpoints, () -> new ConnectionPool(scheduler, this.tls.context()));
-        hedgeSlots = new HedgeSlots(scheduler, MAX_HEDGED_RENEWALS);
-        tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, loginCancellation));
+        routes = new Routes(
+                endpoints,
+                () -> new ConnectionPool(scheduler, this.tls.context()),
+                trust -> new Liveness(scheduler, trust, this::probe));
+        renewalSlots = new RenewalSlots(scheduler, MAX_RENEWALS);
+        hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
+        tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
     }
 
     public Rotation rotation() {
@@ -77,7 +88,20 @@ public final class Transport {
         return routes;
     }
 
-    HedgeSlots hedgeSlots() {
+    /** Returns a signal that is cancelled when the current access token is rejected, and another one may follow. */
+    public Cancellation tokenReplaced() {
+        return tokens.replaced();
+    }
+
+    private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
+        return new NodeProbe(scheduler, routes, affinity, suspect).run(background);
+    }
+
+    RenewalSlots renewalSlots() {
+        return renewalSlots;
+    }
+
+    RenewalSlots hedgeSlots() {
         return hedgeSlots;
     }
 
@@ -145,7 +169,8 @@ public final class Transport {
             firstContact.expect();
         }
         var exchange = new Exchange(call, lease, sent, kind == Kind.STREAM);
-        Runnable detach = call.waitTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
+        lease.liveness().add(exchange);
+        Runnable detach = call.idleTime().isZero() ? () -> {} : affinity.onSwitch(exchange::dropAfterSwitch);
         return Futures.then(
                 exchange.start(token, expected, scheduler, timeout, cancellation)
                         .whenComplete((response, error) -> detach.run()),
@@ -156,8 +181,10 @@ public final class Transport {
                 },
                 error -> {
                     if (!(error instanceof AttemptFailure failure)) {
-                        routes.noteAbandoned(
-                                lease, sent.nanos() + call.waitTime().toNanos());
+                        if (!(error instanceof BufferedStreamException)) {
+                            routes.noteAbandoned(
+                                    lease, sent.nanos() + call.idleTime().toNanos());
+                        }
                         return failedFuture(error);
                     }
                     firstContact.expect();

@@ -11,11 +11,11 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
-class HedgeSlotsTest {
+class RenewalSlotsTest {
     @Test
     void aFreedSlotGoesToTheOldestRoundThatStillWaits() throws Exception {
         var scheduler = new Scheduler(InstantSource.system());
-        var slots = new HedgeSlots(scheduler, 1);
+        var slots = new RenewalSlots(scheduler, 1);
         var started = new LinkedBlockingQueue<Cancellation>();
         var rounds = Stream.generate(Cancellation::new).limit(4).toList();
         rounds.forEach(round -> slots.acquire(round, () -> started.add(round)));

@@ -1,4 +1,4 @@
-package coracle.client;
+package coracle.client.internal.stream;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
@@ -10,11 +10,11 @@ import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
-import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Json;
 import coracle.client.internal.transport.AttemptFailure;
+import coracle.client.internal.transport.BufferedStreamException;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.ClusterId;
 import coracle.client.internal.transport.Failures;
@@ -23,13 +23,15 @@ import coracle.client.internal.transport.Rotation;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
 /** Reads a stream of JSON frames, and resumes it from its last position on any node when the connection ends. */
-final class ResumableStream<U> {
+public final class ResumableStream<U> {
     /** Interprets the frames of one kind of stream, and tracks where to resume. */
-    interface Frames<U> {
+    public interface Frames<U> {
         /** Builds the request for a new connection. */
         Call resume();
 
@@ -49,33 +51,52 @@ final class ResumableStream<U> {
         }
     }
 
+    private static final Duration COPY_HEARTBEAT = Duration.ofSeconds(5);
     private static final String SWITCHED = "the client has switched to another cluster";
 
     private final Context context;
     private final Frames<U> frames;
-    private final Duration heartbeat;
+    private final FrameLimit limit;
     private final Cancellation stop;
     private final Backoff backoff = new Backoff();
     private volatile @Nullable Response connection;
     private volatile Runnable stopListening = () -> {};
     private Duration pause = Duration.ZERO;
     private boolean hasConnected;
+    /** Whether the connection has sent all that it had at its start. Only then may it be quiet. */
+    private boolean hasCaughtUp;
+    /** Whether the reader knows that the stream has caught up, and has seen no failure since. */
+    private boolean hasReportedSync;
+
     private boolean mayReauthenticate = true;
     /** The cluster to which the position refers. */
     private ClusterId source = ClusterId.UNKNOWN;
 
     private volatile boolean outlastsRejections;
 
-    ResumableStream(Context context, Frames<U> frames, Duration heartbeat, Cancellation stop) {
+    public ResumableStream(Context context, Frames<U> frames, Duration heartbeat, Cancellation stop) {
         this.context = context;
         this.frames = frames;
-        this.heartbeat = heartbeat;
+        limit = new FrameLimit(heartbeat);
         this.stop = stop;
         stop.onCancel(reason -> disconnect());
     }
 
+    /** Feeds a local copy from a stream, until {@code apply} yields a result or anything fails. Then it disconnects. */
+    public static <U, T> CompletableFuture<T> follow(
+            Context context, Frames<U> frames, Cancellation stop, Function<U, CompletableFuture<Optional<T>>> apply) {
+        var finished = new Cancellation();
+        return stop.orElse(finished, either -> {
+            var stream = new ResumableStream<>(context, frames, COPY_HEARTBEAT, either);
+            stream.outlastRejections();
+            return Futures.repeat(() -> stream.next().thenCompose(apply))
+                    .whenComplete(
+                            (result, error) -> finished.cancel(new CancellationException("the stream has ended")));
+        });
+    }
+
     /** Makes the stream wait without a limit for rejected credentials to be replaced. */
-    void outlastRejections() {
+    public void outlastRejections() {
         outlastsRejections = true;
     }
 
@@ -85,7 +106,7 @@ final class ResumableStream<U> {
     }
 
     /** Returns the next update. Only one call may be pending. A failure is final. */
-    CompletableFuture<U> next() {
+    public CompletableFuture<U> next() {
         return Futures.repeat(() -> {
             stop.check();
             Response open = connection;
@@ -103,10 +124,8 @@ final class ResumableStream<U> {
     private CompletableFuture<Optional<U>> connect() {
         CompletableFuture<Void> ready =
                 pause.isZero() ? completedFuture(null) : context.scheduler().sleep(pause, stop);
-        Call call = frames.resume()
-                .flag("watch", true)
-                .query("heartbeat", heartbeat)
-                .header("Accept", "application/x-ndjson");
+        Call call = limit.prepare(frames.resume()).flag("watch", true).header("Accept", "application/x-ndjson");
+        hasCaughtUp = false;
         return Futures.then(
                 ready.thenCompose(ignored -> context.transport().open(context.traced(call), context.timeout(), stop)),
                 response -> {
@@ -133,6 +152,10 @@ final class ResumableStream<U> {
                     return completedFuture(Optional.empty());
                 },
                 error -> {
+                    if (error instanceof BufferedStreamException) {
+                        return completedFuture(continueBuffered());
+                    }
+                    hasReportedSync = false;
                     pause = Failures.isDenied(error) ? Rotation.POLL : backoff.next();
                     if (Failures.hasCode(error, ErrorCode.EPOCH_CHANGED) && frames.recoverFromRestore()) {
                         return completedFuture(Optional.empty());
@@ -150,33 +173,67 @@ final class ResumableStream<U> {
     }
 
     private CompletableFuture<Optional<U>> read(Response open) {
-        Duration silence = Durations.max(heartbeat.multipliedBy(5).dividedBy(2), Duration.ofSeconds(1));
+        long started = System.nanoTime();
         return Futures.then(
-                Objects.requireNonNull(open.lines()).next(context.scheduler(), silence, stop),
-                line -> completedFuture(interpret(open, line)),
-                error -> error instanceof AttemptFailure failure
-                        ? completedFuture(reconnect(
-                                open, !hasLeftSource(), failure.error().getMessage()))
-                        : failedFuture(error));
+                nextLine(open, !hasCaughtUp && !limit.isApplied()),
+                line -> interpret(open, line, Duration.ofNanos(System.nanoTime() - started)),
+                error -> {
+                    if (error instanceof BufferedStreamException) {
+                        return completedFuture(continueBuffered());
+                    }
+                    return error instanceof AttemptFailure failure
+                            ? completedFuture(reconnect(
+                                    open, !hasLeftSource(), failure.error().getMessage()))
+                            : failedFuture(error);
+                });
     }
 
-    private Optional<U> interpret(Response open, byte[] line) {
+    private CompletableFuture<byte[]> nextLine(Response open, boolean isDue) {
+        return Objects.requireNonNull(open.lines()).next(context.scheduler(), limit.silence(), isDue, stop);
+    }
+
+    private CompletableFuture<Optional<U>> interpret(Response open, byte[] line, Duration waited) {
         var frame = new Fields(Json.parseObject(line)
                 .orElseThrow(() -> new ProtocolException(
                         open.call() + ": a line of the stream is not a JSON object; check any proxy in between",
                         Effect.NONE)));
         String type = frame.required("type", Fields.STRING);
-        return switch (type) {
-            case "lagged" -> reconnect(open, false, "the client read too slowly");
-            case "bye" -> reconnect(
-                    open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
-            case "error" -> afterError(open, frame.required("problem", Fields.struct(AttemptFailure::ofFrame)));
-            default -> {
-                backoff.reset();
-                mayReauthenticate = true;
-                yield frames.read(type, frame);
-            }
-        };
+        if (type.equals("bye") && limit.isApplied() && "limit".equals(frame.optional("reason", Fields.STRING))) {
+            limit.noteReached();
+            // Reading the end of the response keeps the connection.
+            return nextLine(open, false).handle((rest, end) -> continueSilently());
+        }
+        limit.noteFrame(waited, type.equals("snapshot") && frame.flag("more"));
+        return completedFuture(
+                switch (type) {
+                    case "lagged" -> reconnect(open, false, "the client read too slowly");
+                    case "bye" -> reconnect(
+                            open, true, "the node ended the stream: " + frame.optional("reason", Fields.STRING));
+                    case "error" -> afterError(open, frame.required("problem", Fields.struct(AttemptFailure::ofFrame)));
+                    default -> pass(type, frame);
+                });
+    }
+
+    private Optional<U> pass(String type, Fields frame) {
+        backoff.reset();
+        mayReauthenticate = true;
+        boolean isSynced = type.equals("synced");
+        boolean isRepeated = isSynced && hasReportedSync && limit.isApplied();
+        hasCaughtUp |= isSynced || type.equals("summary");
+        hasReportedSync = isSynced || (hasReportedSync && !type.equals("gap"));
+        return frames.read(isRepeated ? "progress" : type, frame);
+    }
+
+    private Optional<U> continueBuffered() {
+        limit.noteBuffered();
+        return continueSilently();
+    }
+
+    /** Makes the next connection continue this one, at once and unnoticed by the reader. */
+    private Optional<U> continueSilently() {
+        disconnect();
+        pause = Duration.ZERO;
+        return Optional.empty();
     }
 
     private Optional<U> afterError(Response open, AttemptFailure failure) {
@@ -201,6 +258,7 @@ final class ResumableStream<U> {
             context.transport().routes().failOver(open.route());
         }
         pause = backoff.next();
+        hasReportedSync = false;
         return Optional.of(frames.reconnecting(detail));
     }
 

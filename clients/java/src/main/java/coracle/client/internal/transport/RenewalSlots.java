@@ -6,40 +6,36 @@ import java.time.Duration;
 import java.util.LinkedHashSet;
 import java.util.Set;
 
-/**
- * Limits how many renewals hedge at once, so that a client with many sessions does not multiply the load on a slow
- * cluster. The others wait in order while their first attempts continue. A renewal keeps its slot until its round ends,
- * so it can pass several silent nodes.
- */
-final class HedgeSlots {
+/** Limits how many rounds of renewals do something at once. The others wait in order. A round keeps its slot until it ends. */
+final class RenewalSlots {
     private final Scheduler scheduler;
     private final Set<Runnable> waiting = new LinkedHashSet<>();
     private int free;
 
-    HedgeSlots(Scheduler scheduler, int limit) {
+    RenewalSlots(Scheduler scheduler, int limit) {
         this.scheduler = scheduler;
         free = limit;
     }
 
-    /** Runs {@code hedge} once it has a slot. {@code roundEnded} frees the slot, or ends the wait for it. */
-    void acquire(Cancellation roundEnded, Runnable hedge) {
+    /** Runs {@code task} once it has a slot. {@code roundEnded} frees the slot, or ends the wait for it. */
+    void acquire(Cancellation roundEnded, Runnable task) {
         boolean isGranted;
         synchronized (this) {
             isGranted = free > 0;
             if (isGranted) {
                 free--;
             } else {
-                waiting.add(hedge);
+                waiting.add(task);
             }
         }
-        roundEnded.onCancel(reason -> release(hedge));
+        roundEnded.onCancel(reason -> release(task));
         if (isGranted) {
-            hedge.run();
+            task.run();
         }
     }
 
-    private synchronized void release(Runnable hedge) {
-        if (waiting.remove(hedge)) {
+    private synchronized void release(Runnable task) {
+        if (waiting.remove(task)) {
             return;
         }
         if (waiting.isEmpty()) {

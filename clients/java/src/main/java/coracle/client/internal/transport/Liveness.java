@@ -1,0 +1,98 @@
+package coracle.client.internal.transport;
+
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.Duration;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+
+/** Tracks whether the node of one route still responds, for all its calls, waits and streams together. */
+final class Liveness {
+    /** How long a node with open exchanges may be quiet before it is probed. */
+    static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
+
+    /** How long a responsive node may send nothing on a stream that has not caught up yet. */
+    static final Duration BUFFERED_PAUSE = Duration.ofMillis(2500);
+
+    private final Scheduler scheduler;
+    private final Function<Routes.Lease, CompletableFuture<Boolean>> judge;
+    private final long trustedUntilNanos;
+    private final Set<Exchange> open = new LinkedHashSet<>();
+    private long busySinceNanos;
+    private boolean isMonitored;
+    private volatile long heardNanos = System.nanoTime();
+
+    /** {@code judge} returns whether the client has left the node. It is not called during {@code trust}. */
+    Liveness(Scheduler scheduler, Duration trust, Function<Routes.Lease, CompletableFuture<Boolean>> judge) {
+        this.scheduler = scheduler;
+        this.judge = judge;
+        trustedUntilNanos = System.nanoTime() + trust.toNanos();
+    }
+
+    void noteHeard() {
+        heardNanos = System.nanoTime();
+    }
+
+    boolean wasHeardSince(long nanos) {
+        return heardNanos - nanos > 0;
+    }
+
+    /** Monitors the node until {@link #remove}, which must precede the release of the exchange's pool. */
+    synchronized void add(Exchange exchange) {
+        if (open.isEmpty()) {
+            busySinceNanos = System.nanoTime();
+        }
+        open.add(exchange);
+        if (!isMonitored) {
+            isMonitored = true;
+            scheduler.after(PROBE_INTERVAL, this::monitor);
+        }
+    }
+
+    synchronized void remove(Exchange exchange) {
+        open.remove(exchange);
+    }
+
+    /** Fails {@code awaited}, which is data of a stream, if it stays pending while the node responds to other requests. */
+    void detectBuffering(CompletableFuture<?> awaited) {
+        long started = System.nanoTime();
+        Runnable cancelTimer = scheduler.after(BUFFERED_PAUSE, () -> {
+            if (wasHeardSince(started)) {
+                awaited.completeExceptionally(new BufferedStreamException());
+            }
+        });
+        awaited.whenComplete((value, error) -> cancelTimer.run());
+    }
+
+    private void monitor() {
+        Routes.Lease suspect;
+        synchronized (this) {
+            isMonitored = !open.isEmpty();
+            if (!isMonitored) {
+                return;
+            }
+            long now = System.nanoTime();
+            long quiet = Math.min(now - heardNanos, now - busySinceNanos);
+            long left = Math.max(PROBE_INTERVAL.toNanos() - quiet, trustedUntilNanos - now);
+            if (left > 0) {
+                scheduler.after(Duration.ofNanos(left), this::monitor);
+                return;
+            }
+            // A new pool could reach another node behind a load balancer.
+            suspect = open.iterator().next().lease();
+            suspect.pool().acquire();
+        }
+        judge.apply(suspect).whenComplete((hasLeft, error) -> {
+            if (error == null && hasLeft) {
+                openExchanges().forEach(Exchange::abandon);
+            }
+            scheduler.after(error == null ? Duration.ZERO : PROBE_INTERVAL, this::monitor);
+        });
+    }
+
+    private synchronized List<Exchange> openExchanges() {
+        return List.copyOf(open);
+    }
+}

@@ -1,0 +1,113 @@
+package coracle.client;
+
+import static coracle.client.Conditions.eventually;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.testing.CoracleExtension;
+import coracle.client.testing.TestServer;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+@ExtendWith(CoracleExtension.class)
+class LocalCopyTest {
+    @Test
+    void aResolverDownloadsOnlyTheChange(TestServer server, Coracle owner) throws Exception {
+        for (int port = 1; port <= 50; port++) {
+            owner.service("web").register("h", port);
+        }
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient();
+                var resolver = coracle.service("web").resolver()) {
+            long before = relay.responseBytes();
+            owner.service("web").register("h", 51);
+            eventually(
+                    "the resolver has the instance", () -> resolver.instances().size() == 51);
+            long bytes = relay.responseBytes() - before;
+            assertTrue(bytes < 1000, bytes + " bytes");
+        }
+    }
+
+    @Test
+    void aResolverPollsAServerWhoseWatchIgnoresProtect(TestServer server, Coracle owner) throws Exception {
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            relay.drop("Coracle-Cluster");
+            var resolver = coracle.service("web").resolver();
+            owner.service("web").register("h", 1);
+            eventually(
+                    "a poll brings the instance",
+                    () -> relay.count("GET .*wait=.*") > 0 && resolver.pick().isPresent());
+        }
+    }
+
+    @Test
+    void aResolverKnowsWhetherItsServiceIsDegraded(Coracle coracle) throws Exception {
+        var web = coracle.service("web");
+        web.configure(new Requests.ServiceConfig().protect(0.6));
+        var registration = web.register("h", 1);
+        var resolver = web.resolver();
+        assertFalse(resolver.isDegraded());
+        registration.setStatus(Registration.Status.CRITICAL, "down");
+        eventually("the service is degraded", resolver::isDegraded);
+        assertEquals(1, resolver.instances().size());
+        registration.setStatus(Registration.Status.PASSING, "up");
+        eventually("the service has recovered", () -> !resolver.isDegraded());
+    }
+
+    @Test
+    void aChangeDoesNotRestartTheRotation() {
+        var picker = new Picker(null);
+        picker.put(instance("a", 1));
+        picker.put(instance("b", 3));
+        picker.put(instance("c", 0));
+        var picks = new ArrayList<String>();
+        for (int round = 0; round < 400; round++) {
+            picker.put(instance("a", 1));
+            picker.put(instance("passing-by", 1));
+            picker.remove("passing-by");
+            picks.add(picker.pick().orElseThrow().id());
+        }
+        assertEquals(100, Collections.frequency(picks, "a"));
+        assertEquals(300, Collections.frequency(picks, "b"));
+    }
+
+    @Test
+    void aMirrorLoadsALargeSnapshotThroughABufferingProxy(TestServer server, Coracle writer) throws Exception {
+        for (int index = 0; index < 4; index++) {
+            writer.kv().put("k/" + index, "x".repeat(900_000));
+        }
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            relay.buffer();
+            var mirror = coracle.kv().mirror("k/");
+            assertTrue(relay.count("GET .*limit=4.*") > 0, "the snapshot needs more than two frames");
+            writer.kv().put("k/next", "x");
+            eventually("the mirror has all keys", () -> mirror.snapshot().size() == 5);
+        }
+    }
+
+    private static Model.Instance instance(String id, long weight) {
+        return Model.Instance.fromJson(Map.of(
+                "id",
+                id,
+                "weight",
+                weight,
+                "address",
+                "h",
+                "generation",
+                1L,
+                "liveness",
+                "permanent",
+                "registered",
+                "2030-01-01T00:00:00Z",
+                "status",
+                "passing"));
+    }
+}
