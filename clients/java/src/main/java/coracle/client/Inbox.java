@@ -135,16 +135,18 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                         CompletableFuture<Duration> visibility = source.visibility() != null
                                 ? completedFuture(source.visibility())
                                 : source.settings(cancellation).thenApply(Source.Settings::visibility);
-                        return visibility.thenCompose(timeout -> Futures.repeat(
-                                () -> receiver.receive(max, deadline.step(Receiver.WAIT_STEP), timeout, cancellation)
-                                        .thenApply(jobs -> {
-                                            jobs.forEach(this::requeueOnClose);
-                                            return jobs.isEmpty() && !deadline.hasPassed()
-                                                    ? Optional.empty()
-                                                    : Optional.of(jobs.stream()
-                                                            .map(Job::handOut)
-                                                            .toList());
-                                        })));
+                        return visibility.thenCompose(timeout -> Futures.repeat(() -> receiver.receive(
+                                        receiver.call(max, deadline.step(Receiver.WAIT_STEP), timeout),
+                                        timeout,
+                                        cancellation)
+                                .thenApply(jobs -> {
+                                    jobs.forEach(this::requeueOnClose);
+                                    return jobs.isEmpty() && !deadline.hasPassed()
+                                            ? Optional.empty()
+                                            : Optional.of(jobs.stream()
+                                                    .map(Job::handOut)
+                                                    .toList());
+                                })));
                     },
                     jobs -> jobs.forEach(Job::requeue));
         }

@@ -207,7 +207,7 @@ public final class Job<M> implements AutoCloseable {
         return source.ack().get().op("ack").receipt(delivery.receipt());
     }
 
-    Call ackCall() {
+    private Call ackCall() {
         return source.settle("ack", List.of(delivery.receipt()));
     }
 

@@ -36,16 +36,30 @@ final class Receiver<M> {
         renewer = new DeliveryRenewer(source);
     }
 
-    /** Sends one receive request. */
-    CompletableFuture<List<Job<M>>> receive(int max, Duration wait, Duration visibility, Cancellation cancellation) {
-        cancellation.check();
+    /** Builds one receive request. */
+    Call call(int max, Duration wait, Duration visibility) {
         Session session = source.session();
-        Call call = Call.post(source.path() + "/receive")
+        return Call.post(source.path() + "/receive")
                 .query("max", max)
                 .query("visibility", visibility)
                 .query("session", session == null ? null : session.id())
                 .query("owner", source.owner())
                 .waiting(wait);
+    }
+
+    /** Sends a request. If it is cancelled, its deliveries are requeued. */
+    CompletableFuture<List<Job<M>>> receive(Call call, Duration visibility, Cancellation cancellation) {
+        return send(call, visibility, cancellation, () -> requeueUnseen(call));
+    }
+
+    /** Like {@link #receive}, for a caller that withdraws a cancelled request by closing its session. */
+    CompletableFuture<List<Job<M>>> send(Call call, Duration visibility, Cancellation cancellation) {
+        return send(call, visibility, cancellation, () -> {});
+    }
+
+    private CompletableFuture<List<Job<M>>> send(
+            Call call, Duration visibility, Cancellation cancellation, Runnable afterCancellation) {
+        cancellation.check();
         // Closing the client waits for this, so that the deliveries are either jobs or on their way back.
         return context.engine()
                 .track(Futures.then(
@@ -53,7 +67,7 @@ final class Receiver<M> {
                         response -> accept(response, visibility, cancellation),
                         error -> {
                             if (cancellation.isCancelled()) {
-                                requeueUnseen(call);
+                                afterCancellation.run();
                             }
                             return failedFuture(error);
                         }));
@@ -97,7 +111,7 @@ final class Receiver<M> {
     }
 
     private void reportGap(Response response) {
-        if (source.path().startsWith("/v1/topics/")) {
+        if (!source.isQueue()) {
             response.decodeIfPresent(json ->
                             Optional.ofNullable(new Fields(json).optional("gap", Fields.struct(Model.Gap::fromJson))))
                     .flatMap(gap -> gap)

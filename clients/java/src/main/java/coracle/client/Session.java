@@ -25,6 +25,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -60,15 +61,32 @@ public final class Session implements AutoCloseable {
 
     static CompletableFuture<Session> open(
             Context context, Requests.SessionCreate settings, Cancellation cancellation) {
+        return create(context, settings, cancellation)
+                .thenApply(session -> session.until(context.engine().calls(), session::end));
+    }
+
+    /** Opens a session that outlasts the start of the client's closing, so that its worker can settle its deliveries. */
+    static CompletableFuture<Session> openForWorker(
+            Context context, Requests.SessionCreate settings, Cancellation cancellation) {
+        return create(context, settings, cancellation)
+                .thenApply(session -> session.until(context.engine().background(), session.keepAlive.ended()::cancel));
+    }
+
+    private static CompletableFuture<Session> create(
+            Context context, Requests.SessionCreate settings, Cancellation cancellation) {
         return context.send(Call.post("/v1/sessions").json(settings), cancellation)
                 .thenApply(response -> {
                     var session =
                             new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());
                     session.keepAlive.start(response.isReplayed());
-                    Runnable detach = context.engine().calls().onCancel(reason -> session.end(reason));
-                    session.keepAlive.ended().onCancel(reason -> detach.run());
                     return session;
                 });
+    }
+
+    private Session until(Cancellation signal, Consumer<RuntimeException> ending) {
+        Runnable detach = signal.onCancel(ending);
+        keepAlive.ended().onCancel(reason -> detach.run());
+        return this;
     }
 
     public String id() {
@@ -94,7 +112,7 @@ public final class Session implements AutoCloseable {
         keepAlive.check();
     }
 
-    /** Returns a future that completes when the session is lost or closed. While it is pending, a poll detects that early. */
+    /** Returns a future that completes when the session is lost or closed. While it is pending, a stream detects that early. */
     public CompletableFuture<Void> lost() {
         return keepAlive.whenCancelled(keepAlive.ended());
     }

@@ -141,6 +141,10 @@ record Source<M>(
         return new Settings(visibility == null ? own : visibility, config.optional("retry", Fields.ANY) != null);
     }
 
+    boolean isQueue() {
+        return path.startsWith("/v1/queues/");
+    }
+
     InvalidException broadcastError() {
         return new InvalidException(
                 path + " broadcasts its messages without receipts; read them with receiveBroadcast");

@@ -7,6 +7,7 @@ import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProblemException;
 import coracle.client.errors.ProtocolException;
+import coracle.client.errors.SessionLostException;
 import coracle.client.errors.TlsException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Arguments;
@@ -22,6 +23,7 @@ import coracle.client.internal.transport.Rotation;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -29,8 +31,8 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiFunction;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** Receives as many jobs as there are free handlers, runs them, and settles each according to its outcome. */
@@ -53,13 +55,20 @@ final class WorkLoop<M> {
     private final Context context;
     private final int concurrency;
     private final BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler;
-    private final Receiver<M> receiver;
+    private final WorkerWait<M> waits;
+    private final AckBatcher acks;
     private final Backoff backoff = new Backoff();
     private final Cancellation stopReceiving = new Cancellation();
     private final Cancellation stopHandlers = new Cancellation();
+    /** Is cancelled when a stopping worker has no open delivery left, or gives up on them. */
+    private final Cancellation drained = new Cancellation();
+
     private final ClosedException stopped = new ClosedException("the worker was stopped", Effect.NONE);
     /** The running jobs, each with a future that completes when it has been settled. */
     private final Map<Job<M>, CompletableFuture<Void>> running = new ConcurrentHashMap<>();
+
+    /** The handlers that are not free, because their job is not settled or waits for the next batch of acks. */
+    private final AtomicInteger busy = new AtomicInteger();
 
     private final CompletableFuture<Void> ended = new CompletableFuture<>();
     private volatile CompletableFuture<Void> slotFreed = new CompletableFuture<>();
@@ -72,7 +81,8 @@ final class WorkLoop<M> {
         this.concurrency = concurrency;
         this.handler = handler;
         context = source.context();
-        receiver = new Receiver<>(source);
+        waits = new WorkerWait<>(source, concurrency, stopReceiving, drained);
+        acks = new AckBatcher(source, this::free);
         settingsExpire = context.scheduler().now();
     }
 
@@ -102,8 +112,10 @@ final class WorkLoop<M> {
             stopHandlers.cancel(reason);
         });
         ended.whenComplete((value, error) -> detach.run());
-        Futures.<Void>repeat(() -> Futures.recover(Futures.again(Futures.attempt(this::step)), this::afterFailure))
-                .whenComplete((value, error) -> finish(Futures.cause(error)));
+        var receiving = Futures.<Void>repeat(
+                        () -> Futures.recover(Futures.again(Futures.attempt(this::step)), this::afterFailure))
+                .whenComplete((value, error) -> stopReceiving.cancel(Futures.cause(error)));
+        stopReceiving.onCancel(reason -> finish(receiving, reason));
     }
 
     private CompletableFuture<?> step() {
@@ -111,7 +123,7 @@ final class WorkLoop<M> {
         // Replace the signal before counting, so that a job that ends in between is not missed.
         var freed = new CompletableFuture<Void>();
         slotFreed = freed;
-        int free = concurrency - running.size();
+        int free = concurrency - busy.get();
         if (free <= 0) {
             return stopReceiving.bind(freed);
         }
@@ -122,8 +134,7 @@ final class WorkLoop<M> {
                 settingsExpire = context.scheduler().now().plus(SETTINGS_LIFETIME);
             });
         }
-        return receiver.receive(
-                        Math.min(free, Receiver.MAX_MESSAGES), Receiver.WAIT_STEP, known.visibility(), stopReceiving)
+        return waits.receive(Math.min(free, Receiver.MAX_MESSAGES), known.visibility())
                 .thenAccept(jobs -> {
                     backoff.reset();
                     jobs.forEach(this::handle);
@@ -143,8 +154,9 @@ final class WorkLoop<M> {
                 // The TLS settings have worked before, so the cause is on the server's side.
                 || (error instanceof TlsException && settings != null)
                 || (error instanceof ProblemException problem && problem.status() >= 500)
-                // Servers before 0.1.4 report the end of the session that they opened for the wait.
-                || (source.session() == null && Failures.isSessionGone(error))
+                // The next receive has a new session.
+                || (source.session() == null
+                        && (Failures.isSessionGone(error) || error instanceof SessionLostException))
                 || Failures.hasCode(error, ErrorCode.NOT_CONSUMER, ErrorCode.LIMIT_REACHED);
         if (!mayPass) {
             Engine.LOG.log(Level.ERROR, "the worker for " + source.path() + " has stopped", error);
@@ -160,6 +172,7 @@ final class WorkLoop<M> {
     private void handle(Job<M> job) {
         var settled = new CompletableFuture<Void>();
         running.put(job, settled);
+        busy.incrementAndGet();
         // Closing the session ends its deliveries, so it has to wait for their handlers.
         Session session = source.session();
         if (session != null) {
@@ -178,7 +191,11 @@ final class WorkLoop<M> {
                 : Futures.attempt(() -> handler.apply(job, stop).thenApply(result -> null));
         work.handle((value, error) -> {
                     cancelLimit.run();
-                    return settle(job, error, stop.reason());
+                    // The work is done, so try even after a loss on our clock. The receipt may still be valid.
+                    return error == null && !job.delivery().isSettled()
+                            ? acks.acknowledge(job.delivery())
+                            : Futures.attempt(() -> giveBack(job, error, stop.reason()))
+                                    .whenComplete((given, failure) -> free(1));
                 })
                 .thenCompose(next -> next)
                 .whenComplete((value, error) -> {
@@ -191,8 +208,20 @@ final class WorkLoop<M> {
                     detach.run();
                     running.remove(job);
                     settled.complete(null);
-                    slotFreed.complete(null);
+                    checkDrained();
                 });
+    }
+
+    private void free(int handlers) {
+        busy.addAndGet(-handlers);
+        slotFreed.complete(null);
+    }
+
+    private void checkDrained() {
+        RuntimeException reason = stopReceiving.reason();
+        if (reason != null && running.isEmpty()) {
+            drained.cancel(reason);
+        }
     }
 
     /** Cancels a handler at the time limit, unless the returned action runs first. */
@@ -209,14 +238,10 @@ final class WorkLoop<M> {
         });
     }
 
-    private CompletableFuture<Void> settle(
+    private CompletableFuture<Void> giveBack(
             Job<M> job, @Nullable Throwable failure, @Nullable RuntimeException cancellation) {
-        if (job.delivery().isSettled()) {
+        if (failure == null || job.delivery().isSettled()) {
             return completedFuture(null);
-        }
-        if (failure == null) {
-            // The work is done, so try even after a loss on our clock. The receipt may still be valid.
-            return job.settle(job.ackCall());
         }
         Throwable error =
                 failure instanceof CompletionException && failure.getCause() != null ? failure.getCause() : failure;
@@ -252,9 +277,11 @@ final class WorkLoop<M> {
         return job.settle(job.nackCall(reason, Objects.requireNonNull(settings).hasRetry() ? null : delay));
     }
 
-    private void finish(RuntimeException cause) {
-        var settled = Futures.all(Stream.concat(running.values().stream(), Stream.of(receiver.unseenRequeued()))
-                .toList());
+    private void finish(CompletableFuture<Void> receiving, RuntimeException cause) {
+        var settled = Futures.ended(receiving)
+                .thenCompose(ignored -> Futures.all(List.copyOf(running.values())))
+                .thenCompose(ignored -> waits.withdraw());
+        checkDrained();
         var overdue = new CompletableFuture<Void>();
         stopHandlers.onCancel(reason -> context.scheduler()
                 .endedWithin(CANCEL_TIMEOUT, settled)
@@ -263,13 +290,14 @@ final class WorkLoop<M> {
                     running.keySet()
                             .forEach(job ->
                                     Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
+                    drained.cancel(cause);
                     overdue.complete(null);
                 }));
         context.engine()
                 .background()
                 .waitFor(CompletableFuture.anyOf(settled, overdue))
                 .whenComplete((value, error) -> {
-                    if (stopReceiving.reason() == stopped) {
+                    if (cause == stopped) {
                         ended.complete(null);
                     } else {
                         ended.completeExceptionally(cause);
