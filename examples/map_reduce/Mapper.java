@@ -1,6 +1,7 @@
 import coracle.client.Config;
 import coracle.client.Coracle;
 import coracle.client.Message;
+import coracle.client.WriteOption;
 import java.io.IOException;
 import java.time.Duration;
 
@@ -20,10 +21,12 @@ final class Mapper {
                             coracle.counter("repeated-tasks").add(1);
                         }
                         hangIf(mode.equals("hang-before-send"), part);
-                        // The ID makes a part count once, even if two mappers send it.
+                        // With its ID and generation, a part counts once, however late it is sent again.
                         coracle.queue("results")
-                                .send(Message.of(Counts.format(Counts.of(task.text())))
-                                        .id(part));
+                                .send(
+                                        Message.of(Counts.format(Counts.of(task.text())))
+                                                .id(part),
+                                        WriteOption.generation(1));
                         hangIf(mode.equals("hang-after-send"), part);
                     });
             // The input ends when the parent process does.

@@ -1,5 +1,6 @@
 import coracle.client.Coracle;
 import coracle.client.Message;
+import coracle.client.WriteOption;
 import coracle.client.generated.Requests;
 import java.time.Duration;
 
@@ -13,9 +14,9 @@ final class BarrierQueues {
             var squares = coracle.queue("squares");
             var ten = new Requests.QueueBarrier().size(10).delivery("batch");
             squares.configure(new Requests.QueueConfig().kind("barrier").barrier(ten));
-            // Map: this usually runs on ten machines. A part that is resent with its ID counts once.
+            // Map: this usually runs on ten machines. With its ID and generation, a part is safe to resend.
             for (int n = 1; n <= 10; n++) {
-                squares.send(Message.of(String.valueOf(n * n)).id("part-" + n));
+                squares.send(Message.of(String.valueOf(n * n)).id("part-" + n), WriteOption.generation(1));
             }
             // Reduce: nothing is delivered until the tenth part has arrived.
             var batch = squares.receive(1, Duration.ofMinutes(1)).get(0);

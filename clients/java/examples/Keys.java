@@ -1,7 +1,8 @@
 import coracle.client.Coracle;
 import coracle.client.WriteOption;
+import java.time.Duration;
 
-/** Writes keys conditionally, and keeps a local copy of a prefix current. */
+/** Writes keys conditionally, keeps a local copy of a prefix current, and gives a key a deadline. */
 final class Keys {
     private Keys() {}
 
@@ -19,7 +20,10 @@ final class Keys {
                 System.out.println(
                         settings.get("config/web/color").orElseThrow().text());
             }
+            // The cluster deletes this key in a week. expire changes the deadline, and persist removes it.
+            kv.put("results/7", "done", WriteOption.expiresIn(Duration.ofDays(7)));
             // docs:end
+            Expect.equal(true, kv.get("results/7").orElseThrow().expiresAt() != null);
             Expect.equal("red", kv.getText("config/web/color").orElseThrow());
         }
     }

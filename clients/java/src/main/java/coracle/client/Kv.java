@@ -11,6 +11,7 @@ import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -52,6 +53,21 @@ public final class Kv {
     /** Writes to a generated key under {@code folder}, which ends with a slash. Generated keys sort in write order. */
     public Model.Put append(String folder, Value value, WriteOption... options) {
         return await(() -> async().append(folder, value, options));
+    }
+
+    /** Gives an existing key a deadline, without rewriting its value; otherwise {@code key_not_found}. */
+    public Model.Put expire(String key, Duration time, WriteOption... options) {
+        return await(() -> async().expire(key, time, options));
+    }
+
+    /** Like {@link #expire(String, Duration, WriteOption...)}, with a time that must be in the future. */
+    public Model.Put expire(String key, Instant deadline, WriteOption... options) {
+        return await(() -> async().expire(key, deadline, options));
+    }
+
+    /** Removes an existing key's deadline or session, without rewriting its value; otherwise {@code key_not_found}. */
+    public Model.Put persist(String key, WriteOption... options) {
+        return await(() -> async().persist(key, options));
     }
 
     /** Deletes a key. Deleting one that does not exist is not an error. */
@@ -172,6 +188,22 @@ public final class Kv {
         public CompletableFuture<Model.Put> append(String folder, Value value, WriteOption... options) {
             return context.call(
                     WriteOption.apply(Call.forKey("POST", folder).value(value), options), Model.Put::fromJson);
+        }
+
+        public CompletableFuture<Model.Put> expire(String key, Duration time, WriteOption... options) {
+            return keepValue(WriteOption.apply(Call.forKey("PUT", key), WriteOption.expiresIn(time)), options);
+        }
+
+        public CompletableFuture<Model.Put> expire(String key, Instant deadline, WriteOption... options) {
+            return keepValue(WriteOption.apply(Call.forKey("PUT", key), WriteOption.expiresAt(deadline)), options);
+        }
+
+        public CompletableFuture<Model.Put> persist(String key, WriteOption... options) {
+            return keepValue(Call.forKey("PUT", key), options);
+        }
+
+        private CompletableFuture<Model.Put> keepValue(Call put, WriteOption... options) {
+            return context.call(WriteOption.apply(put.flag("keep_value", true), options), Model.Put::fromJson);
         }
 
         public CompletableFuture<Model.Deleted> delete(String key, WriteOption... options) {

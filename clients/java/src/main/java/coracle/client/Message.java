@@ -64,7 +64,7 @@ public final class Message {
         return with("dedup_id", Text.checked("the deduplication ID", id));
     }
 
-    /** In a barrier queue, an item's ID counts once per generation. */
+    /** In a barrier queue, an item's ID counts once per generation. Send it with {@link WriteOption#generation}. */
     public Message id(String id) {
         return with("id", Text.checked("the ID", id));
     }

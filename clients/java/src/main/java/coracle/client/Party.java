@@ -53,10 +53,28 @@ public final class Party implements AutoCloseable {
     }
 
     public CompletableFuture<Boolean> leaveAsync(Duration wait) {
+        return leaveAndWait(wait, false);
+    }
+
+    /**
+     * Like {@link #leave}, but fails with {@code barrier_broken} if another party was removed with its session instead of
+     * leaving. {@link #close} counts as leaving, so a party whose work has failed closes its {@link #session} first.
+     */
+    public boolean leaveStrict(Duration wait) {
+        return await(() -> leaveStrictAsync(wait));
+    }
+
+    public CompletableFuture<Boolean> leaveStrictAsync(Duration wait) {
+        return leaveAndWait(wait, true);
+    }
+
+    private CompletableFuture<Boolean> leaveAndWait(Duration wait, boolean isStrict) {
         Context.Deadline deadline = context.deadline(wait);
         return context.start(cancellation -> Futures.repeat(() -> {
                     session().check();
-                    Call call = release.identify(leaveCall()).waiting(deadline.step(Context.WAIT_STEP));
+                    Call call = release.identify(leaveCall())
+                            .flag("strict", isStrict)
+                            .waiting(deadline.step(Context.WAIT_STEP));
                     return context.send(call, cancellation).thenApply(response -> {
                         boolean haveAllLeft =
                                 response.decode(Model.Leaving::fromJson).inside() == 0 || !response.isPending();

@@ -152,6 +152,11 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         await(() -> async().deleteMessage(id, options));
     }
 
+    /** Deletes the waiting message with this {@link Message#dedupId}. Returns false if there is none, or it was delivered. */
+    public boolean cancel(String dedupId, WriteOption... options) {
+        return await(() -> async().cancel(dedupId, options));
+    }
+
     /** Lists messages without receiving them. */
     public List<Model.QueueMessage> messages(MessageFilter filter) {
         return await(() -> async().messages(filter));
@@ -353,6 +358,13 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
 
         public CompletableFuture<Void> deleteMessage(String id, WriteOption... options) {
             return context.run(WriteOption.apply(Call.delete(path + "/messages/" + Text.segment(id)), options));
+        }
+
+        public CompletableFuture<Boolean> cancel(String dedupId, WriteOption... options) {
+            Call call = Call.delete(path + "/messages").required("dedup_id", dedupId);
+            return context.call(
+                    WriteOption.apply(call, options),
+                    json -> Model.Deleted.fromJson(json).deleted() > 0);
         }
 
         public CompletableFuture<List<Model.QueueMessage>> messages(MessageFilter filter) {

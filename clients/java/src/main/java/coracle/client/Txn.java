@@ -82,11 +82,20 @@ public final class Txn {
     }
 
     public Txn put(String key, Value value) {
-        return operation(onKey("put", key).value(Arguments.required("the value", value)));
+        return put(key, value, new WriteOption[0]);
     }
 
     public Txn put(String key, String text) {
         return put(key, Value.of(text));
+    }
+
+    /** Writes a key with a deadline or a session, such as {@link WriteOption#expiresIn}. */
+    public Txn put(String key, Value value, WriteOption... options) {
+        return operation(WriteOption.apply(onKey("put", key).value(Arguments.required("the value", value)), options));
+    }
+
+    public Txn put(String key, String text, WriteOption... options) {
+        return put(key, Value.of(text), options);
     }
 
     public Txn delete(String key) {
