@@ -178,6 +178,8 @@ public final class ResumableStream<U> {
                 nextLine(open, !hasCaughtUp && !limit.isApplied()),
                 line -> interpret(open, line, Duration.ofNanos(System.nanoTime() - started)),
                 error -> {
+                    // Stopping closes the connection, which is no outage to report.
+                    stop.check();
                     if (error instanceof BufferedStreamException) {
                         return completedFuture(continueBuffered());
                     }
