@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Entry, Instant, Key, Span};
+use crate::{Entry, Instant, Key, ListedEntry, Span};
 
 /// How many versions the keys under a prefix keep.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ pub struct KeyVersions {
     pub revision: u64,
 }
 
-/// A key whose value or content type differs between two revisions.
+/// A key whose value, content type or deadline differs between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(into = "KeyDifferenceWire", try_from = "KeyDifferenceWire")]
@@ -170,6 +170,10 @@ pub struct KeyDifference {
     pub before: Option<Entry>,
     /// The key at revision `to`, or null if it did not exist.
     pub after: Option<Entry>,
+    /// The deadline of `before`, if it had one.
+    pub before_expires_at: Option<Instant>,
+    /// The deadline of `after`, if it had one.
+    pub after_expires_at: Option<Instant>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -182,15 +186,24 @@ struct KeyDifferenceWire {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     /// The key at revision `from`, or null if it did not exist.
-    before: Option<Entry>,
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Entry>"))]
+    before: Option<ListedEntry>,
     /// The key at revision `to`, or null if it did not exist.
-    after: Option<Entry>,
+    #[cfg_attr(feature = "schema", schemars(with = "Option<Entry>"))]
+    after: Option<ListedEntry>,
 }
 
 impl From<KeyDifference> for KeyDifferenceWire {
-    fn from(KeyDifference { key, before, after }: KeyDifference) -> Self {
+    fn from(difference: KeyDifference) -> Self {
+        let KeyDifference { key, before, after, before_expires_at, after_expires_at } = difference;
         let (key, key_base64) = key.to_fields();
-        Self { key, key_base64, before, after }
+        let listed = |entry: Option<Entry>, expires_at| Some(ListedEntry { expires_at, ..entry?.into() });
+        Self {
+            key,
+            key_base64,
+            before: listed(before, before_expires_at),
+            after: listed(after, after_expires_at),
+        }
     }
 }
 
@@ -199,7 +212,13 @@ impl TryFrom<KeyDifferenceWire> for KeyDifference {
 
     fn try_from(wire: KeyDifferenceWire) -> Result<Self, String> {
         let KeyDifferenceWire { key, key_base64, before, after } = wire;
-        Ok(Self { key: Key::from_required_fields(key, key_base64)?, before, after })
+        Ok(Self {
+            key: Key::from_required_fields(key, key_base64)?,
+            before_expires_at: before.as_ref().and_then(|entry| entry.expires_at),
+            after_expires_at: after.as_ref().and_then(|entry| entry.expires_at),
+            before: before.map(Entry::from),
+            after: after.map(Entry::from),
+        })
     }
 }
 

@@ -9,7 +9,6 @@ import signal
 import sys
 import tempfile
 import time
-import tomllib
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,6 @@ from .steps import Setup, Steps
 from .timeline import Timeline
 
 SCENARIOS = Path(__file__).resolve().parent.parent / "scenarios"
-PENDING = SCENARIOS.parent / "pending.toml"
 # The first start of a driver can include its build.
 BUILD_TIMEOUT = 1800.0
 TIMELINE_LINES = 60
@@ -49,17 +47,12 @@ def main() -> int:
         action="store_true",
         help="check the scenario files and list them, without a driver",
     )
-    parser.add_argument(
-        "--pending", action="store_true", help=f"also run what {PENDING.name} lists for the driver"
-    )
     split = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
     options, command = parser.parse_intermixed_args(sys.argv[1:split]), sys.argv[split + 1 :]
     if options.jobs < 1:
         parser.error(f"--jobs must be at least 1, not {options.jobs}")
     try:
-        everything = load_all()
-        pending = load_pending(everything)
-        scenarios = select(everything, options.filters)
+        scenarios = select(load_all(), options.filters)
         if options.list:
             for scenario in scenarios:
                 print(f"{scenario.name}: {scenario.summary}")
@@ -70,8 +63,7 @@ def main() -> int:
         if binary is None:
             parser.error("the server binary was not found; set CORACLE_BIN to its path")
         setup = Setup(os.path.abspath(binary), command, asyncio.Semaphore(os.cpu_count() or 2))
-        pending = {} if options.pending else pending
-        return asyncio.run(run_all(scenarios, pending, setup, options.jobs, options.verbose))
+        return asyncio.run(run_all(scenarios, setup, options.jobs, options.verbose))
     except (ScenarioError, Failure) as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
@@ -93,15 +85,6 @@ def load_all() -> list[Scenario]:
     return sorted(scenarios, key=lambda scenario: scenario.name)
 
 
-def load_pending(scenarios: list[Scenario]) -> dict[str, list[str]]:
-    """Returns, for each library, the scenarios of the duties that it does not fulfill yet."""
-    pending: dict[str, list[str]] = tomllib.loads(PENDING.read_text(encoding="utf-8"))
-    listed = {name for names in pending.values() for name in names}
-    if unknown := listed - {scenario.name for scenario in scenarios}:
-        raise ScenarioError(f"{PENDING} lists unknown scenarios: {sorted(unknown)}")
-    return pending
-
-
 def select(scenarios: list[Scenario], filters: list[str]) -> list[Scenario]:
     for text in filters:
         if not any(text in scenario.name for scenario in scenarios):
@@ -113,9 +96,7 @@ def select(scenarios: list[Scenario], filters: list[str]) -> list[Scenario]:
     ]
 
 
-async def run_all(
-    scenarios: list[Scenario], pending: dict[str, list[str]], setup: Setup, jobs: int, verbose: bool
-) -> int:
+async def run_all(scenarios: list[Scenario], setup: Setup, jobs: int, verbose: bool) -> int:
     this_task = asyncio.current_task()
     assert this_task
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, this_task.cancel)
@@ -129,9 +110,6 @@ async def run_all(
                 flush=True,
             )
             return "n/a"
-        if scenario.name in pending.get(hello["name"].partition("-")[0], []):
-            print(f"todo  {scenario.name} (listed in {PENDING.name})", flush=True)
-            return "todo"
         async with slots:
             timeline = Timeline()
             verdict, explanation = await run_one(scenario, setup, timeline)
@@ -152,7 +130,7 @@ async def run_all(
     counts = Counter(task.result() for task in tasks.values())
     failed = [name for name, task in tasks.items() if task.result() in ("FAIL", "ERROR")]
     print(
-        f"{hello['name']}: {counts['ok']} passed, {len(failed)} failed, {counts['todo']} pending,"
+        f"{hello['name']}: {counts['ok']} passed, {len(failed)} failed,"
         f" {counts['n/a']} not applicable in {time.monotonic() - started:.0f} s"
     )
     if failed:

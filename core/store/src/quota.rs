@@ -166,6 +166,8 @@ impl Txn<'_> {
         let purpose = self.shortage.purpose.map(|purpose| purpose.max(lowest));
         // Deliveries and dead letters enlarge a backlog without asking, and that must not use up the reserve.
         let is_messaging = purpose.is_some_and(|purpose| purpose <= Purpose::Messaging);
+        // Nor must the versions that deletions and expiries record.
+        let is_unasked = purpose.is_none() && self.level().reserves_for_claims();
         let ReserveUse { messaging, others } = self.state.reserve_used;
         let moved = |used: u64, from: u64, to: u64, most: u64| {
             (used + to).saturating_sub(from).min(used + most).min(excess)
@@ -177,7 +179,7 @@ impl Txn<'_> {
                 after.messages,
                 if is_messaging { growth } else { 0 },
             ),
-            others: moved(others, before.others(), after.others(), growth),
+            others: moved(others, before.others(), after.others(), if is_unasked { 0 } else { growth }),
         };
         let covers = |purpose, used| self.state.reserve_covers(purpose, used, after.others());
         // What else grows with a message is a job's result, or the state of a schedule.

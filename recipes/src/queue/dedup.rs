@@ -78,6 +78,15 @@ impl QueueTxn<'_, '_> {
         }
     }
 
+    /// Lets the dedup ID name a requeued message again, because no delivery of it counts. A newer message keeps the ID.
+    pub fn restore_dedup_id(&mut self, id: MessageId, body: &MessageBody<'_>) {
+        if self.txn.level().replaces_messages()
+            && let Some(dedup_id) = body.dedup_id.filter(|dedup_id| self.waiting_message(dedup_id).is_none())
+        {
+            self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
+        }
+    }
+
     /// Returns whether a message is past its TTL or the retention, although its timer has not fired yet.
     fn has_expired(&self, id: MessageId) -> bool {
         self.record(id).is_none_or(|record| {

@@ -249,6 +249,9 @@ impl QueueTxn<'_, '_> {
             self.move_to_dead_letters(id, &record, &history, why);
             self.leave_group(id, &body);
         } else {
+            if history.deliveries == 0 {
+                self.restore_dedup_id(id, &body);
+            }
             let backoff = || self.config.retry.filter(|_| failure.counted);
             let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
             let mut delay = delay.unwrap_or(Millis(0));

@@ -4,10 +4,10 @@ use coracle_store::{KeyPattern, Selection, View};
 
 use super::log::{BY_KEY, MESSAGE, TopicHandle};
 use super::subscription::{Subscription, SubscriptionName};
-use super::{RESOURCE_TYPE, subject};
+use super::{RESOURCE_TYPE, losses, subject};
 use crate::shared::names::{self, TERMINATOR};
 
-/// A cursor is never stale before it is this many messages behind or, for a pattern, this many revisions.
+/// Until retention passes it, a cursor is not stale before it is this many messages behind or, for a pattern, this many revisions.
 const MIN_STALE_DISTANCE: u64 = 1_024;
 
 /// Returns the pattern of the keys that a publish writes if it matches a subject and a filter.
@@ -50,6 +50,10 @@ pub fn settings_selection(name: &SubscriptionName) -> Selection {
 /// of them, it is no longer known that they were unrelated, and the subscription would report a gap.
 #[must_use]
 pub fn is_cursor_stale(view: View<'_>, name: &SubscriptionName, subscription: &Subscription) -> bool {
+    let last_loss_seen = subscription.last_loss_seen.unwrap_or_default();
+    if losses::find_gap(view, &name.subject, None, subscription.cursor, last_loss_seen).is_some() {
+        return true;
+    }
     if subject::is_pattern(&name.subject) {
         let newest = super::log::publications_back(view, None).next().map_or(0, |(id, _)| id.revision.0);
         return newest.saturating_sub(subscription.cursor.revision.0) >= MIN_STALE_DISTANCE;

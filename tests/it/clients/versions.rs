@@ -50,6 +50,24 @@ async fn a_prefix_is_compared_and_rolled_back() {
 }
 
 #[tokio::test]
+async fn previews_and_exports_show_what_happens_to_deadlines() {
+    prints(
+        &Scene::new().await,
+        &[
+            ("quiet kv versioning set c/; c kv put c/a old --expires-in 1s -o raw", "2\n"),
+            ("while quiet kv get c/a; do sleep 0.1; done; c kv rollback c/a --revision 2 --dry-run", ""),
+            ("quiet kv put c/a new --expires-at 2100-01-01T00:00:00Z", ""),
+            (
+                "c kv rollback c/a --revision 2 --dry-run",
+                "--- c/a\trevision 4, expires 2100-01-01T00:00:00Z\n+++ c/a\trevision 2, absent\n@@ -1 +0,0 @@\n-new\n",
+            ),
+            ("quiet kv export files --prefix c/ 2>err; grep -c expiring=1 err", "1\n"),
+            ("quiet kv rollback c/a --revision 2; fails kv get c/a", "3\n"),
+        ],
+    );
+}
+
+#[tokio::test]
 async fn every_write_has_a_comment() {
     prints(
         &Scene::new().await,

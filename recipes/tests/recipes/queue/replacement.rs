@@ -1,7 +1,9 @@
 //! Tests that a dedup ID names its message for as long as it waits, in any state and beyond the deduplication window.
 
-use coracle_recipes::queue::{self, Config, FlowChange, Message, Operation, Outcome, Send};
-use coracle_store::{Attach, Millis};
+use coracle_recipes::queue::{
+    self, Config, FlowChange, Message, Operation, Outcome, QueueReceiveOptions, Receive, Send,
+};
+use coracle_store::{Attach, Millis, SessionId};
 
 use crate::driver::{Driver, message};
 
@@ -50,5 +52,31 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
             driver.wait(86_400_000);
             assert_eq!(driver.store.live_bytes(), 0);
         }
+    }
+}
+
+#[test]
+fn a_message_is_canceled_after_a_delivery_only_if_that_did_not_count() {
+    for (is_only_assigned, has_crashed) in [(true, true), (true, false), (false, false), (false, true)] {
+        let mut driver = Driver::new();
+        assert!(driver.open(1));
+        let terms =
+            QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: false, node: None };
+        let attach = Attach::Session(SessionId(1));
+        let receive = Receive { queue: "q".into(), terms, attach, wait: true, acks: Vec::new(), owner: None };
+        if is_only_assigned {
+            run(&mut driver, Operation::Receive(receive.clone()));
+        }
+        send(&mut driver, Message { dedup_id: Some("u".into()), ..message() }, false);
+        if !is_only_assigned {
+            run(&mut driver, Operation::Receive(receive));
+        }
+        if has_crashed {
+            driver.expire(&[1]);
+        } else {
+            assert!(driver.close(&[1]));
+        }
+        let expected = Outcome::Moved(u64::from(is_only_assigned || !has_crashed), false);
+        assert_eq!(run(&mut driver, Operation::Cancel("q".into(), "u".into())), expected);
     }
 }

@@ -36,6 +36,12 @@ impl ExportKeys {
             }
             (page, _) => (page?, Vec::new()),
         };
+        let expiring = page.items.iter().filter(|entry| entry.expires_at.is_some()).count();
+        if expiring > 0 {
+            report!(
+                "coracle: warning: files have no deadline, so importing them makes keys permanent expiring={expiring}"
+            );
+        }
         let mut keys: BTreeSet<_> = page.items.iter().map(|entry| entry.key.as_bytes().to_vec()).collect();
         let mut replaced = BTreeMap::new();
         for change in changes {

@@ -16,13 +16,17 @@ pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
     let (before, after) = (value_of(difference.before.as_ref()), value_of(difference.after.as_ref()));
     let (key, mut out) = (readable(difference.key.as_bytes()), String::new());
     let types_differ = before.zip(after).is_some_and(|(old, new)| old.content_type != new.content_type);
-    for (sign, revision, value) in [("---", diff.from, before), ("+++", diff.to, after)] {
+    for (sign, revision, value, deadline) in [
+        ("---", diff.from, before, difference.before_expires_at),
+        ("+++", diff.to, after, difference.after_expires_at),
+    ] {
         let note = match value {
             None => ", absent".to_owned(),
             Some(value) if types_differ => format!(", {}", readable(value.content_type.as_bytes())),
             Some(_) => String::new(),
         };
-        let _ = writeln!(out, "{sign} {key}\trevision {revision}{note}");
+        let deadline = deadline.map(|at| format!(", expires {at}")).unwrap_or_default();
+        let _ = writeln!(out, "{sign} {key}\trevision {revision}{note}{deadline}");
     }
     let [old, new] = [before, after].map(|value| value.map_or(&[][..], |value| &value.bytes));
     if let (Some(old), Some(new)) = (text_of(old), text_of(new)) {

@@ -1,6 +1,7 @@
 //! The `kv history`, `kv diff` and `kv rollback` commands, which read and restore the versions of a key or a prefix.
 
 use std::ffi::OsString;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use coracle_client::Versions;
 use coracle_client::api::{Entry, ErrorCode, KeyDiff, KeyVersion};
@@ -246,9 +247,16 @@ fn preview(connection: &Connection, mut diff: KeyDiff) -> Result<(), Failure> {
             readable(skipped.key.as_bytes())
         );
     }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     for difference in &mut diff.items {
         std::mem::swap(&mut difference.before, &mut difference.after);
+        std::mem::swap(&mut difference.before_expires_at, &mut difference.after_expires_at);
+        // A version whose deadline has passed is not restored.
+        if difference.after_expires_at.take_if(|at| u128::from(at.unix_ms()) <= now).is_some() {
+            difference.after = None;
+        }
     }
+    diff.items.retain(|it| it.before.is_some() || it.after.is_some());
     (diff.from, diff.to) = (diff.to, diff.from);
     print_diff(connection, &diff)?;
     report!(

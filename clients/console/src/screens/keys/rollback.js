@@ -3,6 +3,7 @@
 import { ApiError } from '../../api/http.js';
 import { confirmAction } from '../../ui/confirm.js';
 import { h } from '../../ui/dom.js';
+import { elapsed } from '../../ui/format.js';
 import { hint, name, notice, series } from '../../ui/text.js';
 import { fromWire, labelOf } from './address.js';
 import { entryDiff } from './diff-view.js';
@@ -43,9 +44,18 @@ export async function loadRollback(reader, scope, revision) {
   const { diff: since, obstacle } = await compare(reader, { ...scope, from: revision });
   if (!since) return { obstacle };
   const isSkipped = (/** @type {Schemas['KeyDifference']} */ it) => it.before?.session ?? it.after?.session;
-  const items = since.items.filter((it) => !isSkipped(it)).map((it) => ({ ...it, before: it.after, after: it.before }));
+  // A version whose deadline has passed is not restored.
+  const items = since.items
+    .filter((it) => !isSkipped(it))
+    .map((it) => ({ ...it, before: it.after, after: hasExpired(it.before) ? null : it.before }))
+    .filter((it) => it.before ?? it.after);
   const diff = { ...since, items, from: since.to, to: since.from };
   return { diff, drawn: drawKeys(diff), skipped: since.items.filter(isSkipped).map(keyLabel) };
+}
+
+/** @type {(entry: Schemas['KeyDifference']['before']) => boolean} */
+function hasExpired(entry) {
+  return entry?.expires_at ? elapsed(entry.expires_at) >= 0 : false;
 }
 
 /** @type {(difference: Schemas['KeyDifference']) => string} */

@@ -182,3 +182,19 @@ async fn claims_work_whatever_fills_the_quota() {
         assert!(item["message"].as_str().unwrap().contains(cause), "{item}");
     }
 }
+
+#[tokio::test]
+async fn the_versions_of_deleted_keys_do_not_use_up_the_reserve() {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/versions/policy?prefix=v/", "{}").await;
+    for batch in 0..10 {
+        let put = |number| json!({ "op": "put", "key": format!("v/{batch}/{number:0900}"), "value": "x" });
+        let puts: Vec<Value> = (0..60).map(put).collect();
+        running.expect(200, "POST", "/v1/txn", json!({ "then": puts }).to_string()).await;
+    }
+    let full = used(&running);
+    set_quota(&running, full).await;
+    running.expect(200, "DELETE", "/v1/kv?prefix=v/", "").await;
+    assert!(used(&running) > full + RESERVE);
+    running.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
+}

@@ -167,3 +167,20 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
         assert_eq!(admin.expect_ok("GET /v1/queues/jobs", "").await["waiting"], 1);
     }
 }
+
+#[tokio::test]
+async fn an_idle_subscription_reports_no_gap_for_messages_that_its_filter_excludes() {
+    for subject in ["orders", "*"] {
+        let (running, path) = (start(|_| {}).await, format!("/v1/topics/{subject}/subscriptions/billing"));
+        running.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":10}"#).await;
+        running.expect(201, "PUT", &path, r#"{"filter":"mine"}"#).await;
+        for batch in 0..25 {
+            let items: Vec<_> =
+                (0..40).map(|n| json!({ "value": "x", "key": format!("k{batch}-{n}") })).collect();
+            let items = json!({ "items": items }).to_string();
+            running.expect(201, "POST", "/v1/topics/orders/messages?batch=true", items).await;
+            let received = running.expect(200, "POST", &format!("{path}/receive?wait=10ms"), "").await.json();
+            assert_eq!(received.get("gap"), None, "{subject}");
+        }
+    }
+}
