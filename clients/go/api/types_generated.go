@@ -1381,7 +1381,7 @@ type KeyDiff struct {
 	NextCursor string `json:"next_cursor,omitzero"`
 }
 
-// KeyDifference: A key whose value or content type differs between two revisions.
+// KeyDifference: A key whose value, content type or deadline differs between two revisions.
 type KeyDifference struct {
 	// The key at revision to, or null if it did not exist.
 	After *Entry `json:"after,omitzero"`

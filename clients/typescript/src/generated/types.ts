@@ -1050,7 +1050,7 @@ export interface KeyDiff {
   next_cursor?: string;
 }
 
-/** A key whose value or content type differs between two revisions. */
+/** A key whose value, content type or deadline differs between two revisions. */
 export interface KeyDifference {
   /** The key at revision `to`, or null if it did not exist. */
   after?: Entry;

@@ -557,7 +557,7 @@ class KeyDiff(Model):
 
 
 class KeyDifference(Model):
-    """A key whose value or content type differs between two revisions."""
+    """A key whose value, content type or deadline differs between two revisions."""
     after: Entry | None
     before: Entry | None
     key: str

@@ -187,8 +187,8 @@ async fn claims_work_whatever_fills_the_quota() {
 async fn the_versions_of_deleted_keys_do_not_use_up_the_reserve() {
     let running = start(|_| {}).await;
     running.expect(200, "PUT", "/v1/versions/policies?prefix=v/", "").await;
-    for batch in 0..10 {
-        let put = |number| json!({ "op": "put", "key": format!("v/{batch}/{number:0900}"), "value": "x" });
+    for batch in 0..16 {
+        let put = |number| json!({ "op": "put", "key": format!("v/{batch}/{number:0500}"), "value": "x" });
         let puts: Vec<Value> = (0..60).map(put).collect();
         running.expect(200, "POST", "/v1/txn", json!({ "then": puts }).to_string()).await;
     }

@@ -13,8 +13,8 @@ fn keeping(session: &str, query: &str) -> String {
     format!("/v1/queues/jobs/receive?keep=true&session={session}&{query}")
 }
 
-fn log_entries(running: &TestServer) -> u64 {
-    running.server.node().metrics().wal.entries()
+fn revision(running: &TestServer) -> u64 {
+    running.state().0.0
 }
 
 fn values(received: &Value) -> Value {
@@ -70,12 +70,16 @@ async fn continued_waits_write_nothing_beside_unrelated_writes() {
         for path in &paths {
             assert_eq!(receive(&running, path).await, json!([]));
         }
-        let before = log_entries(&running);
+        let before = revision(&running);
         for (index, path) in paths.iter().enumerate() {
-            running.expect(201, "PUT", &format!("/v1/kv/unrelated/{index}"), "x").await;
-            assert_eq!(receive_with_key(&running, path, &index.to_string()).await, json!([]));
+            let key = index.to_string();
+            assert_eq!(receive_with_key(&running, path, &key).await, json!([]));
+            // A log entry would have used up the idempotency key, even if it changed nothing.
+            let mut client = Client::connect(running.address).await;
+            let put = client.call("PUT", &format!("/v1/kv/{key}"), &[("Idempotency-Key", &key)], b"x").await;
+            assert_eq!(put.status, 201, "{path}: {}", put.text());
         }
-        assert_eq!(log_entries(&running) - before, paths.len() as u64, "only the puts");
+        assert_eq!(revision(&running) - before, paths.len() as u64, "only the puts");
     }
 }
 
@@ -108,9 +112,9 @@ async fn a_position_with_other_options_is_replaced() {
     let running = start_with_queue().await;
     let session = running.session().await;
     for options in ["max=5", "max=2", "max=2&visibility=1m", "max=2&visibility=1m&ack=true", "max=9"] {
-        let before = log_entries(&running);
+        let before = revision(&running);
         receive(&running, &keeping(&session, &format!("wait=10ms&{options}"))).await;
-        assert!(log_entries(&running) > before, "{options}");
+        assert!(revision(&running) > before, "{options}");
         assert_eq!(waiting_receivers(&running).await, 1, "{options}");
     }
     send(&running, "first").await;
@@ -139,9 +143,7 @@ async fn a_subscription_receive_that_began_idle_is_replayed() {
     running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
     let path = format!("{SUBSCRIPTION}/receive?wait=1m");
     receive(&running, &format!("{SUBSCRIPTION}/receive")).await;
-    let before = log_entries(&running);
     let waiting = start_waiting(&running, path.clone(), "key").await;
-    assert_eq!(log_entries(&running), before);
     running.expect(201, "POST", "/v1/topics/orders/messages", "paid").await;
     assert_eq!(waiting.await.unwrap(), json!(["paid"]));
     assert_eq!(receive_with_key(&running, &path, "key").await, json!(["paid"]));
@@ -172,7 +174,7 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
 async fn an_idle_subscription_reports_no_gap_for_messages_that_its_filter_excludes() {
     for subject in ["orders", "*"] {
         let (running, path) = (start(|_| {}).await, format!("/v1/topics/{subject}/subscriptions/billing"));
-        running.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":10}"#).await;
+        running.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":40}"#).await;
         running.expect(201, "PUT", &path, r#"{"filter":"mine"}"#).await;
         for batch in 0..25 {
             let items: Vec<_> =

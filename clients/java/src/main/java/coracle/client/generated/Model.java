@@ -1656,7 +1656,7 @@ public final class Model {
     }
 
     /**
-     * A key whose value or content type differs between two revisions.
+     * A key whose value, content type or deadline differs between two revisions.
      * @param after The key at revision <code>to</code>, or null if it did not exist.
      * @param before The key at revision <code>from</code>, or null if it did not exist.
      * @param key The key, if it is valid UTF-8.
