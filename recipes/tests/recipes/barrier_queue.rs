@@ -4,3 +4,4 @@ mod conditions;
 pub(crate) mod golden_output;
 mod model;
 mod properties;
+mod steps;

@@ -151,6 +151,23 @@ fn enter(barrier: &str) -> Operation {
     }))
 }
 
+/// Acquires large locks and then small ones, until the reserve has no space for another.
+fn use_up_reserve(driver: &mut Driver) {
+    for length in [500, 1] {
+        let filler = |number: u32| {
+            let Operation::Lock(lock::Operation::Acquire(request)) = acquire(&format!("{number:0length$}"))
+            else {
+                unreachable!()
+            };
+            Operation::Lock(lock::Operation::Acquire(lock::Acquire {
+                owner: "o".repeat(length).into(),
+                ..request
+            }))
+        };
+        assert!((0..900).any(|number| driver.run(&filler(number)).is_err()));
+    }
+}
+
 /// When the store is full, every recipe can still release what it holds, which frees space again.
 #[test]
 fn every_recipe_can_release_at_a_full_quota() {
@@ -196,21 +213,9 @@ fn every_recipe_can_release_at_a_full_quota() {
     };
     let quota_bytes = driver.store.live_bytes();
     let quota = |quota_bytes| Action::Configure(Settings { quota_bytes, ..Settings::default() });
-    // The data exceeds this quota even without the messages, so only claims have a reserve. Locks use it up.
+    // The data exceeds this quota even without the messages, so only claims have a reserve.
     driver.action(quota(1)).unwrap();
-    for length in [500, 1] {
-        let filler = |number: u32| {
-            let Operation::Lock(lock::Operation::Acquire(request)) = acquire(&format!("{number:0length$}"))
-            else {
-                unreachable!()
-            };
-            Operation::Lock(lock::Operation::Acquire(lock::Acquire {
-                owner: "o".repeat(length).into(),
-                ..request
-            }))
-        };
-        assert!((0..900).any(|number| driver.run(&filler(number)).is_err()));
-    }
+    use_up_reserve(&mut driver);
     for operation in grow("more") {
         let result = driver.run(&operation);
         assert!(
