@@ -151,6 +151,20 @@ fn enter(barrier: &str) -> Operation {
     }))
 }
 
+fn subscribe_to_news(driver: &mut Driver) -> topic::SubscriptionName {
+    let news = topic::SubscriptionName { subject: "t".into(), name: "s".into() };
+    let settings = Durable {
+        mode: topic::Mode::Shared,
+        visibility: Millis(60_000),
+        max_deliveries: 5,
+        dead_letter: None,
+        filter: None,
+    };
+    let subscribe = topic::Operation::Subscribe { name: news.clone(), settings, start: Start::New };
+    driver.run(&Operation::Topic(subscribe)).unwrap();
+    news
+}
+
 /// Acquires large locks and then small ones, until the reserve has no space for another.
 fn use_up_reserve(driver: &mut Driver) {
     for length in [500, 1] {
@@ -178,16 +192,7 @@ fn every_recipe_can_release_at_a_full_quota() {
     driver.run(&Operation::Barrier(barrier::Operation::Create(create))).unwrap();
     let create = latch::Create { latch: "l".into(), count: 2, members: Vec::new(), ttl: None };
     driver.run(&Operation::Latch(latch::Operation::Create(create))).unwrap();
-    let news = topic::SubscriptionName { subject: "t".into(), name: "s".into() };
-    let settings = Durable {
-        mode: topic::Mode::Shared,
-        visibility: Millis(60_000),
-        max_deliveries: 5,
-        dead_letter: None,
-        filter: None,
-    };
-    let subscribe = topic::Operation::Subscribe { name: news.clone(), settings, start: Start::New };
-    driver.run(&Operation::Topic(subscribe)).unwrap();
+    let news = subscribe_to_news(&mut driver);
     let grow = |thing: &str| {
         [acquire(thing), permits(thing), campaign(thing), publish(thing), join(thing), register(thing)]
     };
