@@ -181,6 +181,32 @@ async fn limits_that_would_delete_data_are_rejected() {
 }
 
 #[tokio::test]
+async fn best_effort_applies_the_other_objects_but_no_part_of_the_access() {
+    let fixture = example().await;
+    run(&fixture, "admin kv versioning set a --keep 30; echo short >d/short.password");
+    let results = |text: &str| {
+        std::fs::write(fixture.path("d/g"), text).unwrap();
+        run(&fixture, "admin apply -f d/g --best-effort -o raw 2>warnings")
+    };
+    assert_eq!(results("[queues.a]\n[versioning.a]\nkeep=1\n[roles.a]"), "created\nskipped\ncreated\n");
+    assert!(
+        fixture.read("warnings").contains("skipped d/g:3: versioning.a: "),
+        "{}",
+        fixture.read("warnings")
+    );
+    // The command finds the first mistake, and the cluster the second.
+    for (queue, user) in [("b", "roles=['missing']"), ("c", "password_file='short.password'")] {
+        assert_eq!(
+            results(&format!("[queues.{queue}]\n[roles.b]\n[users.b]\n{user}")),
+            "created\nskipped\nskipped\n"
+        );
+        assert!(fixture.read("warnings").contains("skipped all roles, users and tokens"));
+        assert!(run(&fixture, "fails admin role show b").starts_with('3'));
+    }
+    assert!(run(&fixture, "fails admin apply -f d/g --best-effort --url 127.0.0.1:1").starts_with('5'));
+}
+
+#[tokio::test]
 async fn configuring_a_queue_resumes_it_only_on_request() {
     let fixture = Scene::new().await;
     run(&fixture, "c queue pause q");

@@ -12,14 +12,14 @@ mod txn;
 use std::io::Write;
 use std::path::PathBuf;
 
-use coracle_client::Coracle;
 use coracle_client::api::auth::AuthTxn;
+use coracle_client::{Coracle, Error};
 use serde_json::json;
 
 use self::file::{Entry, Section};
 use self::step::{Outcome, Step};
 use crate::support::connection::Connection;
-use crate::support::exit::{Failure, USAGE};
+use crate::support::exit::{Failure, UNAVAILABLE, USAGE, exit_code};
 use crate::support::output::OutputFormat;
 
 const EXAMPLES: &str = r#"Examples:
@@ -34,6 +34,8 @@ The file has a table for each object, in the sections roles, users, tokens, queu
 
 Omitted settings are reset to their defaults. Nothing is deleted or resumed."#;
 
+const ACCESS_SKIPPED: &str = "skipped all roles, users and tokens";
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ApplyArgs {
@@ -43,6 +45,16 @@ pub struct ApplyArgs {
     /// Check the file and show the differences, without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Skip objects that are invalid or rejected, with a warning, instead of failing. Roles, users and tokens are skipped together
+    #[arg(long, env = "CORACLE_APPLY_BEST_EFFORT")]
+    best_effort: bool,
+}
+
+impl ApplyArgs {
+    /// Whether the command continues after this error. An unreachable cluster says nothing about an object.
+    fn skips(&self, error: &Error) -> bool {
+        self.best_effort && exit_code(error) != UNAVAILABLE
+    }
 }
 
 pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure> {
@@ -55,23 +67,42 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
     let output = connection.output();
     let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
     let mut results = Vec::new();
-    let (steps, mut access) = plan_all(&client, &entries).await?;
+    let (steps, mut access) = plan_all(&client, &entries, &args).await?;
     let mut committed = None;
+    let mut is_access_rejected = false;
     for (entry, mut step) in entries.iter().zip(steps) {
         if !args.dry_run
             && entry.section.is_access()
             && let Some(access) = access.take()
         {
-            committed = txn::commit(&client, &access, &entries).await?;
+            match txn::commit(&client, &access).await {
+                Ok(result) => committed = result,
+                Err(error) if args.skips(&error) => {
+                    report!("coracle: warning: {ACCESS_SKIPPED}: {error}");
+                    is_access_rejected = true;
+                }
+                Err(error) => return Err(txn::stopped(error, &entries)),
+            }
+        }
+        if is_access_rejected && entry.section.is_access() {
+            step = Step::skipped();
         }
         let outcome = if args.dry_run {
             step.planned()
         } else if let Some(committed) = &committed {
             step.outcome(txn::has_changed(committed, entry))
         } else {
-            step.run().await.inspect_err(|_| {
-                report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
-            })?
+            match step.run().await {
+                Ok(outcome) => outcome,
+                Err(error) if args.skips(&error) => {
+                    step = skip(entry, &error.to_string());
+                    Outcome::Skipped
+                }
+                Err(error) => {
+                    report!("coracle: {}", entry.locate("stopped here; the objects before it were applied"));
+                    return Err(error.into());
+                }
+            }
         };
         if let Some(warning) = step.warning_if_unchanged.as_ref().filter(|_| outcome == Outcome::Unchanged) {
             report!("coracle: warning: {}", entry.locate(warning));
@@ -100,8 +131,10 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
 async fn plan_all<'a>(
     client: &'a Coracle,
     entries: &'a [Entry],
+    args: &ApplyArgs,
 ) -> Result<(Vec<Step<'a>>, Option<AuthTxn>), Failure> {
     let mut steps = Vec::new();
+    let mut is_access_complete = true;
     let mut secrets = Vec::new();
     let mut txn = AuthTxn::default();
     for entry in entries {
@@ -115,8 +148,11 @@ async fn plan_all<'a>(
             Section::Services => objects::service(client, entry).await,
             Section::Versioning => objects::versioning(client, entry, entries).await,
         };
+        is_access_complete &= planned.is_ok() || !entry.section.is_access();
         match planned {
             Ok(step) => steps.push(step),
+            Err(Failure::Usage(mistake)) if args.best_effort => steps.push(skip(entry, &mistake)),
+            Err(Failure::Client(error)) if args.skips(&error) => steps.push(skip(entry, &error.to_string())),
             Err(Failure::Usage(mistake)) => report!("coracle: {}", entry.locate(&mistake)),
             Err(failure) => {
                 report!("coracle: {}", entry.locate("cannot read the object; nothing was changed"));
@@ -124,9 +160,21 @@ async fn plan_all<'a>(
             }
         }
     }
-    if steps.len() == entries.len() {
-        Ok((steps, (txn != AuthTxn::default()).then_some(txn)))
-    } else {
-        Err(Failure::Coded(USAGE, "nothing was changed".into()))
+    if steps.len() < entries.len() {
+        return Err(Failure::Coded(USAGE, "nothing was changed".into()));
     }
+    if !is_access_complete {
+        // A part of them could grant what both the old and the new file deny.
+        report!("coracle: warning: {ACCESS_SKIPPED}, because they change only together");
+        for (step, _) in steps.iter_mut().zip(entries).filter(|(_, entry)| entry.section.is_access()) {
+            *step = Step::skipped();
+        }
+        return Ok((steps, None));
+    }
+    Ok((steps, (txn != AuthTxn::default()).then_some(txn)))
+}
+
+fn skip<'a>(entry: &Entry, reason: &str) -> Step<'a> {
+    report!("coracle: warning: skipped {}", entry.locate(reason));
+    Step::skipped()
 }

@@ -30,7 +30,7 @@ pub enum Outcome {
     Created,
     Changed,
     Unchanged,
-    /// The object does not exist, and cannot be created any more.
+    /// The object does not exist and cannot be created any more, or `--best-effort` has left it as it is.
     Skipped,
 }
 
@@ -42,6 +42,11 @@ impl<'a> Step<'a> {
     ) -> Planned<'a> {
         let (before, after) = (serde_json::to_value(before)?, serde_json::to_value(after)?);
         Ok(Self { before, after, has_secret: false, warning_if_unchanged: None, write: Box::pin(write) })
+    }
+
+    pub fn skipped() -> Self {
+        let write = Box::pin(std::future::ready(Ok(false)));
+        Self { before: Value::Null, after: Value::Null, has_secret: false, warning_if_unchanged: None, write }
     }
 
     pub fn with_secret(self, has_secret: bool) -> Self {

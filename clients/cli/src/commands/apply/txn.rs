@@ -5,14 +5,11 @@ use coracle_client::api::auth::{AuthTxn, AuthTxnResult};
 use coracle_client::{Coracle, Error};
 
 use super::file::{Entry, Section};
+use crate::support::exit::Failure;
 use crate::support::output::json_name;
 
 /// Returns `None` if the cluster cannot take the transaction, so that the objects must be written one at a time.
-pub async fn commit(
-    client: &Coracle,
-    txn: &AuthTxn,
-    entries: &[Entry],
-) -> Result<Option<AuthTxnResult>, Error> {
+pub async fn commit(client: &Coracle, txn: &AuthTxn) -> Result<Option<AuthTxnResult>, Error> {
     let error = match client.auth().txn(txn).await {
         Ok(result) => return Ok(Some(result)),
         Err(error) => error,
@@ -25,12 +22,17 @@ pub async fn commit(
         }
         return Ok(None);
     }
+    Err(error)
+}
+
+/// Reports at which entry a rejected transaction has stopped the command.
+pub fn stopped(error: Error, entries: &[Entry]) -> Failure {
     let message = "roles, users and tokens change only together; the other objects were applied";
     match entries.iter().find(|entry| is_about(&error, entry)) {
         Some(entry) => report!("coracle: {}", entry.locate(&format!("stopped here: {message}"))),
         None => report!("coracle: stopped: {message}"),
     }
-    Err(error)
+    error.into()
 }
 
 pub fn has_changed(result: &AuthTxnResult, entry: &Entry) -> bool {
