@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use coracle_tests::wait;
 use rustix::process::Signal;
+use tokio::io::copy;
+use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::{Scene, children, gone, is_gone, send};
+use super::fixture::{Scene, children, eventually, gone, is_gone, send};
 
 /// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
 async fn fixture() -> Scene {
@@ -194,4 +196,70 @@ async fn a_command_that_acknowledges_its_message_runs_until_the_next_renewal() {
     fixture.script("acking", "coracle queue ack q $CORACLE_RECEIPT && sleep 3.5 && echo finished >result");
     fixture.run("coracle queue work q --once --visibility 1h -- ./acking").await;
     assert_eq!(fixture.read("result"), "finished\n");
+}
+
+/// Relays connections to the node, and never closes one towards it, like HAProxy by default. Returns its URL.
+async fn proxy_that_keeps_requests_open(fixture: &Scene) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, node) =
+        (format!("http://{}", listener.local_addr().unwrap()), fixture.cluster.nodes[0].address());
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut node = TcpStream::connect(&node).await.unwrap();
+            tokio::spawn(async move {
+                let ((mut from_client, mut to_client), (mut from_node, mut to_node)) =
+                    (client.split(), node.split());
+                let _ =
+                    tokio::join!(copy(&mut from_client, &mut to_node), copy(&mut from_node, &mut to_client));
+            });
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn a_worker_that_stops_takes_no_message_through_a_proxy_that_keeps_its_receive_open() {
+    let fixture = fixture().await;
+    let url = proxy_that_keeps_requests_open(&fixture).await;
+    let (mut worker, _) =
+        fixture.start_job(&format!("coracle -u {url} queue work q --parallel 2 -- ./job")).await;
+    fixture.queue_has("waiting", 1).await;
+    worker.signal(Signal::INT);
+    fixture.run("touch go").await;
+    assert_eq!(worker.code().await, Some(0));
+    fixture.run("coracle queue send q y").await;
+    assert_eq!((fixture.queue("waiting").await, fixture.queue("ready").await), (0, 1));
+}
+
+#[tokio::test]
+async fn a_worker_receives_and_acknowledges_in_batches() {
+    let fixture = fixture().await;
+    let node = &fixture.cluster.nodes[0];
+    fixture.run("sh -c 'for n in $(seq 19); do coracle queue send q $n; done'").await;
+    let (before, _) = node.state().await.unwrap();
+    let worker = fixture.start("coracle queue work q --parallel 20 -- ./step");
+    eventually("all commands run", || children(worker.pid()).len() >= 20).await;
+    // The first acknowledgement stays in flight while the other commands finish.
+    node.pause();
+    fixture.run("touch go").await;
+    eventually("all commands have ended", || children(worker.pid()).is_empty()).await;
+    node.resume();
+    fixture.queue_has("length", 0).await;
+    let writes = node.state().await.unwrap().0 - before;
+    assert!(writes < 20, "{writes} writes for 20 messages");
+}
+
+#[tokio::test]
+async fn an_idle_worker_writes_nothing() {
+    let fixture = fixture().await;
+    let node = &fixture.cluster.nodes[0];
+    let _worker = fixture.start("coracle queue work q -- true");
+    fixture.queue_has("length", 0).await;
+    fixture.queue_has("waiting", 1).await;
+    let before = node.state().await.unwrap().0;
+    // Longer than one receive.
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!((node.state().await.unwrap().0, fixture.queue("waiting").await), (before, 1));
+    fixture.run("coracle queue send q y").await;
+    fixture.queue_has("length", 0).await;
 }

@@ -320,6 +320,14 @@ impl Receive<Queue> {
         self.options.owner = Some(owner.into());
         self
     }
+
+    /// Keeps the position of the [session](Self::session) in the wait queue after an empty result. The next such receive
+    /// must follow at once, and continues from there without a write. Servers before 0.1.5 reject this with
+    /// `unknown_parameter`. A [`Worker`](crate::Worker) does all this by itself.
+    pub fn keep_position(mut self) -> Self {
+        self.options.keeps_position = true;
+        self
+    }
 }
 
 impl IntoFuture for Receive<Queue> {

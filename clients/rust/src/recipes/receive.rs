@@ -134,6 +134,7 @@ impl DeliverySource {
         let end = Instant::now().checked_add(options.wait);
         loop {
             let left = end.map_or(MAX_RECEIVE_POLL, |end| end.saturating_duration_since(Instant::now()));
+            let is_last_wait = end.is_some() && left <= MAX_RECEIVE_POLL;
             // Retries use the same idempotency key, so a lost response yields the same messages again.
             let mut call = self
                 .write_call("receive")
@@ -168,7 +169,8 @@ impl DeliverySource {
                 }
                 None => self.renew_and_filter(&mut batch, visibility.or(options.visibility)).await?,
             };
-            if batch.ends_wait() || left.is_zero() {
+            // A last poll that does not wait would give up a kept position.
+            if batch.ends_wait() || left.is_zero() || (options.keeps_position && is_last_wait) {
                 return Ok((batch, since));
             }
         }

@@ -1,8 +1,10 @@
 //! The `queue work` command, which runs a command for each message, up to `--parallel` at a time. `schedule run`
 //! uses the same worker.
 
+mod acks;
 mod environment;
 mod job;
+mod position;
 mod receiver;
 mod scheduled;
 mod target;
@@ -17,6 +19,9 @@ use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
+use self::acks::Acks;
+use self::job::Delivery;
+use self::position::Received;
 use self::receiver::Receiver;
 pub use self::target::queue_of;
 use crate::supervisor::signals::TERMINATING;
@@ -87,6 +92,12 @@ pub struct WorkerArgs {
 }
 
 impl WorkerArgs {
+    /// The number of messages to receive while `running` are being processed.
+    fn batch_size(&self, running: usize) -> u32 {
+        let free = self.parallel.saturating_sub(running.try_into().unwrap_or(u32::MAX));
+        if self.once { free.min(1) } else { free }
+    }
+
     pub fn check(&self) -> Result<(), Failure> {
         if self.time_limit == Some(Span::ZERO) {
             return Err(Failure::Usage(
@@ -138,6 +149,7 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let moves = work.schedule.as_ref().map(|name| target::moves(client.schedule(name), work.queue.clone()));
     let mut moves = pin!(futures::stream::iter(moves).flatten());
     let inbox = Receiver::new(client, work);
+    let acks = Acks::default();
     let signals = Signals::listen();
     let stages = watch::Sender::new(WorkerStage::Work);
     let mut stage = WorkerStage::Work;
@@ -146,17 +158,19 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
     let mut result = Ok(());
     let mut jobs = FuturesUnordered::new();
     // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
-    let mut receiving = Some(Box::pin(inbox.receive(true)));
+    let mut receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0), true)));
     while stage == WorkerStage::Work || !jobs.is_empty() {
         tokio::select! {
             biased;
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
-                    Ok((queue, received, session)) => for job in received {
+                    Ok((queue, Received { jobs: received, session })) => for job in received {
                         has_started |= !work.is_foreign(&job);
-                        jobs.push(job::process(queue.clone(), job, session.clone(), work, stages.subscribe()));
+                        let delivery = Delivery { queue: queue.clone(), job, session: session.clone(), acks: &acks };
+                        jobs.push(job::process(delivery, work, stage, stages.subscribe()));
                     },
+                    Err(_) if stage > WorkerStage::Work => {}
                     Err(error) => result = Err(error.into()),
                 }
             }
@@ -186,15 +200,17 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
         if result.is_err() || (work.options.once && has_started) {
             stage = stage.max(WorkerStage::Finish);
         }
+        let batch_size = work.options.batch_size(jobs.len());
         if stage > WorkerStage::Work {
-            receiving = None;
+            // Only closing the session withdraws the receive for certain, and that would end the open deliveries.
+            receiving = receiving.filter(|_| inbox.position.has_session());
             stages.send_replace(stage);
-        } else if receiving.is_none() && jobs.len() < work.options.parallel as usize {
-            receiving = Some(Box::pin(inbox.receive(false)));
+        } else if receiving.is_none() && batch_size > 0 {
+            receiving = Some(Box::pin(inbox.receive(batch_size, false)));
         }
     }
     drop(receiving);
-    inbox.close().await;
+    inbox.position.close().await;
     result
 }
 

@@ -7,12 +7,14 @@ use coracle_client::api::ErrorCode;
 use coracle_client::{Error, Job, LossReason, Nack, Queue, Session};
 use tokio::sync::watch;
 
+use super::acks::Acks;
 use super::{Work, WorkerStage, environment, scheduled};
 use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
 use crate::support::connection::{may_pass, retry_while};
 use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 
 const NOT_STARTED: &str = "the command could not be started";
+const STOPPED: &str = "the worker was stopped";
 /// The exit code with which a command requests a later retry (`EX_TEMPFAIL` in sysexits).
 const EXIT_RETRY_LATER: u8 = 75;
 /// A signal that is sent to all processes may reach the command before the worker. So a failure counts only if the
@@ -32,26 +34,38 @@ const CONFIG_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// its message is deleted, because it may have deleted the message itself.
 const SHORT_JOB: Duration = Duration::from_secs(1);
 
-/// Processes one message. Fails only if the worker cannot usefully continue or, with `--once`, if the command fails.
+/// A received message, and what is needed to keep and settle it.
+pub struct Delivery<'a> {
+    pub queue: Queue,
+    pub job: Job,
+    pub session: Option<Session>,
+    pub acks: &'a Acks,
+}
+
+/// Processes one message, which arrived in the stage `received_in`. Fails only if the worker cannot usefully continue or,
+/// with `--once`, if the command fails.
 pub async fn process(
-    queue: Queue,
-    job: Job,
-    session: Option<Session>,
+    delivery: Delivery<'_>,
     work: &Work,
+    received_in: WorkerStage,
     mut stages: watch::Receiver<WorkerStage>,
 ) -> Result<(), Failure> {
-    let queue = &queue;
-    if work.is_foreign(&job) {
+    let Delivery { queue, job, session, .. } = &delivery;
+    if received_in > WorkerStage::Work {
+        settle(&delivery, Some(&uncounted(STOPPED)), &mut stages).await;
+        return Ok(());
+    }
+    if work.is_foreign(job) {
         scheduled::warn_of_foreign(queue.name(), job.message());
-        settle(queue, &job, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
+        settle(&delivery, Some(&scheduled::foreign_nack(job.message())), &mut stages).await;
         tokio::time::sleep(scheduled::PAUSE_AFTER_FOREIGN).await;
         return Ok(());
     }
-    let (end, is_over_time) = match run(queue, &job, session.as_ref(), work, &mut stages).await {
+    let (end, is_over_time) = match run(queue, job, session.as_ref(), work, &mut stages).await {
         Ok(Some(ended)) => ended,
-        Ok(None) => return report_lost(&job, work, "the message was deleted"),
+        Ok(None) => return report_lost(job, work, "the message was deleted"),
         Err(failure) => {
-            settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
             return Err(failure);
         }
     };
@@ -61,9 +75,9 @@ pub async fn process(
             let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
             return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
                 LossReason::Expired => {
-                    report_lost(&job, work, "the message was deleted, acknowledged or requeued")
+                    report_lost(job, work, "the message was deleted, acknowledged or requeued")
                 }
-                reason => report_lost(&job, work, &reason.to_string()),
+                reason => report_lost(job, work, &reason.to_string()),
             };
         }
         // A command that handles SIGTERM may exit with 0 although its work is incomplete.
@@ -74,16 +88,16 @@ pub async fn process(
         }),
         // Shells and `env` use the same codes for a program that they cannot start.
         code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
-            settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            settle(&delivery, Some(&uncounted(NOT_STARTED)), &mut stages).await;
             report!(
                 "coracle: {NOT_STARTED}; requeued the message without counting a failure, and stopping the worker code={code}"
             );
             return Err(Failure::Exit(code));
         }
-        _ => Some(nack_for_failure(queue, &job, end, work, &mut stages).await),
+        _ => Some(nack_for_failure(queue, job, end, work, &mut stages).await),
     };
     if matches!(
-        settle(queue, &job, nack.as_ref(), &mut stages).await,
+        settle(&delivery, nack.as_ref(), &mut stages).await,
         Some(ErrorCode::ReceiptStale | ErrorCode::EpochChanged)
     ) {
         end.kill_leftovers();
@@ -164,7 +178,7 @@ async fn nack_for_failure(
         // Only an attempt that counts tells the server that a run has met its starting deadline.
         let has_deadline = scheduled::variables(job.message()).count() > 0
             && matches!(tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.message_info(&job.message().id)).await, Ok(Ok(info)) if info.message.expires.is_some());
-        return Nack { uncounted: !has_deadline, ..uncounted("the worker was stopped") };
+        return Nack { uncounted: !has_deadline, ..uncounted(STOPPED) };
     }
     let (id, deliveries) = (&job.message().id, job.message().deliveries);
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
@@ -197,18 +211,16 @@ async fn stopped(stages: &mut watch::Receiver<WorkerStage>) {
 /// Requeues the message or, without `nack`, acknowledges it. Retries for as long as the delivery is valid and the
 /// worker is not stopped. Returns the error code if the server rejects the request.
 async fn settle(
-    queue: &Queue,
-    job: &Job,
+    Delivery { queue, job, acks, .. }: &Delivery<'_>,
     nack: Option<&Nack>,
     stages: &mut watch::Receiver<WorkerStage>,
 ) -> Option<ErrorCode> {
     // No receipt survives a restore.
     let should_retry = |error: &Error| may_pass(error) && error.error_code() != Some(ErrorCode::EpochChanged);
     let settled = retry_while(should_retry, || async {
-        let receipts = vec![job.receipt().to_owned()];
         match nack {
-            Some(nack) => queue.nack_all(receipts, nack).await,
-            None => queue.ack_all(receipts).await,
+            Some(nack) => queue.nack_all(vec![job.receipt().to_owned()], nack).await.map(drop),
+            None => acks.ack(queue, job.receipt()).await,
         }
     });
     let given_up = async {
