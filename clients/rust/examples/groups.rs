@@ -14,11 +14,9 @@ async fn main() -> anyhow::Result<()> {
     // The membership is renewed in the background, and rejoins after a partition.
     let membership = workers.join("w1").start().await?;
 
-    // Read the shares again whenever `workers.watch()` reports a change.
-    let group = workers.shares(16).await?;
-    let me = group.members.into_iter().flatten().find(|member| member.id == "w1");
-    let slots = me.and_then(|member| member.slots).unwrap_or_default();
-    println!("view {}: my slots are {slots:?}", group.view);
+    // Read the share again whenever `workers.watch()` reports that a member has joined or left.
+    let slots = workers.share_of("w1", 16).await?.slots.unwrap_or_default();
+    println!("my slots are {slots:?}");
     membership.leave().await?;
     // docs:end
 

@@ -51,6 +51,12 @@ impl Group {
         self.client.request_json(ApiCall::get(&self.path).query("slots", slots.to_string())).await
     }
 
+    /// Returns one member with its share of `slots` slots. Unlike [`Self::shares`], the response does not grow with the group.
+    pub async fn share_of(&self, id: &str, slots: u64) -> Result<api::GroupMember, Error> {
+        let path = format!("{}/members/{}", self.path, escape(id.as_bytes()));
+        self.client.request_json(ApiCall::get(path).query("slots", slots.to_string())).await
+    }
+
     /// Waits until the group has at least `min` members. Returns `None` on timeout. [`Duration::MAX`] waits
     /// indefinitely.
     pub async fn wait_for(&self, min: u64, wait: Duration) -> Result<Option<api::Group>, Error> {
