@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::auth::AuthState;
 use crate::cache::assignments::AssignmentCache;
 use crate::cache::pools::PoolCache;
+use crate::cache::service_lists::ServiceListCache;
 use crate::cluster::backup::Backups;
 use crate::cluster::summary::SummaryState;
 use crate::dns::DnsState;
@@ -44,6 +45,8 @@ pub struct AppState {
     pub aliases: LegacyAliases,
     /// Cached pools from which service instances are picked.
     pub pools: PoolCache,
+    /// Encoded instance lists of large services.
+    pub service_lists: ServiceListCache,
     /// Cached assignments of slots to group members.
     pub assignments: AssignmentCache,
     /// Receivers that wait on this node, by subscription.
@@ -52,7 +55,9 @@ pub struct AppState {
     /// Requests in [`App::admit_queued`], and the signal that a request slot has become free.
     queued: ConcurrencyLimit,
     freed: Notify,
-    pub waiters: ConcurrencyLimit,
+    waiters: ConcurrencyLimit,
+    /// Long polls of sessions. Released clients keep one open for each held claim, which must not displace waiters.
+    session_polls: ConcurrencyLimit,
     pub streams: ConcurrencyLimit,
     /// The memory budget for large request and response bodies.
     pub body_budget: Arc<BodyBudget>,
@@ -90,12 +95,14 @@ impl App {
             renewals: RenewalTracker::default(),
             aliases: LegacyAliases::default(),
             pools: PoolCache::default(),
+            service_lists: ServiceListCache::default(),
             assignments: AssignmentCache::default(),
             receivers: LocalWaitQueues::default(),
             requests: ConcurrencyLimit::new(config.max_requests),
             queued: ConcurrencyLimit::new(usize::MAX),
             freed: Notify::new(),
             waiters: ConcurrencyLimit::new(config.max_waiters),
+            session_polls: ConcurrencyLimit::new(config.max_waiters),
             streams: ConcurrencyLimit::new(config.max_streams),
             body_budget: BodyBudget::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
@@ -158,6 +165,16 @@ impl App {
     /// `too_many_waiters`.
     pub fn admit_waiter(&self) -> Result<AdmissionSlot, ApiError> {
         self.admit_within(&self.waiters, SlotKind::Waiter, ErrorCode::TooManyWaiters)
+    }
+
+    pub(crate) fn admit_session_poll(&self) -> Result<AdmissionSlot, ApiError> {
+        self.admit_within(&self.session_polls, SlotKind::SessionPoll, ErrorCode::TooManyWaiters)
+    }
+
+    /// The number of requests that wait, of any kind.
+    #[must_use]
+    pub fn parked_requests(&self) -> usize {
+        self.waiters.current() + self.session_polls.current()
     }
 
     /// Admits a stream.
@@ -341,6 +358,7 @@ enum SlotKind {
     Request,
     Queued,
     Waiter,
+    SessionPoll,
     Stream,
     EtcdWatch,
 }
@@ -356,6 +374,7 @@ impl Drop for AdmissionSlot {
             }
             SlotKind::Queued => self.app.queued.sub(),
             SlotKind::Waiter => self.app.waiters.sub(),
+            SlotKind::SessionPoll => self.app.session_polls.sub(),
             SlotKind::Stream => self.app.streams.sub(),
             SlotKind::EtcdWatch => self.app.etcd.watches.sub(),
         }

@@ -3,3 +3,4 @@
 pub mod assignments;
 mod lru;
 pub mod pools;
+pub mod service_lists;

@@ -71,7 +71,20 @@ impl AuthContext {
     /// # Errors
     /// The principal has too many waits, or the context became invalid before `wait` finished.
     pub async fn wait<T>(&self, app: &App, wait: impl Future<Output = T>) -> Result<T, ApiError> {
-        self.count_usage(app, UsageKind::Wait)?;
+        self.wait_as(app, UsageKind::Wait, wait).await
+    }
+
+    /// Like [`Self::wait`], for a request that counts as `kind`.
+    ///
+    /// # Errors
+    /// See [`Self::wait`].
+    pub async fn wait_as<T>(
+        &self,
+        app: &App,
+        kind: UsageKind,
+        wait: impl Future<Output = T>,
+    ) -> Result<T, ApiError> {
+        self.count_usage(app, kind)?;
         let (mut watcher, mut wait) = (RevocationWatcher::new(app, self.clone()), pin!(wait));
         poll_fn(|context| match watcher.poll_revoked(context) {
             Poll::Ready(error) => Poll::Ready(Err(error)),

@@ -23,13 +23,15 @@ pub enum UsageKind {
     Wait,
     /// A stream that only renews sessions. These are counted separately, so that watches cannot crowd them out.
     Renewals,
+    /// A long poll of a session. These are counted separately, so that holders of claims cannot crowd out waiters.
+    SessionPoll,
 }
 
 #[derive(Default)]
 struct PrincipalUsage {
     /// When the requests so far would have been finished if they had arrived at exactly the allowed rate.
     paid_until: Option<Instant>,
-    open: [u64; 3],
+    open: [u64; 4],
 }
 
 #[derive(Default, Clone)]
@@ -54,7 +56,7 @@ impl UsageTracker {
         }
         if all.meters.len() >= all.prune_at {
             let now = Some(Instant::now());
-            all.meters.retain(|_, meter| meter.open != [0; 3] || meter.paid_until > now);
+            all.meters.retain(|_, meter| meter.open != [0; 4] || meter.paid_until > now);
             all.prune_at = 2 * all.meters.len() + 64;
         }
         update(all.meters.entry(who.clone()).or_default())
@@ -123,7 +125,7 @@ impl AuthContext {
         let limits = granted.cached.rights.limits;
         let (word, most) = match counted {
             UsageKind::Stream => ("streams", limits.streams),
-            UsageKind::Wait => ("waits", limits.waits),
+            UsageKind::Wait | UsageKind::SessionPoll => ("waits", limits.waits),
             UsageKind::Renewals => ("streams", limits.streams.map(|most| most.max(MIN_RENEWAL_STREAMS))),
         };
         let Some(most) = most.filter(|_| granted.usage.as_ref().is_none_or(|place| place.2 != counted))

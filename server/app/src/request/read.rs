@@ -11,6 +11,7 @@ use coracle_store::{HistoryError, Revision, Selection, Store};
 use futures::FutureExt;
 use tokio::time::Instant;
 
+use crate::auth::UsageKind;
 use crate::wait::deferred::Deferred;
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, Caller};
@@ -143,7 +144,9 @@ impl App {
         {
             return Ok(None);
         }
-        let (slot, end) = (self.admit_waiter()?, Instant::now() + jittered(poll.wait.as_duration()));
+        let is_of_session = matches!(selection, Selection::Session(_));
+        let slot = if is_of_session { self.admit_session_poll() } else { self.admit_waiter() }?;
+        let end = Instant::now() + jittered(poll.wait.as_duration());
         Ok(Some(PendingLongPoll {
             app: self.clone(),
             watch,
@@ -222,6 +225,12 @@ pub struct PendingLongPoll {
 }
 
 impl PendingLongPoll {
+    /// The role limit that this poll counts against.
+    #[must_use]
+    pub fn usage_kind(&self) -> UsageKind {
+        if matches!(self.selection, Selection::Session(_)) { UsageKind::SessionPoll } else { UsageKind::Wait }
+    }
+
     /// Waits for a change or the timeout. Returns true if something has changed, and false if nothing changed up to and
     /// including the returned revision.
     ///
@@ -293,7 +302,7 @@ pub(crate) async fn first_change(
 
 /// Whether the selection may have changed after a revision. History that is compacted, missing on this node or too long
 /// to search counts as changed: the client then gets the current state, and continues from its revision.
-async fn has_changed_since(node: &Node, selection: &Selection, after: Revision) -> bool {
+pub(crate) async fn has_changed_since(node: &Node, selection: &Selection, after: Revision) -> bool {
     ReadBudget::DETAIL.scope(Box::pin(search_for_change(node, selection, after))).await
 }
 

@@ -16,9 +16,10 @@ use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller, UndoGuard};
 
+pub use crate::cache::service_lists::ListEncoder;
 pub use heartbeat::{renew, report};
 pub use read::{
-    MatchingInstances, all, instance, instance_selection, instances, not_found, pick, read, wait,
+    MatchingInstances, all, instance, instance_selection, instances, is_large, not_found, pick, read, wait,
 };
 
 /// Lists services. Every name reads as a service, even one without instances or settings.

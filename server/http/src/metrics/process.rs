@@ -55,7 +55,7 @@ pub fn load(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         app.config.max_connections as u64,
     )?;
     page.gauge("requests_in_flight", "Requests in progress", app.requests.current())?;
-    page.gauge("parked_requests", "Requests waiting for something to change", app.waiters.current())?;
+    page.gauge("parked_requests", "Requests waiting for something to change", app.parked_requests())?;
     page.gauge("watch_streams", "Open streams", app.streams.current())?;
     page.counter("spans_sent", "Spans accepted by the collector", app.spans.sent())?;
     page.counter(

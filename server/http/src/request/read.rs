@@ -153,7 +153,7 @@ impl Context {
             return Ok(None);
         };
         self.park();
-        let (changed, revision) = self.auth.wait(&self.state, quiet.wait()).await??;
+        let (changed, revision) = self.auth.wait_as(&self.state, quiet.usage_kind(), quiet.wait()).await??;
         self.deadline = self.fresh_deadline();
         Ok((!changed).then(|| respond::not_modified(revision)))
     }

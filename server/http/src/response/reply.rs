@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use coracle_api::Deleted;
 use coracle_app::AppReply;
-use coracle_app::request::body_budget::Packer;
+use coracle_app::request::body_budget::Packed;
 use coracle_app::wait::deferred::Deferred;
 use coracle_store::Revision;
 use futures::TryFutureExt;
@@ -65,7 +65,7 @@ impl<T> Reply<T> {
     }
 
     /// Like [`Self::hand_written`], for JSON whose escapes may be large.
-    pub fn hand_packed(revision: Revision, json: Packer) -> Self {
+    pub fn hand_packed(revision: Revision, json: Packed) -> Self {
         Self::new(respond::json_packed(revision, json))
     }
 

@@ -63,9 +63,9 @@ pub fn take_deferred(response: &mut Response) -> Option<DeferredFuture> {
 }
 
 /// A JSON response whose escapes may be large.
-pub(super) fn json_packed(revision: Revision, json: Packer) -> Response {
+pub(super) fn json_packed(revision: Revision, json: Packed) -> Response {
     let mut response = json_body(revision, Body::empty());
-    set_packed(&mut response, json.finish());
+    set_packed(&mut response, json);
     response
 }
 
@@ -96,7 +96,7 @@ fn with_content_type(revision: Revision, content_type: HeaderValue, body: Body) 
 pub(super) fn json(revision: Revision, body: &impl Serialize) -> Response {
     let mut out = Packer::with_capacity(256);
     json::to_json(&mut out, body);
-    json_packed(revision, out)
+    json_packed(revision, out.finish())
 }
 
 /// Builds a plain-text response with a revision.

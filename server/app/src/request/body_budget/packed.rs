@@ -17,6 +17,7 @@ const ESCAPE_BYTES: usize = 6;
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
 /// A finished body.
+#[derive(Clone)]
 pub struct Packed {
     pub bytes: Bytes,
     /// Its length when unpacked.

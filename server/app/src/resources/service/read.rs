@@ -42,6 +42,11 @@ struct InstanceMatch {
 }
 
 impl MatchingInstances {
+    /// `None` if the service has neither instances nor settings.
+    pub(crate) fn of_service(taken: InstanceRows, filter: &Filter) -> Option<Self> {
+        (!taken.rows.is_empty() || taken.settings.is_some()).then(|| Self::of(taken, filter))
+    }
+
     fn of(taken: InstanceRows, filter: &Filter) -> Self {
         let any = Filter { healthy: false, ..filter.clone() };
         let admitted = |row: StoredInstance| {
@@ -78,14 +83,15 @@ impl MatchingInstances {
 pub async fn read(app: &App, name: &str, filter: Filter) -> ObjectAtRevision<Option<MatchingInstances>> {
     let taken = read_rows(&app.node, name).await;
     let (revision, is_large) = (taken.revision, taken.rows.len() > BATCH_SIZE);
-    let snapshot = if taken.rows.is_empty() && taken.settings.is_none() {
-        None
-    } else if is_large {
-        Some(run_blocking(move || MatchingInstances::of(taken, &filter)).await)
-    } else {
-        Some(MatchingInstances::of(taken, &filter))
-    };
+    let matching = move || MatchingInstances::of_service(taken, &filter);
+    let snapshot = if is_large { run_blocking(matching).await } else { matching() };
     ObjectAtRevision { value: snapshot, revision, is_large }
+}
+
+/// Whether a service has so many instances that its readers should share one list.
+#[must_use]
+pub fn is_large(app: &App, name: &str) -> bool {
+    app.node.read(|store| service::read(store.view(), name).instances) > BATCH_SIZE as u64
 }
 
 /// Like [`read`], for all services whose names start with `prefix`. Each result is at least as new as the returned

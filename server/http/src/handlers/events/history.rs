@@ -116,5 +116,5 @@ fn reply(page: &HistoryPage, list: u64) -> Reply<api::History> {
     }
     json::number_field(out, "scanned", page.scanned as u64);
     out.push(b'}');
-    Reply::hand_packed(page.revision, body)
+    Reply::hand_packed(page.revision, body.finish())
 }

@@ -2,7 +2,8 @@
 
 use coracle_api::{self as api, Ratio};
 use coracle_app::calendar::instant;
-use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
+use coracle_app::request::body_budget::{Packed, Packer};
+use coracle_app::resources::service::{InstanceSnapshot, ListEncoder, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
     Instance, InstanceCounts, InstanceDescription, Liveness, changes_settings, instance_change,
@@ -46,24 +47,40 @@ struct ServiceInstances<I> {
     revision: u64,
 }
 
-pub fn instances(
-    name: String,
-    dns_name: Option<String>,
-    found: &MatchingInstances,
-    revision: Revision,
-) -> Reply<api::InstanceList> {
-    let body = ServiceInstances {
-        name,
-        dns_name,
-        config: found.settings.as_ref().map(wire::service_config),
-        strategy: found.settings.as_ref().and_then(wire::service_strategy),
-        healthy: found.healthy as u64,
-        degraded: found.degraded,
-        items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
-        warning: found.has_permanent.then_some(PERMANENT_WARNING),
-        revision: revision.0,
-    };
-    Reply::from_stand_in(revision, &body)
+/// Encodes the instances of one service as an [`api::InstanceList`].
+pub struct InstanceListEncoder {
+    pub name: String,
+    pub dns_name: Option<String>,
+}
+
+impl ListEncoder for InstanceListEncoder {
+    fn encode(self, found: &MatchingInstances, revision: Revision) -> Packed {
+        let body = ServiceInstances {
+            name: self.name,
+            dns_name: self.dns_name,
+            config: found.settings.as_ref().map(wire::service_config),
+            strategy: found.settings.as_ref().and_then(wire::service_strategy),
+            healthy: found.healthy as u64,
+            degraded: found.degraded,
+            items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
+            warning: found.has_permanent.then_some(PERMANENT_WARNING),
+            revision: revision.0,
+        };
+        let mut out = Packer::with_capacity(256);
+        json::to_json(&mut out, &body);
+        out.finish()
+    }
+
+    fn restamp(&self, list: &Packed, revision: Revision) -> Packed {
+        // The revision is the last field.
+        let kept = list.bytes.iter().rposition(|byte| *byte == b':').map_or(0, |colon| colon + 1);
+        let bytes = [&list.bytes[..kept], format!("{}}}", revision.0).as_bytes()].concat();
+        Packed { length: list.length + bytes.len() - list.bytes.len(), bytes: bytes.into() }
+    }
+}
+
+pub fn instances(revision: Revision, list: Packed) -> Reply<api::InstanceList> {
+    Reply::hand_packed(revision, list)
 }
 
 pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::InstanceInfo {

@@ -3,7 +3,7 @@
 
 use coracle_app::App;
 use coracle_app::request::objects::ObjectAtRevision;
-use coracle_app::resources::service::{self as app, SERVICES, ServiceOverview};
+use coracle_app::resources::service::{self as app, ListEncoder, SERVICES, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_app::wait::deferred::Deferred;
 use coracle_raft::runtime::run_blocking;
@@ -167,18 +167,22 @@ async fn show(
 
 async fn service_response(app: &App, params: ServiceReadParams) -> ApiResult<One> {
     let ServiceReadParams { name, filter, for_prometheus } = params;
-    let ObjectAtRevision { value: snapshot, revision, is_large } = app::read(app, &name, filter).await;
-    let dns_name = coracle_app::dns::service_name(app, &name);
-    let json = move || match snapshot {
+    if for_prometheus {
+        let ObjectAtRevision { value, revision, is_large } = app::read(app, &name, filter).await;
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
-        _ if for_prometheus => {
-            let service = snapshot.map(|instances| (name, instances));
-            Ok(prometheus::groups(revision, service.as_slice()).widen(One::Prometheus))
-        }
-        Some(found) => Ok(body::instances(name, dns_name, &found, revision).widen(One::Instances)),
-        None => Err(app::not_found(&name).at_revision(revision).into()),
+        let json = move || prometheus::groups(revision, value.map(|found| (name, found)).as_slice());
+        return Ok(if is_large { run_blocking(json).await } else { json() }.widen(One::Prometheus));
+    }
+    let dns_name = coracle_app::dns::service_name(app, &name);
+    let encoder = body::InstanceListEncoder { name: name.clone(), dns_name };
+    let (list, revision) = if app::is_large(app, &name) {
+        Box::pin(app.service_lists.get(app, &name, filter, encoder)).await
+    } else {
+        let ObjectAtRevision { value, revision, .. } = app::read(app, &name, filter).await;
+        (value.map(|found| encoder.encode(&found, revision)), revision)
     };
-    if is_large { run_blocking(json).await } else { json() }
+    let list = list.ok_or_else(|| app::not_found(&name).at_revision(revision))?;
+    Ok(body::instances(revision, list).widen(One::Instances))
 }
 
 params! { struct InstancesParams {

@@ -30,7 +30,7 @@ pub fn done(done: &AppReply<TransactionOutcome>, words: &[&str]) -> Reply<TxnRes
         write_result(out, word, result);
     }
     body.buffer().extend_from_slice(b"]}");
-    Reply::hand_packed(*revision, body).replayed(*replayed)
+    Reply::hand_packed(*revision, body.finish()).replayed(*replayed)
 }
 
 /// Bytes of the values that the gets returned.

@@ -79,6 +79,17 @@ async fn open_streams_and_waits_count_toward_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn polls_of_sessions_leave_the_waits_of_a_role_to_its_waiters() {
+    let (_running, admin) = start_with_auth().await;
+    let [one, _] = limited(&admin, json!({ "waits": 1 })).await;
+    let poll = format!("GET /v1/sessions/{}?wait=10m", one.session("ttl=1h").await);
+    let _polling = one.send(&poll, &[], "").await;
+    admin.until_parked(1).await;
+    reaches(&one, "waits", &poll).await;
+    assert_eq!(one.call("GET /v1/kv/a.x?wait=1ms", "").await.status, 304);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn session_limits_include_implicit_sessions() {
     let (_running, admin) = start_with_auth().await;
     let [one, two] = limited(&admin, json!({ "sessions": 2 })).await;

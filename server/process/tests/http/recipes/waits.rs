@@ -360,6 +360,20 @@ async fn a_retry_after_leaving_a_double_barrier_enters_again() {
     assert_eq!(post(&call).await.status, 202);
 }
 
+#[tokio::test]
+async fn polls_of_sessions_leave_the_slots_of_a_node_to_its_waiters() {
+    let running = start(|config| config.max_waiters = 1).await;
+    let poll = format!("/v1/sessions/{}?wait=10m", running.session().await);
+    let mut polling = Client::connect(running.address).await;
+    polling.send(&request("GET", &poll, &[], b"")).await;
+    running.until_parked(1).await;
+    assert_eq!(running.expect(429, "GET", &poll, "").await.code(), "too_many_waiters");
+
+    running.expect(200, "POST", "/v1/locks/x/acquire?ttl=1h", "").await;
+    let waited = running.expect(409, "POST", "/v1/locks/x/acquire?ttl=1h&wait=10ms", "").await;
+    assert_eq!(waited.code(), "lock_held");
+}
+
 /// A client that is told that its session has expired gives up everything else that it holds.
 #[tokio::test]
 async fn a_lost_position_is_not_reported_as_session_expiry() {
