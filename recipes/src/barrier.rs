@@ -134,6 +134,17 @@ pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) ->
     names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
+/// Returns the position of a party that waits.
+#[must_use]
+pub fn position(view: View<'_>, name: &str, id: &str) -> Option<PartyPosition> {
+    let handle = BarrierHandle::new(name);
+    let (_, party, session) = handle.find(view, id)?;
+    match handle.party_state(view, handle.config(view)?, id, session, &party) {
+        PartyState::Waiting(place) => Some(place),
+        PartyState::Granted(_) | PartyState::Gone => None,
+    }
+}
+
 /// Returns the state of a waiting party. `reported` is the position last reported to it. A cyclic barrier needs that
 /// because it deletes a party's record when the generation ends; a double barrier uses only the stored record.
 #[must_use]

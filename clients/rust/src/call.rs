@@ -34,6 +34,8 @@ pub(crate) struct ApiCall {
     pub(crate) wait: Duration,
     /// Whether the call is safe to retry even without an idempotency key.
     pub(crate) is_repeatable: bool,
+    /// A flag in the query that a cleanup omits if the server does not know it.
+    pub(crate) optional_flag: Option<&'static str>,
 }
 
 /// Omits the headers and body, which may contain secrets.
@@ -52,6 +54,7 @@ impl ApiCall {
             body: None,
             wait: Duration::ZERO,
             is_repeatable: false,
+            optional_flag: None,
         }
     }
 
@@ -95,6 +98,17 @@ impl ApiCall {
 
     pub(crate) fn flag(self, name: &str, set: bool) -> Self {
         if set { self.query(name, "true") } else { self }
+    }
+
+    /// Sets a flag that older servers reject, and without which a cleanup is still worth sending.
+    pub(crate) fn optional_flag(self, name: &'static str) -> Self {
+        Self { optional_flag: Some(name), ..self.flag(name, true) }
+    }
+
+    /// Returns the call without its optional flag, if it has one. That flag must not be its first parameter.
+    pub(crate) fn without_optional_flag(&self) -> Option<Self> {
+        let path = self.path.replace(&format!("&{}=true", self.optional_flag?), "");
+        Some(Self { path, optional_flag: None, ..self.clone() })
     }
 
     /// Adds a comment for the versions that the write records. An empty one is omitted, so older servers accept it.

@@ -60,7 +60,7 @@ pub fn barriers(count: usize, meter: &mut Meter) {
     };
     let claim = |number: usize| {
         let (session, generation) = (None, None);
-        barrier::PartyRef { barrier: object(0), id: named(number), session, generation }
+        barrier::PartyRef { barrier: object(0), id: named(number), session, generation, failed: None }
     };
     // Who has entered together is inside; who comes then waits for the next time.
     for first in (0..count).step_by(WAITERS_PER_QUEUE) {

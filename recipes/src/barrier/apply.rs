@@ -183,7 +183,7 @@ fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection>
             handle.withdraw(txn, config, &claim.id, &party);
             Ok(Outcome::Withdrawn)
         }
-        (PartyStage::Inside, party, session) => Ok(handle.leave(txn, config, &claim.id, session, &party)),
+        (PartyStage::Inside, party, session) => Ok(handle.leave(txn, config, claim, session, &party)),
         (PartyStage::Out, ..) => Ok(Outcome::Left { generation: state.generation, inside: state.inside }),
     }
 }

@@ -11,7 +11,8 @@ use minicbor::{Decode, Encode};
 
 use super::state::{PartyRecord, PartyStage, State};
 use super::{
-    BarrierPassage, BreakReason, Config, Kind, Outcome, Party, PartyPosition, PartyState, RESOURCE_TYPE,
+    BarrierPassage, BreakReason, Config, Kind, Outcome, Party, PartyPosition, PartyRef, PartyState,
+    RESOURCE_TYPE,
 };
 use crate::shared::{declared_members, idle_ttl, incremental, names, timer};
 use crate::wait_queue::count_ahead;
@@ -260,11 +261,14 @@ impl BarrierHandle {
         &self,
         txn: &mut Txn<'_>,
         config: Config,
-        id: &str,
+        PartyRef { id, failed, .. }: &PartyRef,
         session: Option<SessionId>,
         party: &PartyRecord,
     ) -> Outcome {
         let mut state = self.state(txn.view());
+        if *failed == Some(true) && txn.level().records_removed_parties() {
+            state.record_incomplete();
+        }
         let (generation, others) = (state.generation, state.inside - 1);
         txn.delete(&self.member_key(id), Cause::Command);
         txn.put(self.exit_key(id), encoded(party), ContentType::Binary, session);

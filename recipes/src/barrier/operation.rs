@@ -103,6 +103,9 @@ pub struct PartyRef {
     /// On a retry, the generation that the party was inside.
     #[n(3)]
     pub generation: Option<u64>,
+    /// Whether a party that leaves from the inside has not finished its work. Feature levels before 10 ignore it.
+    #[n(4)]
+    pub failed: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

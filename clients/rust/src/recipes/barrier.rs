@@ -65,10 +65,16 @@ impl Barrier {
         self.leave_and_wait(id, wait, false).await
     }
 
-    /// Like [`Self::leave`], but fails with `barrier_broken` if another participant was removed with its session instead
-    /// of leaving. Requires feature level 10.
+    /// Like [`Self::leave`], but fails with `barrier_broken` if another participant has failed, or was removed with
+    /// its session. Requires feature level 10.
     pub async fn leave_strict(&self, id: &str, wait: Duration) -> Result<api::Leaving, Error> {
         self.leave_and_wait(id, wait, true).await
+    }
+
+    /// Leaves a double barrier as a participant that has not finished its work, so that [`Self::leave_strict`] fails for
+    /// the others. It does not wait for them.
+    pub async fn leave_failed(&self, id: &str) -> Result<api::Leaving, Error> {
+        self.client.send_cleanup(self.failure_call(id, None)).await?.json()
     }
 
     async fn leave_and_wait(&self, id: &str, wait: Duration, is_strict: bool) -> Result<api::Leaving, Error> {
@@ -130,6 +136,11 @@ impl Barrier {
         WatchBuilder::new(self.client.clone(), ApiCall::get(&self.path))
     }
 
+    /// Also withdraws a waiting participant, which may have just been admitted.
+    fn failure_call(&self, id: &str, session: Option<SessionId>) -> ApiCall {
+        self.leave_call(id, session).optional_flag("failed")
+    }
+
     fn leave_call(&self, id: &str, session: Option<SessionId>) -> ApiCall {
         ApiCall::write(Method::POST, format!("{}/leave", self.path))
             .query("id", id)
@@ -186,7 +197,7 @@ impl Enter {
         let client = &self.barrier.client;
         // The server does not accept a claim name for an arrival with a private session.
         let name = if self.ttl.is_some() { ClaimName::NONE } else { ClaimName::generate(client) };
-        let step_out = self.barrier.leave_call(&self.id, self.session);
+        let step_out = self.barrier.failure_call(&self.id, self.session);
         let mut handle = ClaimHandle::new(
             client,
             name,
@@ -225,7 +236,7 @@ impl Enter {
             let entering: api::Entering = response.json()?;
             self.generation = entering.generation;
             handle.set_release_call(
-                &self.barrier.leave_call(&self.id, self.session).query_some("generation", self.generation),
+                &self.barrier.failure_call(&self.id, self.session).query_some("generation", self.generation),
             );
             if end.is_some_and(|end| Instant::now() >= end) {
                 let name = self.barrier.name.clone();

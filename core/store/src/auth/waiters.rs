@@ -12,7 +12,8 @@ use super::{AccessToken, AuthKeyKind, CredentialId, NEVER, decode_stored};
 use crate::command::Principal;
 use crate::ids::{Key, ResourceType, Timestamp};
 use crate::mvcc::record::{Cause, ContentType, Record};
-use crate::store::State;
+use crate::session::claim::ClaimedResource;
+use crate::store::{State, Store};
 use crate::txn::Txn;
 
 /// The value of a record: the credentials of the latest request for the position.
@@ -78,6 +79,26 @@ impl State {
                 .unwrap_or(NEVER),
         };
         (until > self.now).then_some(until)
+    }
+}
+
+impl Store {
+    /// Whether a repeated request with these credentials would leave the records of a resource's positions as they are.
+    #[must_use]
+    pub fn has_recorded_waiter(
+        &self,
+        resource: &ClaimedResource,
+        principal: &Principal,
+        credential: Option<CredentialId>,
+    ) -> bool {
+        let view = self.view();
+        let is_recorded = |position: &Key| {
+            let recorded =
+                view.get(&record_key(position)).map(|it| decode_stored::<WaiterCredentials>(&it.value));
+            recorded.is_some_and(|it| it.principal == *principal && it.credential == credential)
+        };
+        let is_position = |key: &&Key| self.program.awaited(view, key).is_some();
+        !principal.is_authenticated() || resource.keys(view).into_iter().filter(is_position).all(is_recorded)
     }
 }
 

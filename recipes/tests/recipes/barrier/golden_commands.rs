@@ -150,7 +150,13 @@ impl GoldenCommands for Commands {
 
 fn claim(script: &mut Script, words: &mut script::CommandArgs, barrier: Box<str>) -> PartyRef {
     let session = words.maybe("session").map(|name| script.id(&name));
-    PartyRef { barrier, id: words.text("id").into(), session, generation: words.number("generation") }
+    PartyRef {
+        barrier,
+        id: words.text("id").into(),
+        session,
+        generation: words.number("generation"),
+        failed: None,
+    }
 }
 
 fn waiting(place: &PartyPosition) -> String {

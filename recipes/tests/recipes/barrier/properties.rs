@@ -293,7 +293,7 @@ fn take(driver: &mut Driver, step: &Step) -> (ExpectedResult, Option<PartyPositi
 }
 
 fn claim(id: &str, session: Option<SessionId>) -> PartyRef {
-    PartyRef { barrier: NAME.into(), id: id.into(), session, generation: None }
+    PartyRef { barrier: NAME.into(), id: id.into(), session, generation: None, failed: None }
 }
 
 fn assert_room(driver: &Driver, model: &Model) {

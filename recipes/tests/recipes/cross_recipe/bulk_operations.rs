@@ -246,7 +246,7 @@ fn thousands_of_parties_enter_and_leave_a_double_barrier_together() {
         let before = driver.store.revision();
         for id in (1..=MANY - 3).chain([MANY]).chain((!exact).then_some(MANY + 1)) {
             let (barrier, id) = ("b".into(), id.to_string().into());
-            let claim = barrier::PartyRef { barrier, id, session: None, generation: None };
+            let claim = barrier::PartyRef { barrier, id, session: None, generation: None, failed: None };
             at(&mut driver, barrier::Operation::Leave(claim));
         }
         let it = barrier::read(driver.store.view(), "b").unwrap();

@@ -104,7 +104,13 @@ fn elections() -> Recipe {
 
 fn barriers() -> Recipe {
     use coracle_recipes::barrier::Operation::{Create, Enter, Leave, Withdraw};
-    let of = |session| barrier::PartyRef { barrier: "x".into(), id: "1".into(), session, generation: None };
+    let of = |session| barrier::PartyRef {
+        barrier: "x".into(),
+        id: "1".into(),
+        session,
+        generation: None,
+        failed: None,
+    };
     let ask = |session: SessionId, wait| {
         let (id, attach) = (session.0.to_string().into(), Attach::Session(session));
         Enter(barrier::Enter { barrier: "x".into(), id, attach, wait, generation: None }).into()

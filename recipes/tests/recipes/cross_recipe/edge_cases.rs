@@ -269,6 +269,7 @@ fn every_recipe_can_release_at_a_full_quota() {
             id: "w".into(),
             session: Some(ANN),
             generation: None,
+            failed: None,
         })),
         Operation::Service(service::Operation::Deregister(instance("t"))),
     ];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{
-    ClaimStep, ClaimedResource, InjectedBug, Outcome, Rejection, Requester, Revision, SessionId,
+    ClaimId, ClaimStep, ClaimedResource, InjectedBug, Outcome, Rejection, Requester, Revision, SessionId,
 };
 
 use super::{Claim, ClaimStatusOf, WaitOptions};
@@ -53,6 +53,44 @@ impl ClaimRequest {
             None => by(Some(Undo::Program(claim.withdraw_operation(session).into()))),
         };
         Ok(Self { caller, requester, session, is_private, entries: 0, waited: Duration::ZERO, undo_guard })
+    }
+
+    /// Continues from the position that an earlier request for this named claim has kept, if a log entry would change
+    /// nothing. The claim's name makes a retry safe without a stored reply.
+    pub async fn continue_kept_position<C: Claim>(
+        &mut self,
+        app: &App,
+        claim: &mut C,
+    ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
+        let caller = &self.caller;
+        let is_plain = caller.claim != ClaimId::UNNAMED && caller.guards.is_empty() && !self.is_private;
+        let Some(requester) = self.requester.filter(|it| is_plain && it.request.is_none()) else {
+            return Ok(None);
+        };
+        let resources = self.claimed_resources(claim, self.session);
+        let mut find = || {
+            app.node.read(|store| {
+                let is_recorded = |resource| {
+                    store.requesters(resource).last() == Some(&requester)
+                        && store.has_recorded_waiter(resource, &caller.principal, caller.basis)
+                };
+                if !resources.iter().all(is_recorded) {
+                    return None;
+                }
+                let outcome = ClaimState::Waiting(claim.unchanged_position(store, self.session)?);
+                Some(AppReply { revision: store.revision(), replayed: false, outcome })
+            })
+        };
+        // A first request has no position, and does not pay for the read barrier.
+        if find().is_none() {
+            return Ok(None);
+        }
+        app.read_barrier(caller.deadline).await?;
+        let continued = find()
+            .filter(|_| !app.has_idempotency_key(caller) && app.is_authorized(caller, &claim.operation()));
+        // An entry that follows the wait needs a new deadline.
+        self.entries = continued.is_some().into();
+        Ok(continued)
     }
 
     /// Proposes the claim, or queries its status if it exists. The result is current even if the reply is a replay of

@@ -73,11 +73,19 @@ impl App {
         mut claim: C,
     ) -> Result<SubmittedClaim<C>, ApiError> {
         let mut request = ClaimRequest::new(self, caller, options, &claim).await?;
-        let done = request.propose(self, &mut claim).await.inspect_err(|error| {
-            if error.effect == Effect::None {
-                request.undo_guard.disarm();
-            }
-        })?;
+        let continued = if options.keep {
+            Box::pin(request.continue_kept_position(self, &mut claim)).await?
+        } else {
+            None
+        };
+        let done = match continued {
+            Some(done) => done,
+            None => request.propose(self, &mut claim).await.inspect_err(|error| {
+                if error.effect == Effect::None {
+                    request.undo_guard.disarm();
+                }
+            })?,
+        };
         let session = match &done.outcome {
             ClaimState::Granted(grant) => claim.holder(grant),
             ClaimState::Waiting(place) => claim.wait_position(place).session,

@@ -232,8 +232,11 @@ params! { struct LeaveParams {
     session: Option<SessionId>,
     wait: Option<Span> = WAIT,
     generation: Option<u64> = GENERATION,
-    /// Once no party is inside, fail with `barrier_broken` if one was removed with its session instead of leaving.
+    /// Once no party is inside, fail with `barrier_broken` if one has failed, or was removed with its session.
     strict: bool = param().problems(&[ErrorCode::BarrierBroken]),
+    /// The party has not finished its work, so every `strict` leave of this generation fails. Also set it to withdraw a
+    /// waiting party, which may have just been admitted.
+    failed: bool,
     claim: ClaimName,
 }}
 
@@ -244,7 +247,7 @@ async fn leave(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Leaving> {
     let id = params.id.map(|id| call.party_id(&barrier, &id)).transpose()?;
-    let claim = app::leave_claim(barrier, id, params.session, params.generation)?;
+    let claim = app::leave_claim(barrier, id, params.session, params.generation, params.failed)?;
     let (caller, wait) = (params.claim.add_to(caller), params.wait.unwrap_or_default());
     let deferred = app::leave(&call.state, caller, claim, wait, params.strict).await?;
     Ok(Reply::deferred(deferred, |done: AppReply<BarrierLeft>| {

@@ -71,7 +71,7 @@ impl TestPrincipal {
         answer
     }
 
-    async fn call(&self, line: &str, body: &str) -> RawResponse {
+    pub async fn call(&self, line: &str, body: &str) -> RawResponse {
         self.call_with(line, &[], body).await
     }
 
@@ -113,7 +113,7 @@ impl TestPrincipal {
         self.expect_ok(&format!("PUT /v1/auth/roles/{role}"), &json!({ "allow": rules }).to_string()).await;
     }
 
-    async fn token(&self, name: &str, config: Value) -> Self {
+    pub async fn token(&self, name: &str, config: Value) -> Self {
         let made = self.expect_ok(&format!("PUT /v1/auth/tokens/{name}"), &config.to_string()).await;
         self.with_bearer(made["token"].as_str().unwrap())
     }
@@ -151,6 +151,6 @@ async fn start_with_auth_config(change: impl FnOnce(&mut Config)) -> (TestServer
     (running, admin)
 }
 
-async fn start_with_auth() -> (TestServer, TestPrincipal) {
+pub async fn start_with_auth() -> (TestServer, TestPrincipal) {
     start_with_auth_config(|_| {}).await
 }

@@ -3,9 +3,11 @@
 mod cancellation;
 mod deliveries;
 mod idle_receivers;
+mod idle_waiters;
 mod lock_break;
 mod lock_nesting;
 mod queues;
+mod service_lists;
 mod service_watches;
 mod services;
 mod subscriptions;

@@ -35,9 +35,12 @@ pub enum BarrierCommand {
         /// How long to wait for the other participants [default: no limit]
         #[arg(long, value_name = "DURATION")]
         wait: Option<Span>,
-        /// Fail if another participant was removed instead of leaving, for example because it crashed
+        /// Fail if another participant has failed or was removed, for example because it crashed
         #[arg(long)]
         strict: bool,
+        /// Report that this participant has not finished its work, and do not wait
+        #[arg(long, conflicts_with_all = ["wait", "strict"])]
+        failed: bool,
     },
     /// List barriers
     #[command(after_help = "Example:\n  coracle barrier ls -o ndjson")]
@@ -118,7 +121,11 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
         BarrierCommand::Await { name, wait } if connection.curl => {
             CurlRequest::new("POST", &["barriers", &name, "await"]).wait_or_longest(wait).show(connection)
         }
-        BarrierCommand::Leave { name, id, wait, strict } if connection.curl => {
+        BarrierCommand::Leave { name, id, failed: true, .. } => {
+            let leaving = client.barrier(name).leave_failed(&id).await?;
+            connection.output().item(&leaving, &[("inside", leaving.inside.to_string())])
+        }
+        BarrierCommand::Leave { name, id, wait, strict, .. } if connection.curl => {
             let request = CurlRequest::new("POST", &["barriers", &name, "leave"]);
             request
                 .with("id", Some(id))
@@ -147,7 +154,7 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             print_barrier(connection, &barrier.create(&config).await?)
         }
         BarrierCommand::Enter(args) => enter::run(connection, args).await,
-        BarrierCommand::Leave { name, id, wait, strict } => {
+        BarrierCommand::Leave { name, id, wait, strict, .. } => {
             let wait = wait.map_or(Duration::MAX, Duration::from);
             let barrier = client.barrier(name);
             let leaving =

@@ -81,7 +81,7 @@ impl BarrierClaim {
         let known_position = self.last_position.as_ref().filter(|_| session != self.session());
         let id = known_position.map_or(&self.enter.id, |place| &place.id).clone();
         let session = (session != NO_SESSION).then_some(session);
-        barrier::PartyRef { barrier: self.enter.barrier.clone(), id, session, generation: None }
+        barrier::PartyRef { barrier: self.enter.barrier.clone(), id, session, generation: None, failed: None }
     }
 
     fn record_status(&mut self, status: barrier::PartyState) -> ClaimStatusOf<Self> {
@@ -144,7 +144,8 @@ impl Claim for BarrierClaim {
         let entry = self.entry(session);
         vec![(
             barrier::claimed_resource(&entry.barrier, &entry.id, entry.session),
-            Operation::Leave(entry).into(),
+            // A party that was admitted while its client disconnected has done no work.
+            Operation::Leave(barrier::PartyRef { failed: Some(true), ..entry }).into(),
         )]
     }
 
@@ -190,6 +191,17 @@ impl Claim for BarrierClaim {
         let Some(known_position) = &self.last_position else { return ClaimState::Gone };
         let status = barrier::poll(store.view(), &self.enter.barrier, &known_position.id, known_position);
         self.record_status(status)
+    }
+
+    fn unchanged_position(&mut self, store: &Store, session: SessionId) -> Option<BarrierWaiter> {
+        let Enter { barrier: name, id, generation, .. } = &self.enter;
+        let found = barrier::read(store.view(), name)?;
+        // A cyclic barrier forgets a party that has passed, so a retry finds that out only by the generation.
+        let is_repeatable = generation.map_or(found.config.kind == Kind::Double, |it| it == found.generation);
+        let place = barrier::position(store.view(), name, id)
+            .filter(|it| is_repeatable && it.session == Some(session))?;
+        self.last_position = Some(place.clone());
+        Some(BarrierWaiter { barrier: name.clone(), place })
     }
 
     fn holder(&self, entered: &BarrierEntered) -> SessionId {
@@ -245,10 +257,11 @@ pub fn leave_claim(
     id: Option<Box<str>>,
     session: Option<SessionId>,
     generation: Option<u64>,
+    has_failed: bool,
 ) -> Result<barrier::PartyRef, ApiError> {
     let id = id.or_else(|| session.map(|session| session.to_string().into()));
     let id = id.ok_or_else(|| ApiError::invalid_argument("id", "id or session is required"))?;
-    Ok(barrier::PartyRef { barrier, id, session, generation })
+    Ok(barrier::PartyRef { barrier, id, session, generation, failed: has_failed.then_some(true) })
 }
 
 /// Leaves a double barrier and waits until all parties have left. A party that is still waiting to enter stops waiting.
