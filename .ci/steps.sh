@@ -170,7 +170,7 @@ step_company() { install_packages libfaketime && need_python && need_maven && wi
 step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
 step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
 step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
-step_generators() { need_python && clients/check generators; }
+step_generators() { need_python && need_maven && with_release clients/check generators; }
 step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
 
 step_injected_bugs() { cargo sim mutations; }

@@ -17,6 +17,8 @@ STREAM_ONLY = {"watch=true", "hold=true", "format=prometheus"}
 
 # `kv.put` and `kv.append` already use the `?key=` form that these operations describe.
 SKIPPED = {"openapi", "kv.put_exact", "kv.append_exact"}
+# Servers before 0.1.5 lack these, so the calls for batches use `batch=true`.
+SKIPPED |= {"queues.send_batch", "topics.publish_batch"}
 
 # The result without any flag, for operations whose flags select another kind of response.
 RESULTS = {
@@ -93,9 +95,11 @@ def _calls(schemas: Schemas, method: str, path: str, node: Json) -> Iterator[Ope
         yield replace(call, body=Body(Type("int"), required=True))
     elif any(param.name == "batch" for param in call.query):
         yield _without(call, "batch")
-        many = schemas.named("QueueSentMany") if call.name.startswith("queues") else call.result
+        is_queue = call.name.startswith("queues")
+        many = schemas.named("QueueSentMany") if is_queue else call.result
+        items = schemas.named("QueueSendMany" if is_queue else "PublishBatch")
         batch = _with_flag(call, "batch", f"{call.name}_batch", "Send several messages at once.")
-        yield replace(batch, body=Body(_batch_body(schemas, node), required=True), result=many)
+        yield replace(batch, body=Body(items, required=True), result=many)
     else:
         yield call
 
@@ -145,12 +149,6 @@ def _body(schemas: Schemas, node: Json | None) -> Body | None:
     raw = "*/*" in content or "application/octet-stream" in content
     kind = Type("value") if raw else schemas.type(content["application/json"]["schema"])
     return Body(kind, node.get("required", False))
-
-
-def _batch_body(schemas: Schemas, node: Json) -> Type:
-    media = node["requestBody"]["content"].values()
-    found = [one for each in media for one in _objects(schemas, each["schema"])]
-    return schemas.type(found[0]) if found else Type("json")
 
 
 def _json_responses(schemas: Schemas, node: Json) -> list[Json]:

@@ -89,6 +89,7 @@ fn document() -> Value {
     });
     let mut document = schemas.put_into(document);
     for_each_object(&mut document, &mut portable::format_integer);
+    portable::alias_constructor_names(&mut document);
     // The output must not depend on the map type of `serde_json` in this build.
     document.sort_all_objects();
     document
@@ -156,25 +157,18 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<S
     set_unless_empty(&mut operation, "x-needs", endpoint.operation.example_query);
     match endpoint.operation.body {
         BodyKind::Ignored => {}
-        BodyKind::Value | BodyKind::ValueOrBatch => {
-            let schema = endpoint.operation.body_schema.map_or(json!({}), |batch| {
-                json!({ "anyOf": [schemas.request(batch), { "description": "One raw value, without `batch=true`." }] })
-            });
-            operation["requestBody"] = json!({
-                "description": "The raw value, stored with its content type. With a form type or no type, it is stored as text if it is valid UTF-8.",
-                "required": false,
-                "content": { "*/*": { "schema": schema } },
-            });
-        }
+        BodyKind::Value | BodyKind::ValueOrBatch => operation["requestBody"] = portable::raw_body(),
         BodyKind::Json => {
             let schema = endpoint.operation.body_schema.map(|of| schemas.request(of));
             operation["requestBody"] = json!({ "required": endpoint.operation.requires_body, "content": { "application/json": { "schema": schema } } });
         }
     }
     if !endpoint.operation.example_body.is_empty() {
-        let kind = if endpoint.operation.body == BodyKind::Json { "application/json" } else { "*/*" };
-        let sample = serde_json::from_str(endpoint.operation.example_body)
-            .unwrap_or_else(|_| endpoint.operation.example_body.into());
+        let example = endpoint.operation.example_body;
+        let (kind, sample) = match serde_json::from_str(example) {
+            Ok(json) if endpoint.operation.body == BodyKind::Json => ("application/json", json),
+            _ => ("*/*", Value::from(example)),
+        };
         operation["requestBody"]["content"][kind]["example"] = sample;
     }
     operation

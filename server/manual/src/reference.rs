@@ -85,7 +85,8 @@ impl ReferencePage {
             list(&operation["parameters"]).iter().map(|param| self.resolved(param)).collect();
         let _ = write!(out, "<pre><code>{}</code></pre>", escaped(&curl(method, path, operation, &params)));
         parameters(&params, out);
-        for (kind, content) in object(&operation["requestBody"]["content"]) {
+        // Any further content type is there for code generators.
+        if let Some((kind, content)) = object(&operation["requestBody"]["content"]).next() {
             let must = if operation["requestBody"]["required"] == true { ", required" } else { "" };
             let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
             if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {

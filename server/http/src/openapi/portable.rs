@@ -1,6 +1,36 @@
 //! Rewrites the schema keywords that code generators misread.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+
+use super::schemas::reference;
+
+/// Describes a body that is a raw value.
+///
+/// Generators ignore `*/*`, and encode a body as JSON unless it is binary and has another content type.
+pub fn raw_body() -> Value {
+    let content = json!({ "schema": { "type": "string", "format": "binary" } });
+    json!({
+        "description": "The raw value, stored with its content type. With a form type or no type, it is stored as text if it is valid UTF-8.",
+        "required": false,
+        "content": { "*/*": content, "application/octet-stream": content },
+    })
+}
+
+/// Moves a schema such as `NewBarrier` to `BarrierSpec`, and leaves its released name as an alias.
+///
+/// In generated Go, `NewBarrier` is the constructor of `Barrier`. That generator declares no type for an alias.
+pub fn alias_constructor_names(document: &mut Value) {
+    let Some(schemas) = document["components"]["schemas"].as_object_mut() else { return };
+    let stems: Vec<String> =
+        schemas.keys().filter_map(|name| name.strip_prefix("New")).map(str::to_owned).collect();
+    for stem in stems {
+        if schemas.contains_key(&stem) {
+            let target = format!("{stem}Spec");
+            let schema = std::mem::replace(&mut schemas[&format!("New{stem}")], reference(&target));
+            assert!(schemas.insert(target, schema).is_none(), "two schemas are named {stem}Spec");
+        }
+    }
+}
 
 /// Gives the schema of an integer one of OpenAPI's two formats, `int32` or `int64`.
 ///

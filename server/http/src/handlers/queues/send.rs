@@ -38,8 +38,25 @@ pub fn routes() -> Routes {
             .responds_with::<wire::Sent>(200)
             .responds_with::<wire::Sent>(202)
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound]),
+        Endpoint::post("/v1/queues/{name}/batch", send_batch, Permission::Send)
+            .operation_id("queues.send_batch")
+            .summary("Send several messages atomically and in order.")
+            .description(
+                "This is the same as `POST /v1/queues/{name}/messages?batch=true`, with a typed body.",
+            )
+            .example_body(r#"{"items":[{"value":"hello","dedup_id":"order-7"}]}"#)
+            .statuses(&[201])
+            .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound]),
     ]
 }
+
+const GENERATION: Param = positive().problems(&[ErrorCode::GenerationMismatch]).description(
+    "In a barrier queue, the only generation that the item may enter, which makes an item with an `id` safe to \
+     resend. The first generation is 1.",
+);
+const REPLACE: Param = param().description(
+    "Replace the undelivered message with the same `dedup_id`, if there is one. The new message is never a duplicate.",
+);
 
 params! {
     struct SendParams {
@@ -53,13 +70,16 @@ params! {
         options: SendOptions,
     }
 
+    struct BatchParams {
+        /// In a barrier queue, withdraw the items if this session ends before the release.
+        session: Option<SessionId>,
+        generation: Option<u64> = GENERATION,
+        replace: bool = REPLACE,
+    }
+
     struct SendOptions {
-        /// In a barrier queue, the only generation that the item may enter, which makes an item with an `id` safe to
-        /// resend. The first generation is 1.
-        generation: Option<u64> = positive().problems(&[ErrorCode::GenerationMismatch]),
-        /// Replace the undelivered message with the same `dedup_id`, if there is one. The new message is never a
-        /// duplicate.
-        replace: bool = param().requires("dedup_id=order-7"),
+        generation: Option<u64> = GENERATION,
+        replace: bool = REPLACE.requires("dedup_id=order-7"),
     }
 
     struct MessageParams {
@@ -142,6 +162,14 @@ async fn send(
     }
     Ok(sent_response(&name, &app::send_one(&call.state, caller, private, wanted).await?)
         .widen(SentOneOrMany::One))
+}
+
+async fn send_batch(
+    PathParams(name): PathParams<String>,
+    QueryParams(BatchParams { session, generation, replace }): QueryParams<BatchParams>,
+    Write(call, caller, JsonPayload(many)): Write<JsonPayload<wire::SendMany>>,
+) -> ApiResult<wire::SentMany> {
+    send_many(&call, caller, name, session, SendOptions { generation, replace }, many).await
 }
 
 /// Builds the response to a send: 201, or 200 for a duplicate.

@@ -8,7 +8,6 @@ use coracle_app::auth::AuthRequirement;
 use coracle_store::auth::SessionAccess;
 use http::HeaderMap;
 
-use crate::endpoint::operation::SchemaOf;
 use crate::handlers::prelude::*;
 use crate::request::body::{BodyKind, Payload, is_batch};
 
@@ -40,7 +39,6 @@ where
     JsonPayload<B>: Payload,
 {
     const KIND: BodyKind = BodyKind::ValueOrBatch;
-    const SCHEMA: Option<SchemaOf> = JsonPayload::<B>::SCHEMA;
 
     fn parse(bytes: &Bytes, headers: &HeaderMap, call: &Context) -> HandlerResult<Self> {
         if is_batch(&call.query) {

@@ -22,6 +22,16 @@ pub fn routes() -> Routes {
             .example_body(r#"{"items":[{"value":"first"}]}"#)
             .statuses(&[201])
             .problems(&[ErrorCode::TopicFull, ErrorCode::SeqMismatch]),
+        Endpoint::post("/v1/topics/{topic}/batch", publish_batch, Permission::Send)
+            .operation_id("topics.publish_batch")
+            .summary("Publish several messages atomically and in order.")
+            .description(
+                "This is the same as `POST /v1/topics/{topic}/messages?batch=true`, with a typed body.",
+            )
+            .path_param(&super::TOPIC)
+            .example_body(r#"{"items":[{"value":"first"}]}"#)
+            .statuses(&[201])
+            .problems(&[ErrorCode::TopicFull, ErrorCode::SeqMismatch]),
     ]
 }
 
@@ -29,14 +39,16 @@ pub fn routes() -> Routes {
 pub const TTL_MIN: Span = Span::from_millis_saturating(1_000);
 pub const TTL_MAX: Span = Span::from_millis_saturating(366 * 86_400_000);
 
+const EXPECT_LAST_SEQ: Param = param().description(
+    "Publish only if this is the topic's last `seq`. 0 means that nothing has been published since the topic was created.",
+);
+
 params! { struct PublishParams {
     /// The message's key, which `max_per_key` and filters use.
     key: Option<String> = name().when(is_single),
     /// The message expires after this time.
     ttl: Option<Span> = duration(TTL_MIN, TTL_MAX).when(is_single),
-    /// Publish only if this is the topic's last `seq`. 0 means that nothing has been published since the topic was
-    /// created.
-    expect_last_seq: Option<u64>,
+    expect_last_seq: Option<u64> = EXPECT_LAST_SEQ,
     /// The body is a batch, `{"items":[..]}`, which is published atomically and in order.
     batch: bool,
 }}
@@ -46,22 +58,40 @@ async fn publish(
     QueryParams(PublishParams { key, ttl, expect_last_seq, batch }): QueryParams<PublishParams>,
     Write(call, caller, body): Write<Messages<api::PublishBatch>>,
 ) -> ApiResult<api::Published> {
-    let max = call.state.config.max_value.0;
     let messages = match body {
         Messages::One(RawValue(value, content_type), headers) => {
             vec![draft(key, ttl, headers, content_type, value)]
         }
-        Messages::Batch(batch) => {
-            batch.items.into_iter().map(|item| parse_item(item, max)).collect::<HandlerResult<_>>()?
-        }
+        Messages::Batch(batch) => parse_batch(&call, batch)?,
     };
-    if messages.is_empty() {
+    let publish = Publish { topic: name.into(), messages, expect_last_seq };
+    run(&call, caller, publish, batch).await
+}
+
+params! { struct BatchParams {
+    expect_last_seq: Option<u64> = EXPECT_LAST_SEQ,
+}}
+
+async fn publish_batch(
+    PathParams(name): PathParams<String>,
+    QueryParams(BatchParams { expect_last_seq }): QueryParams<BatchParams>,
+    Write(call, caller, JsonPayload(batch)): Write<JsonPayload<api::PublishBatch>>,
+) -> ApiResult<api::Published> {
+    let publish = Publish { topic: name.into(), messages: parse_batch(&call, batch)?, expect_last_seq };
+    run(&call, caller, publish, true).await
+}
+
+fn parse_batch(call: &Context, batch: api::PublishBatch) -> HandlerResult<Vec<NewTopicMessage>> {
+    if batch.items.is_empty() {
         return Err(bad_body("items: must not be empty"));
     }
-    let publish = Publish { topic: name.into(), messages, expect_last_seq };
+    batch.items.into_iter().map(|item| parse_item(item, call.state.config.max_value.0)).collect()
+}
+
+async fn run(call: &Context, caller: Caller, publish: Publish, is_batch: bool) -> ApiResult<api::Published> {
     let done = app::publish(&call.state, caller, publish).await?;
     let app::PublishedRange { first, last } = done.outcome;
-    let body = api::Published { first_seq: batch.then_some(first), seq: last, revision: done.revision.0 };
+    let body = api::Published { first_seq: is_batch.then_some(first), seq: last, revision: done.revision.0 };
     Ok(Reply::written(&done, &body).status(StatusCode::CREATED))
 }
 

@@ -24,8 +24,8 @@ const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queue
     services.delete topics.put topics.subscriptions.seek versions.set_policy versions.delete_policy \
     queues.flow schedules.pause schedules.resume";
 /// Operations for which `write` is enough where it does not imply `read`.
-const BLIND: &str =
-    "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create topics.messages.create";
+const BLIND: &str = "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create queues.send_batch \
+    topics.messages.create topics.publish_batch";
 
 fn is_in(list: &str, id: &str) -> bool {
     list.split_whitespace().any(|it| it == id)

@@ -83,7 +83,9 @@ fn taken(operation: &Value) -> String {
     let forms = forms.map(|form| format!("`format={form}`"));
     let mut taken: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
     taken.extend(forms.chain(words));
-    for (kind, content) in operation["requestBody"]["content"].as_object().into_iter().flatten() {
+    if let Some((kind, content)) =
+        operation["requestBody"]["content"].as_object().into_iter().flatten().next()
+    {
         taken.push(if kind == "*/*" { "a value".to_owned() } else { members(&content["schema"]) });
     }
     taken.join(" ")
