@@ -204,6 +204,7 @@ async fn best_effort_applies_the_other_objects_but_no_part_of_the_access() {
         assert!(run(&fixture, "fails admin role show b").starts_with('3'));
     }
     assert!(run(&fixture, "fails admin apply -f d/g --best-effort --url 127.0.0.1:1").starts_with('5'));
+    run(&fixture, ": >d/g; admin apply -f d/g --best-effort --url 127.0.0.1:1");
 }
 
 #[tokio::test]

@@ -63,7 +63,13 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
             "there is no curl command for this: its requests depend on the cluster's state".into(),
         ));
     }
-    let (entries, client) = (file::read(&args.file)?, connection.client()?);
+    let entries = file::read(&args.file)?;
+    if entries.is_empty() && args.best_effort {
+        return Ok(());
+    } else if entries.is_empty() {
+        return Err(Failure::Usage(format!("{}: the file declares no objects", args.file.display())));
+    }
+    let client = connection.client()?;
     let output = connection.output();
     let is_text = output.format_or(OutputFormat::Table) == OutputFormat::Table;
     let mut results = Vec::new();

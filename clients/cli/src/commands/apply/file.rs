@@ -174,7 +174,7 @@ pub fn read(file: &Path) -> Result<Vec<Entry>, Failure> {
         }
     }
     entries.sort_by_key(|it| (it.section, it.line));
-    if entries.is_empty() { Err(wrong(&"the file declares no objects")) } else { Ok(entries) }
+    Ok(entries)
 }
 
 struct Source<'a> {
