@@ -262,12 +262,14 @@ impl<N, S> ObjectLister<N, S> {
             let (begun, mut items) = (Instant::now(), Vec::new());
             let mut crowd = None;
             let mut names = (self.names)(view, after, limit + 1).into_iter();
+            // Names that are not read are listed again, so a slow listing must not use up the batch's time.
+            let time_limit = BATCH_TIME.max(3 * begun.elapsed());
             for name in names.by_ref().take(limit) {
                 match ObjectRead::at(view, self.scanned_recipe, &name, |view| (self.read)(view, &name)) {
                     ObjectRead::Small(snapshot) => items.push((name, snapshot)),
                     ObjectRead::Large(excerpt) => crowd = Some((name, excerpt)),
                 }
-                if crowd.is_some() || begun.elapsed() > BATCH_TIME {
+                if crowd.is_some() || begun.elapsed() > time_limit {
                     break;
                 }
             }
