@@ -12,8 +12,8 @@ from .model import Field, Kind, Type
 Json = dict[str, Any]
 
 NAMED: dict[str, Kind] = {"Duration": "duration", "DurationRequest": "duration", "Secret": "secret"}
-# The clients have released these names, which the document has only as aliases.
-ALIASES = {"NewBarrier"}
+# The clients have released these schemas under names that the document has only as aliases.
+ALIASES = {"BarrierSpec": "NewBarrier"}
 SCALARS: dict[str, Kind] = {"integer": "int", "number": "float", "boolean": "bool"}
 VALUE_FIELDS = ("value", "value_base64", "exact_base64", "content_type")
 VALUE = Field("value", Type("value"), False, "The stored value and its content type.")
@@ -50,6 +50,7 @@ class Schemas:
         return node
 
     def named(self, name: str) -> Type:
+        name = ALIASES.get(name, name)
         if name in NAMED:
             return Type(NAMED[name])
         if name in self.fields:
@@ -57,7 +58,7 @@ class Schemas:
         schema = self.document["components"]["schemas"].get(name)
         if schema is None:
             raise UnsupportedError(f"the document has no schema named {name}")
-        if name in ALIASES:
+        if name in ALIASES.values():
             schema = self.resolve(schema)
         if "properties" in schema or len(schema.get("allOf", ())) > 1:
             self.fields[name] = ()  # Ends the recursion of a struct that contains itself.

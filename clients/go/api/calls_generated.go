@@ -348,6 +348,7 @@ type BarriersLeaveParams struct {
 	Claim      string    `query:"claim"`
 	IfHeld     []string  `query:"if_held"`
 	Strict     *bool     `query:"strict"`
+	Failed     *bool     `query:"failed"`
 }
 
 // BarriersLeave sends POST /v1/barriers/{name}/leave. Leave a double barrier and wait until all parties have

@@ -82,7 +82,12 @@ pub trait Claim: Send + Sync + 'static {
     /// The session's position, if repeating the operation would change nothing and would report that position. If the
     /// claim is granted later, repeating the operation must report that grant without changing it.
     fn unchanged_position(&mut self, store: &Store, session: SessionId) -> Option<Self::Position> {
-        waiting_position(self, store, session)
+        let status = self.current_status(store, session, None);
+        let has_same_terms = self.matches_request(&status);
+        match status {
+            ClaimState::Waiting(position) if has_same_terms => Some(position),
+            _ => None,
+        }
     }
 
     /// The session that holds the grant.
@@ -113,20 +118,6 @@ pub trait Claim: Send + Sync + 'static {
     /// Whether the request only queries a past outcome, which is allowed for a claim that has ended.
     fn queries_past_outcome(&self, _: &Store) -> bool {
         false
-    }
-}
-
-/// The session's position in the wait queue, if it has the terms of this request.
-pub(crate) fn waiting_position<C: Claim + ?Sized>(
-    claim: &mut C,
-    store: &Store,
-    session: SessionId,
-) -> Option<C::Position> {
-    let status = claim.current_status(store, session, None);
-    let has_same_terms = claim.matches_request(&status);
-    match status {
-        ClaimState::Waiting(position) if has_same_terms => Some(position),
-        _ => None,
     }
 }
 

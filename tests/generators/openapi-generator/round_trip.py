@@ -32,10 +32,12 @@ for typed, expected in zip(TYPED, [TEXT, JSON, BINARY]):
     keys.txn(api.Txn(then=[api.Operation(op="put", key="app/typed", **typed)]))
     check(values([keys.kv_get("app/typed", format="json")]), [expected])
 
-sent = queues.queues_send_batch("jobs", api.QueueSendMany(items=[api.QueueSend(**it) for it in TYPED]))
+jobs = api.QueueSendMany(items=[api.QueueSend(**it) for it in TYPED])
+sent = queues.queues_send_batch("jobs", queue_send_many=jobs)
 check(len(sent.items), 3)
 check(values(queues.queues_receive("jobs", max=10)["items"]), [*RAW, TEXT, JSON, BINARY])
-topics.topics_publish_batch("events", api.PublishBatch(items=[api.PublishItem(**it) for it in TYPED]))
+events = api.PublishBatch(items=[api.PublishItem(**it) for it in TYPED])
+topics.topics_publish_batch("events", publish_batch=events)
 published = topics.topics_messages_list("events", after=0).items
 check(values([item.to_dict() for item in published]), [*RAW, TEXT, JSON, BINARY])
 

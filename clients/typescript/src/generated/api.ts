@@ -179,7 +179,7 @@ export class Api extends ApiBase {
   }
 
   /** Leave a double barrier and wait until all parties have left. */
-  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; claim?: string; strict?: boolean }, options?: WriteOptions): Promise<api.Leaving> {
+  barriersLeave(params: { name: string; id?: string; session?: string; wait?: Duration; generation?: number; claim?: string; strict?: boolean; failed?: boolean }, options?: WriteOptions): Promise<api.Leaving> {
     return this.call('POST /v1/barriers/{name}/leave', params, options);
   }
 

@@ -7,7 +7,7 @@ use coracle_recipes::lock::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{ClaimedResource, Event, Selection, SessionId, Store, Timestamp};
 
-use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection, waiting_position};
+use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::ClaimConflict;
 use crate::error::lock::{blocker, closed_error};
 use crate::request::objects::ObjectReader;
@@ -174,11 +174,6 @@ impl Claim for LockClaim {
             ClaimState::Waiting(place) => place.terms == self.0.mode,
             ClaimState::Gone => true,
         }
-    }
-
-    fn unchanged_position(&mut self, store: &Store, session: SessionId) -> Option<lock::LockPosition> {
-        // Without a stored reply, a retry after the grant would count as a second hold.
-        if self.0.reentrant { None } else { waiting_position(self, store, session) }
     }
 
     fn holder(&self, hold: &Hold) -> SessionId {

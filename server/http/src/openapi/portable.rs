@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::schemas::reference;
+use super::schemas::{reference, renamed};
 
 /// Describes a body that is a raw value.
 ///
@@ -20,15 +20,16 @@ pub fn raw_body() -> Value {
 ///
 /// In generated Go, `NewBarrier` is the constructor of `Barrier`. That generator declares no type for an alias.
 pub fn alias_constructor_names(document: &mut Value) {
-    let Some(schemas) = document["components"]["schemas"].as_object_mut() else { return };
-    let stems: Vec<String> =
-        schemas.keys().filter_map(|name| name.strip_prefix("New")).map(str::to_owned).collect();
+    let schemas = &document["components"]["schemas"];
+    let stems =
+        schemas.as_object().into_iter().flat_map(Map::keys).filter_map(|name| name.strip_prefix("New"));
+    let stems: Vec<String> = stems.filter(|stem| schemas.get(stem).is_some()).map(str::to_owned).collect();
     for stem in stems {
-        if schemas.contains_key(&stem) {
-            let target = format!("{stem}Spec");
-            let schema = std::mem::replace(&mut schemas[&format!("New{stem}")], reference(&target));
-            assert!(schemas.insert(target, schema).is_none(), "two schemas are named {stem}Spec");
-        }
+        let (alias, target) = (format!("New{stem}"), format!("{stem}Spec"));
+        *document = renamed(document.take(), &|name| if name == alias { &target } else { name }.to_owned());
+        let schemas = &mut document["components"]["schemas"];
+        assert!(schemas[&target].is_null(), "two schemas are named {target}");
+        schemas[&target] = std::mem::replace(&mut schemas[&alias], reference(&target));
     }
 }
 

@@ -106,7 +106,7 @@ fn request_name(name: &str, differing: &BTreeSet<String>) -> String {
 }
 
 /// Rewrites the target of every schema reference with `name`.
-fn renamed(mut value: Value, name: &impl Fn(&str) -> String) -> Value {
+pub fn renamed(mut value: Value, name: &impl Fn(&str) -> String) -> Value {
     for_each_object(&mut value, &mut |members| {
         if let Some(Value::String(target)) = members.get_mut("$ref")
             && let Some(old) = target.strip_prefix(SCHEMAS)

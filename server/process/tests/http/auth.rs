@@ -131,7 +131,7 @@ impl TestPrincipal {
     }
 
     /// Waits until `count` requests are waiting on the node.
-    async fn until_parked(&self, count: usize) {
+    pub async fn until_parked(&self, count: usize) {
         let line = format!("\ncoracle_parked_requests {count}\n");
         eventually(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
     }

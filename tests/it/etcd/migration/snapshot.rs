@@ -56,7 +56,7 @@ async fn a_key_with_a_deadline_has_a_lease_for_its_remaining_time() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     for path in ["a?expires_in=1h", "b?expires_in=100d", "c"] {
-        http.put(format!("/v1/kv/{path}"), "x").expect(201).await;
+        http.put(&format!("/v1/kv/{path}"), "x").expect(201).await;
     }
     let SnapshotContents { keys, leases, .. } = snapshot(http).await;
     let hours = |lease| leases.iter().find(|it| it.id == lease).map(|it| (it.ttl + 1800) / 3600);

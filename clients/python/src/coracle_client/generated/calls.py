@@ -334,13 +334,13 @@ class AsyncApi(PlainCalls):
     async def barriers_leave(
         self, name: str, *, id: str | None = None, session: str | None = None, wait: Duration | None = None,
         generation: int | None = None, claim: str | None = None, if_held: Sequence[str] | None = None,
-        strict: bool | None = None,
+        strict: bool | None = None, failed: bool | None = None,
     ) -> models.Leaving:
         """Leave a double barrier and wait until all parties have left."""
         return await self._call(
             "POST", f"/v1/barriers/{segment(name, 'name')}/leave", models.Leaving, {"id": id, "session": session,
-            "wait": wait, "generation": generation, "claim": claim, "if_held": if_held, "strict": strict},
-            needs_key=True,
+            "wait": wait, "generation": generation, "claim": claim, "if_held": if_held, "strict": strict,
+            "failed": failed}, needs_key=True,
         )
 
     async def barriers_list(

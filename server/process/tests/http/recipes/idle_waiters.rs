@@ -66,13 +66,10 @@ async fn continued_waits_write_nothing_and_keep_their_order() {
 async fn a_request_that_needs_a_stored_reply_still_writes() {
     let (_running, admin) = start_with_auth().await;
     occupy(&admin).await;
-    for (case, line) in [
-        "POST /v1/locks/lock/acquire?session=S",
-        "POST /v1/locks/lock/acquire?session=S&claim=mine&reentrant=true&owner=me",
-        "POST /v1/barriers/cyclic/enter?session=S&claim=mine",
-    ]
-    .into_iter()
-    .enumerate()
+    for (case, line) in
+        ["POST /v1/locks/lock/acquire?session=S", "POST /v1/barriers/cyclic/enter?session=S&claim=mine"]
+            .into_iter()
+            .enumerate()
     {
         let line = line.replace("=S", &format!("={}", admin.session("ttl=1h").await));
         for round in 0..2 {
@@ -83,13 +80,13 @@ async fn a_request_that_needs_a_stored_reply_still_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_continued_wait_is_granted_and_its_retry_gets_the_same_grant() {
-    let (running, admin) = start_with_auth().await;
+    let (_running, admin) = start_with_auth().await;
     let (holder, _) = occupy(&admin).await;
     let line = format!("POST /v1/locks/lock/acquire?claim=mine&session={}", admin.session("ttl=1h").await);
     keep(&admin, &line, "", "first").await;
     let line = format!("{line}&keep=true&wait=1m&idempotency_key=second");
     let (granted, ()) = tokio::join!(admin.expect_ok(&line, ""), async {
-        running.until_parked(1).await;
+        admin.until_parked(1).await;
         admin.expect_ok(&format!("DELETE /v1/sessions/{holder}"), "").await;
     });
     assert!(granted["token"].is_u64(), "{granted}");

@@ -262,7 +262,7 @@ public final class Api {
      * /v1/barriers/{name}/leave</code>.
      */
     public Model.Leaving barriersLeave(String name) { return barriersLeave(name, new Query()); }
-    /** Accepts id, session, wait, generation, claim, if_held, strict. */
+    /** Accepts id, session, wait, generation, claim, if_held, strict, failed. */
     public Model.Leaving barriersLeave(String name, Query query) {
         return Blocking.await(() -> async.barriersLeave(name, query));
     }

@@ -40,6 +40,7 @@ public final class Query {
     public Query expectLastSeq(long expectLastSeq) { set("expect_last_seq", expectLastSeq); return this; }
     public Query expiresAt(@Nullable String expiresAt) { set("expires_at", expiresAt); return this; }
     public Query expiresIn(@Nullable Duration expiresIn) { set("expires_in", expiresIn); return this; }
+    public Query failed(boolean failed) { set("failed", failed); return this; }
     public Query family(@Nullable String family) { set("family", family); return this; }
     public Query fatal(boolean fatal) { set("fatal", fatal); return this; }
     public Query from(@Nullable String from) { set("from", from); return this; }
