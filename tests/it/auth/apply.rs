@@ -183,7 +183,7 @@ async fn limits_that_would_delete_data_are_rejected() {
 #[tokio::test]
 async fn best_effort_applies_the_other_objects_but_no_part_of_the_access() {
     let fixture = example().await;
-    run(&fixture, "admin kv versioning set a --keep 30; echo short >d/short.password");
+    run(&fixture, "admin kv versioning set a --keep 30");
     let results = |text: &str| {
         std::fs::write(fixture.path("d/g"), text).unwrap();
         run(&fixture, "admin apply -f d/g --best-effort -o raw 2>warnings")
@@ -195,10 +195,18 @@ async fn best_effort_applies_the_other_objects_but_no_part_of_the_access() {
         fixture.read("warnings")
     );
     // The command finds the first mistake, and the cluster the second.
-    for (queue, user) in [("b", "roles=['missing']"), ("c", "password_file='short.password'")] {
+    let taken_secret = "tokens.b={roles=['b'], permanent=true, secret_file='../admin.token'}";
+    for (queue, mistake) in [("b", "users.b.roles=['missing']"), ("c", taken_secret)] {
         assert_eq!(
-            results(&format!("[queues.{queue}]\n[roles.b]\n[users.b]\n{user}")),
-            "created\nskipped\nskipped\n"
+            results(&format!(
+                "{mistake}
+[queues.{queue}]
+[roles.b]"
+            )),
+            "created
+skipped
+skipped
+"
         );
         assert!(fixture.read("warnings").contains("skipped all roles, users and tokens"));
         assert!(run(&fixture, "fails admin role show b").starts_with('3'));
