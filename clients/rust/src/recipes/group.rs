@@ -53,8 +53,7 @@ impl Group {
 
     /// Returns one member with its share of `slots` slots. Unlike [`Self::shares`], the response does not grow with the group.
     pub async fn share_of(&self, id: &str, slots: u64) -> Result<api::GroupMember, Error> {
-        let path = format!("{}/members/{}", self.path, escape(id.as_bytes()));
-        self.client.request_json(ApiCall::get(path).query("slots", slots.to_string())).await
+        self.client.request_json(ApiCall::get(self.member_path(id)).query("slots", slots.to_string())).await
     }
 
     /// Waits until the group has at least `min` members. Returns `None` on timeout. [`Duration::MAX`] waits
@@ -101,6 +100,8 @@ struct MemberData {
 struct JoinedMember {
     session: Session,
     name: ClaimName,
+    /// The revision of the join.
+    since: u64,
 }
 
 /// A builder for joining a group.
@@ -159,10 +160,10 @@ impl Join {
         if let Some(ttl) = self.ttl {
             open = open.ttl(ttl);
         }
-        let member =
-            JoinedMember { session: open.open().await?, name: ClaimName::generate(&self.group.client) };
+        let name = ClaimName::generate(&self.group.client);
+        let member = JoinedMember { session: open.open().await?, name, since: 0 };
         let joined = self.put(&member, data).await?;
-        Ok((member, joined))
+        Ok((JoinedMember { since: joined.revision, ..member }, joined))
     }
 
     async fn put(&self, member: &JoinedMember, data: &MemberData) -> Result<api::Joined, Error> {
@@ -307,7 +308,7 @@ async fn maintain_membership(join: Join, shared: Arc<MembershipState>, mut membe
         };
         let removal = tokio::select! {
             biased;
-            () = wait_for_removal(&join, &member.session) => Some(LossReason::Revoked),
+            () = wait_for_removal(&join, &member) => Some(LossReason::Revoked),
             _ = member.session.wait_for_loss(None) => None,
             () = rotated => None,
             reason = publish_updates(&join, &shared, &member) => Some(reason),
@@ -359,10 +360,12 @@ async fn publish_updates(join: &Join, shared: &MembershipState, member: &JoinedM
 }
 
 /// Waits until this session's member is removed from the group.
-async fn wait_for_removal(join: &Join, session: &Session) {
-    let mut losses = session.subscribe_losses();
+async fn wait_for_removal(join: &Join, member: &JoinedMember) {
+    let mut losses = member.session.subscribe_losses();
     while let Some(lost) = losses.recv().await {
-        if lost.family == "groups"
+        // An earlier removal is that of an attempt which the node undid, because its response was not delivered.
+        if lost.revision > member.since
+            && lost.family == "groups"
             && answers(&join.group.name, &lost.name)
             && lost.item.is_some_and(|id| answers(&join.id, &id))
         {

@@ -136,18 +136,22 @@ async fn removed_member_does_not_rejoin() {
     for reason in ["removed", "taken"] {
         let (server, behavior) = start().await;
         let member = joined(&server).await;
-        // The removal of other members does not affect this one.
-        let lost = |name: &str, item: &str| {
+        // The removal of other members does not affect this one, nor does that of an earlier attempt to join.
+        let lost = |name: &str, item: &str, revision: u64| {
             format!(
-                r#"{{"family":"groups","name":"{name}","item":"{item}","reason":"{reason}","revision":7}}"#
+                r#"{{"family":"groups","name":"{name}","item":"{item}","reason":"{reason}","revision":{revision}}}"#
             )
         };
-        behavior.lock().unwrap().lost =
-            format!(r#","lost":[{},{}]"#, lost("others", "w/1"), lost("crew", "w2"));
+        behavior.lock().unwrap().lost = format!(
+            r#","lost":[{},{},{}]"#,
+            lost("crew", "w/1", 7),
+            lost("others", "w/1", 10),
+            lost("crew", "w2", 11)
+        );
         let renewals = || server.lines().iter().filter(|line| line.contains("/renew")).count();
         until("it is renewed", || renewals() >= 2).await;
         assert!(member.joined().is_some());
-        behavior.lock().unwrap().lost = format!(r#","lost":[{}]"#, lost("crew", "w/1"));
+        behavior.lock().unwrap().lost = format!(r#","lost":[{}]"#, lost("crew", "w/1", 12));
         tokio::time::timeout(PATIENCE, member.removed()).await.expect("it is told");
         assert_eq!(member.joined(), None);
         member.say("again");

@@ -213,7 +213,8 @@ impl ClaimKind for Barrier {
         let (id, wait) = (spec.id.as_deref().map(Box::from), client.rng.millis(0..=600));
         let leave = async move |app, caller| {
             let generation = proof.token.map(|token| token.0);
-            let leaving = barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation)?;
+            let leaving =
+                barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation, false)?;
             let left =
                 barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into(), false)
                     .await?;
