@@ -87,7 +87,7 @@ impl<'a> Position<'a> {
         };
         match received.as_ref().err().and_then(Error::error_code) {
             Some(ErrorCode::UnknownParameter) if keeps => {
-                self.next_keep.set(Instant::now() + KEEP_RETRY_INTERVAL)
+                self.next_keep.set(Instant::now() + KEEP_RETRY_INTERVAL);
             }
             Some(ErrorCode::SessionExpired | ErrorCode::EpochChanged) => self.give_up(),
             _ => return Ok(Received { jobs: received?, session: Some(session) }),
