@@ -54,8 +54,7 @@ def failures(case: str, result: Result) -> Iterator[str]:
         yield "a follower's fault caused an election"
     if result.late_elections:
         yield "elections continued"
-    # A rule against new connections changes nothing yet, and a throttled node may keep up.
-    if result.problem is None and not case.endswith(("new-connections", "throttled")):
+    if result.problem is None and faults.is_reported(case):
         yield "the summary does not name the faulty node"
 
 

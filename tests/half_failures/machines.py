@@ -9,6 +9,10 @@ from pathlib import Path
 
 CLIENT_PORT = 7070
 PEER_PORT = 7071
+# The subnet of each network. The nodes' client addresses are those of the manual's examples.
+SUBNETS = {"clients": "10.0.0", "peers": "10.0.1"}
+# The calling process's address in the clients' network.
+OWN_ADDRESS = f"{SUBNETS['clients']}.254"
 
 
 def run(*command: str, script: str | None = None) -> None:
@@ -27,13 +31,16 @@ class Machine:
     def name(self) -> str:
         return f"n{self.number}"
 
+    def host(self, network: str) -> str:
+        return f"{SUBNETS[network]}.{self.number}"
+
     @property
     def peer_address(self) -> str:
-        return f"10.0.0.{self.number}:{PEER_PORT}"
+        return f"{self.host('peers')}:{PEER_PORT}"
 
     @property
     def client_address(self) -> str:
-        return f"10.0.1.{self.number}:{CLIENT_PORT}"
+        return f"{self.host('clients')}:{CLIENT_PORT}"
 
     def inside(self, *command: str) -> list[str]:
         return ["ip", "netns", "exec", self.name, *command]
@@ -48,42 +55,43 @@ class Machine:
             self.process.wait()
 
 
-def create(count: int, directory: Path) -> list[Machine]:
+def create(count: int, directory: Path, disk_bytes: int = 4 << 30) -> list[Machine]:
     Path("/run/netns").mkdir(exist_ok=True)
     run("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
-    for bridge in ("peers", "clients"):
+    run("ip", "link", "set", "lo", "up")
+    for bridge in SUBNETS:
         run("ip", "link", "add", "name", bridge, "up", "type", "bridge")
-    run("ip", "address", "add", "10.0.1.254/24", "dev", "clients")
+    run("ip", "address", "add", f"{OWN_ADDRESS}/24", "dev", "clients")
     machines = [Machine(number, directory / f"n{number}") for number in range(1, count + 1)]
     for machine in machines:
         _connect(machine)
-        _mount_disk(machine)
+        _mount_disk(machine, disk_bytes)
     return machines
 
 
 def _connect(machine: Machine) -> None:
     run("ip", "netns", "add", machine.name)
     run(*machine.inside("ip", "link", "set", "lo", "up"))
-    for subnet, bridge in enumerate(("peers", "clients")):
+    for bridge in SUBNETS:
         port = f"{bridge}-{machine.name}"
         other_end = ["peer", "name", bridge, "netns", machine.name]
         run("ip", "link", "add", "name", port, "up", "master", bridge, "type", "veth", *other_end)
-        run(
-            *machine.inside(
-                "ip", "address", "add", f"10.0.{subnet}.{machine.number}/24", "dev", bridge
-            )
-        )
+        run(*machine.inside("ip", "address", "add", f"{machine.host(bridge)}/24", "dev", bridge))
         run(*machine.inside("ip", "link", "set", bridge, "up"))
 
 
-def _mount_disk(machine: Machine) -> None:
+def _mount_disk(machine: Machine, size: int) -> None:
     """A file system of its own can be frozen. It is unmounted when the mount namespace ends."""
     image = machine.disk.with_suffix(".img")
     with image.open("wb") as file:
-        file.truncate(4 << 30)
+        file.truncate(size)
     run(
         "mkfs.ext4",
         "-q",
+        "-T",
+        "default",
+        "-m",
+        "0",
         "-J",
         "size=16",
         "-E",
