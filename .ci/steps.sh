@@ -18,7 +18,8 @@ extended=(
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	client_applications:40m client_adapters:75m celery_suites:90m celery_oldest:45m airflow:30m
-	company:60m half_failures:30m generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
+	company:75m company_nginx:60m company_haproxy:60m half_failures:30m library_benchmarks:30m
+	generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
 	doc_links:20m other_systems:30m server_packages:40m packages:60m kubernetes:150m release_artifacts:45m'
 )
 
@@ -26,6 +27,7 @@ extended=(
 simulated='.cargo Cargo.toml Cargo.lock api core recipes server'
 # Without the manual and the console, which the program only embeds.
 program="$simulated clients/cli clients/rust"
+company="$program clients tests/company tests/half_failures"
 declare -A inputs=(
 	[advisories]=external
 	[simulation_build]="$simulated tests/sim"
@@ -36,7 +38,10 @@ declare -A inputs=(
 	[half_failures]="$program tests/half_failures"
 	[instructions]="$program tests/bench tests/src"
 	[openapi_fuzzing]="$program tests/schemathesis"
-	[company]="$program clients tests/company"
+	[company]="$company"
+	[company_nginx]="$company docs/operations/reverse-proxy.md"
+	[company_haproxy]="$company docs/operations/reverse-proxy.md"
+	[library_benchmarks]="$company tests/bench/libraries"
 )
 
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
@@ -166,7 +171,11 @@ step_client_rust() { with_release clients/check rust; }
 step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console browser; }
 step_client_applications() { need_python && need_maven && with_release clients/check applications; }
 step_client_adapters() { need_python && need_maven && with_release clients/check adapters; }
-step_company() { install_packages libfaketime && need_python && need_maven && with_release tests/company/run; }
+step_company() { run_company; }
+step_company_nginx() { install_packages nginx && run_company --proxy nginx --seconds 900; }
+step_company_haproxy() { install_packages haproxy && run_company --proxy haproxy --seconds 900; }
+# This only shows that the measurements still work. Their figures depend on the machine.
+step_library_benchmarks() { with_release tests/bench/libraries/run --library go; }
 step_celery_suites() { need_python && with_release with_tool redis-server 8.8.0 clients/python/adapters/run upstream; }
 step_celery_oldest() { need_python && with_release clients/python/adapters/run oldest; }
 step_airflow() { need_python && with_release clients/python/adapters/run airflow; }
@@ -213,6 +222,10 @@ step_release_artifacts() {
 
 need_maven() { command -v mvn >/dev/null || install_packages maven; }
 need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
+
+run_company() {
+	install_packages libfaketime iproute2 nftables e2fsprogs && need_python && need_maven && with_release tests/company/run "$@"
+}
 
 # with_tool NAME VERSION COMMAND...: runs the command with that program on PATH. A missing one comes from conda-forge.
 with_tool() {

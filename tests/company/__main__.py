@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from random import Random
 from runner.matching import Failure
 from runner.timeline import Timeline
 
+from . import proxies
 from .faults import NAMES, Faults
 from .programs import Programs
 from .servers import PATIENCE, Servers
@@ -30,22 +32,32 @@ def plan(faults: Faults, random: Random, seconds: float) -> Iterator[list[str]]:
 async def check_summary(servers: Servers) -> None:
     for waited in range(PATIENCE):
         summary = await servers.request("GET", "/v1/summary")
-        if summary["healthy_voters"] == 3 and not summary["attention"]:
+        # The nodes listen beyond loopback, and authentication is disabled.
+        kinds = [item["kind"] for item in summary["attention"] if item["kind"] != "exposed_port"]
+        if summary["healthy_voters"] == 3 and not kinds:
             return
         if waited % 30 == 29:
-            print("  the summary still lists", [item["kind"] for item in summary["attention"]])
+            print("  the summary still lists", kinds)
         await asyncio.sleep(1)
     raise Failure(f"the summary does not clear: {summary['attention']} {summary['members']}")
 
 
 async def run(options: argparse.Namespace, directory: Path, timeline: Timeline) -> None:
     binary, random = os.environ["CORACLE_BIN"], Random(options.seed)
+    this_task = asyncio.current_task()
+    assert this_task
+    # A disk that stays frozen would keep its node from ever exiting.
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, this_task.cancel)
     async with asyncio.TaskGroup() as tasks, contextlib.AsyncExitStack() as cleanup:
-        servers = Servers(binary, directory)
+        servers = Servers(binary, directory, proxies.NODE_SETTINGS if options.proxy else {})
         cleanup.push_async_callback(servers.close)
         await servers.start()
         servers.nodes.sort(key=lambda node: node.name)
-        programs = Programs(servers, timeline, tasks, cleanup)
+        urls, settings = servers.urls, {}
+        if options.proxy:
+            authority = await proxies.start(options.proxy, binary, directory, cleanup)
+            urls, settings = [proxies.URL], {"CORACLE_CACERT": str(authority)}
+        programs = Programs(servers, urls, settings, timeline, tasks, cleanup)
         try:
             await programs.start(binary, directory)
         finally:
@@ -67,12 +79,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/company/run", description=__doc__)
     add = parser.add_argument
     add("--seed", type=int, default=os.environ.get("SEED", "1"), help="default: SEED, or 1")
-    add("--seconds", type=float, default=900, help="time after which no pair starts (default: 900)")
+    add("--seconds", type=float, default=1200, help="when the last pair starts (default: 1200)")
+    add("--proxy", choices=proxies.COMMANDS, help="connect all programs through this proxy")
     add("rounds", nargs="*", type=lambda text: text.split("+"), help="only these, as in kill+stall")
     options = parser.parse_args()
     if unknown := {name for names in options.rounds for name in names} - set(NAMES):
         parser.error(f"unknown faults {sorted(unknown)}; use {', '.join(NAMES)}")
-    directory, timeline = Path(f"target/company/{options.seed}").resolve(), Timeline()
+    directory = Path(f"target/company/{options.proxy or 'direct'}-{options.seed}").resolve()
+    timeline = Timeline()
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     print(f"seed {options.seed}, logs in {directory}")

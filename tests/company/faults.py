@@ -3,18 +3,31 @@
 import asyncio
 import contextlib
 import functools
+import os
 import signal
+from pathlib import Path
 from random import Random
 from subprocess import Popen
 
+from half_failures import faults as half
+from runner import wire
 from runner.matching import Failure
 from runner.nodes import Node
 
 from .programs import Programs
 from .servers import PATIENCE, Servers
 
-NAMES = ["stall", "outage", "client_stall", "kill", "rolling_restart", "replace"]
-NAMES += ["backlog", "full_disk", "wrong_clock"]
+# Each of these is one of the listed faults of tests/half_failures.
+HALF_FAILURES = {
+    "one_way_loss": ["inbound-packets", "outbound-packets"],
+    "blocked_connections": [name for name in half.NETWORK if name.endswith("connections")],
+    "lost_large_packets": [name for name in half.NETWORK if name.endswith("large-packets")],
+    "throttle": [name for name in half.NETWORK if name.endswith("throttled")],
+    "hung_disk": ["hung-disk"],
+    "stall": ["frozen"],
+}
+NAMES = ["outage", "client_stall", "kill", "rolling_restart", "replace"]
+NAMES += ["backlog", "full_disk", "wrong_clock", *HALF_FAILURES]
 
 
 class Faults:
@@ -26,13 +39,31 @@ class Faults:
         self._restarting = asyncio.Lock()
 
     async def inject(self, names: list[str], random: Random) -> None:
+        leader = await self._servers.leader()
         async with asyncio.TaskGroup() as group:
             for name in names:
-                group.create_task(getattr(self, name)(Random(random.random())))
+                own = Random(random.random())
+                group.create_task(
+                    self.half_failure(own, name, leader, is_alone=len(names) == 1)
+                    if name in HALF_FAILURES
+                    else getattr(self, name)(own)
+                )
                 await asyncio.sleep(random.uniform(0, 3))
 
-    async def stall(self, random: Random) -> None:
-        await _pause([random.choice(self._nodes).process], random.uniform(1, 30))
+    async def half_failure(self, random: Random, name: str, leader: Node, is_alone: bool) -> None:
+        """Impairs one node. If the other two are healthy, all programs must work meanwhile."""
+        fault, followers = random.choice(HALF_FAILURES[name]), self._others(leader)
+        victim = random.choice([leader, random.choice(followers)])
+        networks = random.choice([["peers"], ["peers", "clients"]])
+        place = f", towards {' and '.join(networks)}" if fault in half.NETWORK else ""
+        print(f"  {fault} on {victim.name} ({'leader' if victim is leader else 'follower'}){place}")
+        with half.inject(fault, self._servers.machines[victim.name], networks):
+            async with asyncio.TaskGroup() as group:
+                writer = group.create_task(self._write_large_values(self._others(victim)[0]))
+                await asyncio.sleep(random.uniform(1, 30))
+                if is_alone:
+                    await self._check_work_without(victim, half.is_reported(fault))
+                writer.cancel()
 
     async def outage(self, random: Random) -> None:
         """Stalls a majority for longer than the default TTL."""
@@ -83,9 +114,7 @@ class Faults:
         """Fills all disks, and frees them one by one."""
         fillers = [self._servers.disk(node) / "filler" for node in random.sample(self._nodes, 3)]
         for filler in fillers:
-            with filler.open("wb", buffering=0) as file, contextlib.suppress(OSError):
-                while file.write(bytes(1 << 20)):
-                    await asyncio.sleep(0)
+            await asyncio.to_thread(_fill_disk, filler)
         # The log has space in reserve. Another fault may keep it from running out.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(30):
@@ -93,7 +122,7 @@ class Faults:
                 print("  writes are rejected with disk_full")
         for filler in fillers:
             await asyncio.sleep(random.uniform(1, 20))
-            filler.unlink()
+            await asyncio.to_thread(filler.unlink)
 
     async def wrong_clock(self, random: Random) -> None:
         nodes, offset = _some(self._nodes, random), random.choice([-7200, -90, 90, 7200])
@@ -103,6 +132,31 @@ class Faults:
         await asyncio.sleep(random.uniform(10, 30))
         for node in nodes:
             self._servers.set_clock(node, 0)
+
+    def _others(self, node: Node) -> list[Node]:
+        return [other for other in self._nodes if other is not node]
+
+    async def _write_large_values(self, node: Node) -> None:
+        """Writes more than a packet holds, and faster than a throttle allows."""
+        while True:
+            with contextlib.suppress(*wire.CONNECTION_ERRORS):
+                async with asyncio.timeout(1):
+                    await self._servers.call("PUT", "/v1/kv/large", b"x" * 2048, node=node)
+            await asyncio.sleep(0.1)
+
+    async def _check_work_without(self, victim: Node, is_reported: bool) -> None:
+        witness, now = self._others(victim)[0], asyncio.get_running_loop().time
+        began = now()
+        await self._programs.check_progress(node=witness)
+        print(f"  all programs worked meanwhile, within {now() - began:.0f} s")
+        # This shows that the fault has taken effect.
+        while is_reported:
+            members = (await self._servers.request("GET", "/v1/summary", node=witness))["members"]
+            if any(it.get("problem") for it in members if it["name"] == victim.name):
+                return
+            if now() > began + PATIENCE:
+                raise Failure(f"the summary does not name {victim.name}: {members}")
+            await asyncio.sleep(1)
 
     async def _fill(self, method: str, target: str, size: int, code: str) -> int:
         """Writes until the error `code`, and returns the number of accepted writes."""
@@ -114,6 +168,15 @@ class Faults:
                     return accepted
                 accepted += "code" not in reply
                 await asyncio.sleep(1 if "code" in reply else 0.02)
+
+
+def _fill_disk(filler: Path) -> None:
+    """Takes all free space. It blocks while the disk hangs."""
+    with filler.open("wb", buffering=0) as file:
+        for size in 1 << 20, 1 << 12:
+            with contextlib.suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), filler.stat().st_size, size)
 
 
 def _some(nodes: list[Node], random: Random) -> list[Node]:

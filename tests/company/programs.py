@@ -15,6 +15,7 @@ from runner import processes
 from runner.driver import Driver
 from runner.main import BUILD_TIMEOUT
 from runner.matching import Failure
+from runner.nodes import Node
 from runner.timeline import Timeline
 
 from .application import Application, Report
@@ -51,11 +52,14 @@ class Programs:
     def __init__(
         self,
         servers: Servers,
+        urls: list[str],
+        settings: dict[str, str],
         timeline: Timeline,
         tasks: asyncio.TaskGroup,
         cleanup: contextlib.AsyncExitStack,
     ) -> None:
         self._servers, self._timeline, self._cleanup = servers, timeline, cleanup
+        self._urls, self._shared_settings = urls, settings
         self._tasks, self._running = tasks, list[asyncio.Task[None]]()
         self.processes: list[asyncio.subprocess.Process] = []
         self.sent: set[str] = set()
@@ -83,9 +87,10 @@ class Programs:
         for task in self._running:
             task.cancel()
 
-    async def check_progress(self, *, with_messages: bool = True) -> None:
+    async def check_progress(self, *, with_messages: bool = True, node: Node | None = None) -> None:
         """Rolls out a release, and waits until every program has seen it or has done new work."""
-        request, previous = self._servers.request, f"release-{self._round}"
+        request = functools.partial(self._servers.request, node=node)
+        previous = f"release-{self._round}"
         self._round += 1
         self._steps.clear()
         release, sent = f"release-{self._round}", self.sent.copy()
@@ -144,8 +149,9 @@ class Programs:
 
     def _settings(self) -> dict[str, str]:
         """Spreads the programs over the nodes."""
-        urls, first = self._servers.urls.split(","), len(self.processes) % 3
-        return {"CORACLE_URL": ",".join(urls[first:] + urls[:first]), "no_proxy": "127.0.0.1"}
+        first = len(self.processes) % len(self._urls)
+        urls = ",".join(self._urls[first:] + self._urls[:first])
+        return self._shared_settings | {"CORACLE_URL": urls, "no_proxy": "*"}
 
     async def _start_shell(self, line: str, report: Report, directory: Path) -> None:
         settings = self._settings() | {"PATH": f"{directory}:{os.environ['PATH']}"}

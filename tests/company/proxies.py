@@ -1,0 +1,64 @@
+"""Runs nginx or HAProxy with the manual's configuration, unchanged.
+
+The test's own namespaces provide the addresses, the host name and the files that it names.
+"""
+
+import asyncio
+import contextlib
+from pathlib import Path
+from subprocess import DEVNULL, STDOUT, check_output
+
+from half_failures.machines import OWN_ADDRESS, run
+from runner import processes
+from runner.cluster import ClusterError
+
+from .servers import PATIENCE
+
+PAGE = Path("docs/operations/reverse-proxy.md")
+HOST = "ops.example"
+URL = f"https://{HOST}/coracle"
+# What that page tells the operator to set on each node.
+NODE_SETTINGS = {"CORACLE_ALLOWED_HOST": HOST, "CORACLE_TRUSTED_PROXY": OWN_ADDRESS}
+COMMANDS = {
+    "nginx": ["nginx", "-e", "stderr", "-p", ".", "-c"],
+    "haproxy": ["haproxy", "-db", "-f"],
+}
+# The manual's configuration of nginx belongs into the `http` block.
+NGINX_MAIN = """daemon off; master_process off; pid nginx.pid; events {}
+http {
+    access_log access.log;
+    client_body_temp_path temp; proxy_temp_path temp;
+    fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
+    %s
+}
+"""
+
+
+async def start(name: str, binary: str, logs: Path, cleanup: contextlib.AsyncExitStack) -> Path:
+    """Starts the proxy at `URL`, and returns the file of its CA."""
+    folder = logs / name
+    folder.mkdir()
+    for arguments in ["authority"], ["node", HOST, HOST]:
+        check_output([binary, "cert", *arguments, "--dir", folder], stderr=STDOUT)
+    configuration = PAGE.read_text().split(f"```{name}\n")[1].split("```")[0]
+    if name == "nginx":
+        configuration = NGINX_MAIN % configuration
+    else:
+        with (folder / f"{HOST}.pem").open("a") as certificate:
+            certificate.write((folder / f"{HOST}.key").read_text())
+    (folder / "proxy.conf").write_text(configuration)
+    (folder / "hosts").write_text(f"127.0.0.1 localhost\n{OWN_ADDRESS} {HOST}\n")
+    run("mount", "--bind", str(folder / "hosts"), "/etc/hosts")
+    run("mount", "--bind", str(folder), f"/etc/{name}")
+    with (folder / "proxy.log").open("wb") as log:
+        streams = {"stdin": DEVNULL, "stdout": log, "stderr": log, "cwd": folder}
+        process = await processes.spawn([*COMMANDS[name], "proxy.conf"], {}, **streams)
+    cleanup.push_async_callback(processes.kill, process)
+    async with asyncio.timeout(PATIENCE):
+        while process.returncode is None:
+            with contextlib.suppress(ConnectionRefusedError):
+                _, writer = await asyncio.open_connection(HOST, 443)
+                writer.close()
+                return folder / "nodes-ca.pem"
+            await asyncio.sleep(0.1)
+    raise ClusterError(f"{name} has exited:\n{(folder / 'proxy.log').read_text()}")
