@@ -128,6 +128,11 @@ bench *args:
 bench-client client *args:
     "clients/$1/bench" "${@:2}"
 
+# Measure all libraries at scale and beside a frozen node
+[group('Measure')]
+bench-libraries *args:
+    tests/bench/libraries/run "$@"
+
 # Measure each operation in the state machine
 [group('Measure')]
 cost *curves:

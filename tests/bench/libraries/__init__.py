@@ -1,0 +1,1 @@
+"""Measures what applications get from the client libraries with default settings."""

@@ -1,0 +1,86 @@
+"""Measures how soon a client resumes all its work after its node freezes."""
+
+import asyncio
+import contextlib
+import random
+import signal
+from collections.abc import Awaitable
+
+from company.application import Application
+from runner.nodes import Node
+from runner.timeline import DEADLINE
+
+from .testbed import Testbed, next_event, now, testbed
+
+ROUNDS = 3
+POLL_SECONDS = 0.02
+
+
+async def measure(library: str) -> str:
+    lines = ["seconds until the other nodes accept writes, and until the client's work resumes"]
+    for role in ["leader", "follower"] * ROUNDS:
+        async with testbed() as bed:
+            if role == "follower":
+                bed.nodes.reverse()
+            times = await _freeze_first_node(bed, await bed.connect(library))
+        lines.append(f"{role:<8} " + " ".join(f"{name}={time:.2f}" for name, time in times.items()))
+    return "\n  ".join(lines)
+
+
+async def _freeze_first_node(bed: Testbed, client: Application) -> dict[str, float]:
+    victim, healthy, _ = bed.nodes
+    holder = (await bed.request("POST", "/v1/locks/l/acquire?ttl=5m"))["session"]
+    await client.call("put", key="call", text="before")
+    await client.call("pick", service="web")
+    watch = client.driver.send("watch", {"prefix": "config/"})
+    waiter = client.driver.send("hold", {"kind": "lock", "name": "l", "wait_ms": 300_000})
+    worker = client.driver.send("work", {"queue": "jobs", "concurrency": 1})
+    await next_event(client, watch)
+    async with asyncio.timeout(DEADLINE):
+        while await bed.metric("parked_requests") < 2:
+            await asyncio.sleep(0.1)
+    # The freeze meets the client's probes at a random phase.
+    await asyncio.sleep(random.uniform(2, 3))
+
+    async def change_everything() -> None:
+        await _accepts_writes(bed, healthy)
+        times["cluster"] = now() - frozen
+        await asyncio.gather(
+            bed.request("PUT", "/v1/kv/config/a", "after", healthy),
+            bed.request("POST", f"/v1/locks/l/release?session={holder}", "", healthy),
+            bed.request("POST", "/v1/queues/jobs/messages", "job", healthy),
+            bed.request("PUT", "/v1/services/web/instances/a", '{"address":"a"}', healthy),
+        )
+
+    async def resolve() -> None:
+        while not (await client.call("pick", service="web"))["instance"]:
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def record(name: str, resumed: Awaitable[object]) -> None:
+        await resumed
+        times[name] = now() - frozen
+
+    assert victim.process
+    victim.process.send_signal(signal.SIGSTOP)
+    frozen = now()
+    times = dict.fromkeys(["cluster", "call", "watch", "resolver", "waiter", "worker"], 0.0)
+    async with asyncio.timeout(DEADLINE):
+        await asyncio.gather(
+            change_everything(),
+            record("call", client.call("put", key="call", text="after")),
+            record("watch", next_event(client, watch)),
+            record("resolver", resolve()),
+            record("waiter", next_event(client, waiter)),
+            record("worker", next_event(client, worker)),
+        )
+    return times
+
+
+async def _accepts_writes(bed: Testbed, node: Node) -> None:
+    """Returns after the first write. One that went to a frozen leader is given up."""
+    while True:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(0.25):
+                if (await bed.call("PUT", "/v1/kv/probe", node=node)).status < 300:
+                    return
+            await asyncio.sleep(POLL_SECONDS)

@@ -1,0 +1,111 @@
+"""Starts the nodes and the clients of one measurement, all with default settings."""
+
+import asyncio
+import contextlib
+import os
+import tempfile
+from collections.abc import AsyncIterator, Iterable
+from pathlib import Path
+from typing import Any
+
+from company.application import Application
+from runner.cluster import Cluster
+from runner.driver import Command, Driver
+from runner.main import BUILD_TIMEOUT
+from runner.matching import Failure
+from runner.nodes import Node
+from runner.timeline import Timeline
+
+from .relay import Relay
+
+DRIVERS = {
+    "python": ["clients/python/driver"],
+    "python-asyncio": ["clients/python/driver", "asyncio"],
+    "typescript": ["clients/typescript/driver"],
+    "go": ["clients/go/driver"],
+    "java": ["clients/java/driver"],
+    "rust": ["clients/rust/driver"],
+}
+# The libraries' default, which the drivers' `register` command must state.
+TTL_MS = 15_000
+# By then a client has closed its idle connections, and a waiter continues by reading.
+SETTLE_SECONDS = 12
+
+
+class Testbed(Cluster):
+    def __init__(self, kind: str, cleanup: contextlib.AsyncExitStack) -> None:
+        directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="coracle-bench-"))
+        super().__init__(os.environ["CORACLE_BIN"], kind, Path(directory))
+        self._flags, self._cleanup = [], cleanup
+        cleanup.push_async_callback(self.close)
+
+    async def connect(self, library: str, urls: Iterable[str] = ()) -> Application:
+        """Starts a client. By default it has the URLs of all nodes, in their order."""
+        settings = {"CORACLE_URL": ",".join(urls or (node.url for node in self.nodes))}
+        timeline = Timeline()
+        driver = await Driver.start(DRIVERS[library], settings | {"no_proxy": "*"}, timeline)
+        self._cleanup.push_async_callback(driver.close)
+        await driver.wait_for_hello(BUILD_TIMEOUT)
+        client = Application(library, driver, timeline)
+        await client.call("connect")
+        return client
+
+    async def connect_relayed(self, library: str) -> tuple[Application, Relay]:
+        """Starts a client whose traffic is counted."""
+        relay = Relay()
+        self._cleanup.push_async_callback(relay.close)
+        return await self.connect(library, [await relay.listen(it) for it in self.nodes]), relay
+
+    async def request(
+        self, method: str, target: str, body: str = "", node: Node | None = None
+    ) -> Any:
+        response = await self.call(method, target, body.encode(), node=node)
+        if response.status >= 300:
+            raise Failure(f"{method} {target} has failed with {response.body.decode()}")
+        return response.json()
+
+    async def metric(self, name: str) -> float:
+        """Returns a metric without labels, from the first node."""
+        lines = (await self.call("GET", "/metrics")).body.decode().splitlines()
+        (value,) = (line.split()[1] for line in lines if line.startswith(f"coracle_{name} "))
+        return float(value)
+
+
+@contextlib.asynccontextmanager
+async def testbed(kind: str = "three") -> AsyncIterator[Testbed]:
+    """Yields a running cluster of a kind that conformance scenarios have. Its leader is first."""
+    async with contextlib.AsyncExitStack() as cleanup:
+        bed = Testbed(kind, cleanup)
+        await bed.start()
+        yield bed
+
+
+async def next_event(client: Application, command: Command) -> dict[str, Any]:
+    await client.timeline.wait(lambda: command.events or command.reply, str(command))
+    check_running(command)
+    return command.events.pop(0)
+
+
+def check_running(*commands: Command) -> None:
+    for command in commands:
+        if command.reply:
+            raise Failure(f"{command} has ended with {command.reply}")
+
+
+async def hold(client: Application, name: str) -> Command:
+    """Acquires a lock, and keeps it."""
+    command = client.driver.send("hold", {"kind": "lock", "name": name, "wait_ms": 0})
+    await next_event(client, command)
+    return command
+
+
+async def register(client: Application, service: str, instance: str) -> Command:
+    fields = {"service": service, "instance": instance, "port": 8080, "ttl_ms": TTL_MS}
+    command = client.driver.send("register", fields)
+    if "error" in (reply := await client.timeline.wait(lambda: command.reply, str(command))):
+        raise Failure(f"{command} has failed with {reply}")
+    return command
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
