@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -85,6 +86,13 @@ class Application:
 
     async def _result(self, command: Command, excused: set[str]) -> Any:
         reply = await self.timeline.wait(lambda: command.reply, str(command), FOREVER)
-        if (error := reply.get("error")) and not {error["kind"], error.get("code")} & excused:
+        if (error := reply.get("error")) and not _names(error) & excused:
             raise Failure(f"{self.team}: {command} has failed with {error}")
         return reply.get("ok")
+
+
+def _names(error: dict[str, Any]) -> set[str | None]:
+    # The Rust client returns a proxy's last error page as a problem without a code.
+    if re.match(r"unrecognised: status=50[234] ", error["message"]):
+        return {"unreachable"}
+    return {error["kind"], error.get("code")}

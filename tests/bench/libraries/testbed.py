@@ -77,7 +77,12 @@ async def testbed(kind: str = "three") -> AsyncIterator[Testbed]:
     async with contextlib.AsyncExitStack() as cleanup:
         bed = Testbed(kind, cleanup)
         await bed.start()
-        yield bed
+        try:
+            yield bed
+        except Exception as error:
+            for node in bed.nodes:
+                error.add_note("\n".join([node.log.name, *node.log.read_text().splitlines()[-10:]]))
+            raise
 
 
 async def next_event(client: Application, command: Command) -> dict[str, Any]:
