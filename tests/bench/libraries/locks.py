@@ -7,7 +7,7 @@ from collections import defaultdict
 
 from runner.matching import Failure
 
-from .testbed import SETTLE_SECONDS, check_running, hold, testbed
+from .testbed import SETTLE_SECONDS, check_running, create_many, hold, testbed
 
 LOCKS = 2000
 SECONDS = 20
@@ -16,7 +16,7 @@ SECONDS = 20
 async def measure(library: str) -> str:
     async with testbed() as bed:
         client, relay = await bed.connect_relayed(library)
-        locks = [await hold(client, f"lock-{number}") for number in range(LOCKS)]
+        locks = await create_many(LOCKS, lambda number: hold(client, f"lock-{number}"))
         await asyncio.sleep(SETTLE_SECONDS)
         relay.requests.clear()
         began, connections = time.monotonic(), 0

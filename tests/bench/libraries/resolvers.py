@@ -9,7 +9,7 @@ from runner.driver import Command
 from runner.matching import Failure
 from runner.timeline import DEADLINE
 
-from .testbed import Testbed, check_running, hold, now, register, testbed
+from .testbed import Testbed, check_running, create_many, hold, now, register, testbed
 
 INSTANCES = 1000
 PER_SECOND = 10
@@ -25,8 +25,9 @@ class Fleet:
         self._registrations: list[Command] = []
 
     async def start(self) -> None:
-        for number in range(INSTANCES):
-            self._registrations.append(await register(self._client, SERVICE, f"old-{number}"))
+        self._registrations = await create_many(
+            INSTANCES, lambda number: register(self._client, SERVICE, f"old-{number}")
+        )
 
     async def replace(self, count: int, check: Callable[[int], Awaitable[None]]) -> list[float]:
         """Returns the seconds from the start of each replacement until `check` has returned."""

@@ -4,9 +4,9 @@ import asyncio
 import contextlib
 import os
 import tempfile
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from company.application import Application
 from runner.cluster import Cluster
@@ -17,6 +17,8 @@ from runner.nodes import Node
 from runner.timeline import Timeline
 
 from .relay import Relay
+
+T = TypeVar("T")
 
 DRIVERS = {
     "python": ["clients/python/driver"],
@@ -110,6 +112,17 @@ async def register(client: Application, service: str, instance: str) -> Command:
     if "error" in (reply := await client.timeline.wait(lambda: command.reply, str(command))):
         raise Failure(f"{command} has failed with {reply}")
     return command
+
+
+async def create_many(count: int, create: Callable[[int], Awaitable[T]]) -> list[T]:
+    """Creates eight objects at a time. A larger burst would open a connection for each."""
+    slots = asyncio.Semaphore(8)
+
+    async def in_turn(number: int) -> T:
+        async with slots:
+            return await create(number)
+
+    return await asyncio.gather(*map(in_turn, range(count)))
 
 
 def now() -> float:
