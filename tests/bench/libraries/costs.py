@@ -11,7 +11,7 @@ from runner.driver import Command
 from .testbed import SETTLE_SECONDS, Testbed, check_running, create_many, hold, now, register, testbed
 
 KINDS = ["lock", "waiter", "worker", "registration", "resolver"]
-MANY = 1000
+MANY = 300
 # A multiple of each interval at which a client repeats a request.
 SECONDS = 60
 
@@ -26,8 +26,11 @@ async def _cost(library: str, kind: str, count: int) -> str:
         await bed.request("POST", "/v1/locks/taken/acquire?ttl=10m")
         client = await bed.connect(library)
         own_sockets = _sockets(bed)
+        running = [await _create(client, kind, "first")]
+        # The first object also loads the code that all of them use.
+        await asyncio.sleep(2)
         memory = await bed.metric("memory_resident_bytes")
-        running = await create_many(count, lambda number: _create(client, kind, f"item-{number}"))
+        running += await create_many(count - 1, lambda number: _create(client, kind, f"n{number}"))
         await asyncio.sleep(SETTLE_SECONDS)
         entries, connections = await bed.metric("raft_applied_index"), []
         requests, began = await _requests(bed), now()
@@ -42,7 +45,7 @@ async def _cost(library: str, kind: str, count: int) -> str:
             f"{kind:<12} {count:>4}: connections={statistics.median(connections) / count:.2f}"
             f" requests/s={requests / SECONDS / count:.2f}"
             f" entries/s={entries / SECONDS / count:.2f}"
-            + (f" memory={memory / count / 1000:.1f}kB" if count == MANY else "")
+            + (f" memory={memory / (count - 1) / 1000:.1f}kB" if count == MANY else "")
         )
 
 

@@ -12,13 +12,12 @@ from runner.timeline import DEADLINE
 
 from .testbed import Testbed, next_event, now, testbed
 
-ROUNDS = 3
 POLL_SECONDS = 0.02
 
 
 async def measure(library: str) -> str:
     lines = ["seconds until the other nodes accept writes, and until the client's work resumes"]
-    for role in ["leader", "follower"] * ROUNDS:
+    for role in "leader", "follower":
         async with testbed() as bed:
             if role == "follower":
                 bed.nodes.reverse()
