@@ -8,7 +8,16 @@ from pathlib import Path
 from company.application import Application
 from runner.driver import Command
 
-from .testbed import SETTLE_SECONDS, Testbed, check_running, create_many, hold, now, register, testbed
+from .testbed import (
+    SETTLE_SECONDS,
+    Testbed,
+    check_running,
+    create_many,
+    hold,
+    now,
+    register,
+    testbed,
+)
 
 KINDS = ["lock", "waiter", "worker", "registration", "resolver"]
 MANY = 300
