@@ -5,7 +5,6 @@ import re
 import shutil
 import subprocess
 import tempfile
-import tomllib
 import unittest
 from collections.abc import Hashable
 from pathlib import Path
@@ -193,24 +192,11 @@ class Jobs(unittest.TestCase):
             job = Release(EVERYTHING, version=version).objects["Job/coracle-reapply"]
             self.assertEqual("successPolicy" in job["spec"], has_policy)
 
-    def test_a_rollback_omits_what_apply_may_reject(self) -> None:
-        file = """[queues.versioning]
-            [versioning]
-            "a/" = { keep = 1 }
-            [versioning."b[1]/"] # A comment.
-
-            # [queues.old]
-            keep = 10
-            [roles.web]
-            allow = ["read kv/$1"]\n[versioning.c]\nkeep = 2"""
-        expected = {key: it for key, it in tomllib.loads(file).items() if key != "versioning"}
-        for text in (file, file.replace("\n", "\r\n")):
-            data = render(provision={"file": text}).objects["ConfigMap/coracle-provision"]["data"]
-            self.assertEqual(data["coracle.toml"], text)
-            self.assertEqual(tomllib.loads(data["rollback-0.toml"]), expected)
-            self.assertEqual(tomllib.loads(data["rollback-1.toml"]), {"roles": expected["roles"]})
-        release = render(provision={"file": "# Nothing else.\n[versioning.a]\nkeep = 1\n"})
-        self.assertNotIn("coracle-reapply", release.jobs)
+    def test_only_a_rollback_skips_rejected_objects(self) -> None:
+        variable = {"name": "CORACLE_APPLY_BEST_EFFORT", "value": "true"}
+        jobs = render().jobs
+        skipping = [name for name, it in jobs.items() if variable in it["containers"][0]["env"]]
+        self.assertEqual(skipping, ["coracle-reapply"])
 
     def test_recovery_waits_for_the_server_of_its_volume(self) -> None:
         jobs = render(recovery=RESTORE).jobs

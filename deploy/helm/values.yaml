@@ -9,9 +9,9 @@ replicas: 3
 initialMembers: 3
 # A pod that has lost its volume replaces its old member, while a majority is up.
 autoReplace: true
-# Runs a Job before and after each upgrade and rollback, which removes the members beyond `replicas`.
+# Runs Jobs before and after an upgrade or rollback, which remove the members beyond `replicas`.
 upgradeHooks: true
-# That Job rejects every upgrade while a member is down, even one that would repair it, unless `manualRollout` is set.
+# The first Job rejects every upgrade while a member is down, even one that would repair it, unless `manualRollout` is set.
 requireHealthy: false
 # Changes reach a pod only when you delete it. Use it to repair a pod without restarting the healthy ones first.
 manualRollout: false

@@ -20,7 +20,8 @@ def revision(site: Installation) -> str:
 
 
 def roll_back(site: Installation, target: str, heading: str = "Roll back") -> None:
-    site.shell(*(line.replace("REVISION", target) for line in manual(heading)))
+    commands = [line for line in manual(heading) if line.startswith("helm")]
+    site.shell(*(line.replace("REVISION", target) for line in commands))
     revision(site)
 
 
@@ -81,27 +82,47 @@ def provisioning(site: Installation) -> None:
     def deploy(limit: int) -> str:
         file = f"""[versioning."config/"]\nkeep = {limit}
             [topics.news]\nmax_messages = {limit}
+            [topics.other]\nmax_messages = {limit}
             [roles.web]\nallow = ["read kv/{limit}"]"""
         site.deploy(replicas=1, initialMembers=1, provision={"file": file})
         return revision(site)
 
     site.step("raise limits and change a role, and roll back")
-    low, high = deploy(2), deploy(50)
-    roll_back(site, low)
-    assert "kv/2" in site.server(0).coracle("role", "show", "web")
-    assert not site.pods("coracle-(cleanup|reapply)-[12]-.*")
-    site.step("roll back to a file that is rejected")
-    roll_back(site, high)
+    low = deploy(2)
+    deploy(50)
     for _ in range(3):
         site.server(0).coracle("topic", "pub", "news", "hello")
     roll_back(site, low)
-    assert "nothing was changed" in site.shell("kubectl logs job/coracle-reapply-0")
     assert "kv/2" in site.server(0).coracle("role", "show", "web")
+    for topic, limit in {"news": 50, "other": 2}.items():
+        shown = json.loads(site.server(0).coracle("topic", "show", topic))
+        assert shown["config"]["max_messages"] == limit, shown
+    log = site.shell("kubectl logs job/coracle-reapply")
+    assert "topics.news" in log and 'versioning."config/"' in log and "warning" in log, log
+    assert not site.pods("coracle-(cleanup|reapply)-[12]-.*")
+
+    site.step("roll back to a file that cannot be parsed")
+    assert_fails(f"{UPGRADE} --set provision.file=[", "coracle-provision")
+    roll_back(site, str(int(low) + 3))
+    assert len(site.pods("coracle-reapply-1-.*")) == 1
+
     site.step("roll back while the Jobs have no token")
-    site.deploy(provision={})
     site.shell("kubectl delete secret coracle")
-    roll_back(site, revision(site))
+    roll_back(site, low)
+    assert len(site.pods("coracle-reapply-1-.*")) == 2
     assert site.pods("coracle-cleanup-1-.*")
+
+
+def account(site: Installation) -> None:
+    site.deploy(replicas=1, initialMembers=1)
+    site.step("create the pods' service account in the upgrade that first uses it")
+    created = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "own"}}
+    Path("deploy/helm/templates/account.yaml").write_text(json.dumps(created))
+    site.deploy(podSpec={"serviceAccountName": "own"})
+    assert site.pods()[-1].spec["serviceAccountName"] == "own"
+    site.step("a rollback deletes it again")
+    roll_back(site, "1")
+    site.settle()
 
 
 def majority(site: Installation) -> None:

@@ -11,8 +11,8 @@ from pathlib import Path
 from engine import GATEWAY, request, run, soon
 
 from .control_plane import URL, start
-from .installation import ROOT, Installation, assert_fails, commit_of, manual
-from .repairs import majority, provisioning, released, single, triple
+from .installation import ROOT, Installation, assert_fails, commit_of, manual, values_of
+from .repairs import account, majority, provisioning, released, single, triple
 
 
 def chart(site: Installation) -> None:
@@ -158,6 +158,20 @@ def adoption(site: Installation) -> None:
         replace_volume(site)
 
 
+def downgrade(site: Installation) -> None:
+    install_released(site)
+    site.values["env"] = {"CORACLE_HOLD_LEVEL": True}
+    with site.clients():
+        site.step("upgrade 0.1.3 with the chart, and hold its feature level")
+        site.shell(*manual("Move from the manifest to the chart"))
+        site.settle()
+        site.step("return to its image")
+        site.values |= values_of("Downgrade to 0.1.3") | {"image": "coracle:released"}
+        site.shell(*manual("Downgrade to 0.1.3"))
+        site.settle()
+        assert "0.1.3" in site.server(0).coracle("--version")
+
+
 def tls(site: Installation) -> None:
     site.step("install with TLS and sidecar proxies")
     site.shell(*(line.replace("NAMESPACE", site.namespace) for line in manual("Enable TLS")[:-1]))
@@ -203,4 +217,5 @@ SCENARIOS = {
     it.__name__: it for it in (chart, lifecycle, disasters, manifest, adoption, tls, workloads)
 }
 SCENARIOS |= {it.__name__: it for it in (single, triple, provisioning, majority, released)}
+SCENARIOS |= {it.__name__: it for it in (account, downgrade)}
 SCENARIOS |= {f"{it.__name__}-helm3": it for it in (single, triple, provisioning, released)}

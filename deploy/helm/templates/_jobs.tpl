@@ -55,7 +55,7 @@ spec:
 
 {{/*
 The fields of a Job whose pods run in the order of their index, until one succeeds. A failed hook leaves a rollback pending and blocks
-all upgrades, and the image has no shell to ignore an exit code. So each attempt does less than the one before, whose pod stays for its log.
+all upgrades, and the image has no shell to ignore an exit code. So the second attempt does nothing, and the first pod stays for its log.
 The last index is a spare, because a Job fails once all indexes have finished and one has failed.
 */}}
 {{- define "coracle.attempts" -}}
@@ -85,6 +85,10 @@ env:
   - name: CORACLE_TOKEN
     valueFrom:
       secretKeyRef: {name: {{ coalesce .Values.jobSecret .Values.secret $name | quote }}, key: admin.token, optional: true}
+  {{- if .isRollback }}
+  # Stored data can make an object of an earlier file invalid. The 0.1.4 image would reject the flag, but ignores the variable.
+  - {name: CORACLE_APPLY_BEST_EFFORT, value: "true"}
+  {{- end }}
   {{- if .Values.tls.secret }}
   - {name: CORACLE_CACERT, value: /etc/coracle-tls/ca.crt}
   {{- end }}

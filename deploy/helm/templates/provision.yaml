@@ -1,12 +1,18 @@
 {{- define "coracle.provisionPod" -}}
 {{ include "coracle.jobPod" . }}
-  - {name: provision, configMap: {name: {{ include "coracle.prefix" . }}-provision}}
+  - name: provision
+    configMap:
+      name: {{ include "coracle.prefix" . }}-provision
+      {{- if .isRollback }}
+      # The second attempt succeeds even if the cluster is down or the file cannot be parsed.
+      items: [{key: coracle.toml, path: attempt-0.toml}, {key: empty.toml, path: attempt-1.toml}]
+      {{- end }}
   {{- with .Values.provision.secret }}
-  - {name: provision-secrets, secret: {secretName: {{ quote . }}, defaultMode: 288, optional: {{ $.optionalSecrets }}}}
+  - {name: provision-secrets, secret: {secretName: {{ quote . }}, defaultMode: 288, optional: {{ $.isRollback }}}}
   {{- end }}
 containers:
   - name: coracle
-    args: [apply, -f, "/provision/{{ .file }}"]
+    args: [apply, -f, "/provision/{{ .isRollback | ternary "attempt-$(JOB_COMPLETION_INDEX)" "coracle" }}.toml"]
     {{- include "coracle.client" . | nindent 4 }}
       - {name: provision, mountPath: /provision, readOnly: true}
       {{- if .Values.provision.secret }}
@@ -24,15 +30,9 @@ metadata:
   labels: {{ include "coracle.jobLabels" . }}
 data:
   coracle.toml: {{ toJson .Values.provision.file }}
-  # `apply` rejects the whole file if one limit is too low. A rollback could only lower those of versioning, so it omits them.
-  {{- $tables := `(?m)^[ \t]*\[(%s)[.\]].*(\n[ \t]*([^\[ \t\n].*)?$)*` }}
-  {{- $rollback := regexReplaceAll (printf $tables "versioning") .Values.provision.file "" }}
-  rollback-0.toml: {{ toJson $rollback }}
-  # The second attempt also omits the other objects that stored messages or a past time can make invalid.
-  rollback-1.toml: {{ regexReplaceAll (printf $tables "queues|topics|schedules") $rollback "" | toJson }}
-{{- range $isRollback := list false (regexMatch `(?m)^\s*[^#\s]` $rollback) | uniq }}
-{{- $file := $isRollback | ternary "rollback-$(JOB_COMPLETION_INDEX).toml" "coracle.toml" }}
-{{- $context := dict "Values" $.Values "Release" $.Release "file" $file "optionalSecrets" $isRollback }}
+  empty.toml: ""
+{{- range $isRollback := list false true }}
+{{- $context := dict "Values" $.Values "Release" $.Release "isRollback" $isRollback "optionalSecrets" $isRollback }}
 ---
 apiVersion: batch/v1
 kind: Job

@@ -51,7 +51,14 @@ data:
   ABOVE_{{ . }}: {{ if ge . (int $.Values.replicas) }}{{ $name }}-{{ . }}.{{ end }}{{ $name }}-peers
   {{- end }}
 {{- /* A removed pod that restarts before it is deleted joins again, so the command runs afterwards too. */}}
-{{- range $hook := list "pre-upgrade" "pre-rollback" "post-upgrade" "post-rollback" }}
+{{- $hooks := list "pre-upgrade" "pre-rollback" "post-upgrade" "post-rollback" }}
+{{- /* A Job without a task could only block, for example if the same upgrade creates its service account. Argo CD looks nothing up. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and (le (int .spec.replicas) (int $.Values.replicas)) (not $.Values.requireHealthy) }}
+{{- $hooks = without $hooks "pre-upgrade" }}
+{{- end }}
+{{- end }}
+{{- range $hook := $hooks }}
 {{- $isCleanup := eq $hook "post-rollback" }}
 {{- $context := dict "Values" $.Values "Release" $.Release "hook" $hook "optionalSecrets" (ne $hook "post-upgrade") }}
 ---
