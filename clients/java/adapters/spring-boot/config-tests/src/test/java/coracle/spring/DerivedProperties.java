@@ -12,14 +12,19 @@ import org.springframework.core.env.MapPropertySource;
 public class DerivedProperties extends DecryptEnvironmentPostProcessor {
     private static final Set<SpringApplication> SEEN = ConcurrentHashMap.newKeySet();
 
+    static volatile boolean isDown;
+
     @Override
     public void postProcessEnvironment(ConfigurableEnvironment environment, SpringApplication application) {
         String host = environment.getProperty("derive.from");
         if (host != null) {
             environment.getPropertySources().addFirst(new MapPropertySource("derived", Map.of("url", "db://" + host)));
         }
-        if (environment.containsProperty("derive.once") && SEEN.add(application)) {
+        String repetition = environment.getProperty("derive.once");
+        if (repetition != null && SEEN.add(application)) {
             environment.getPropertySources().addLast(new MapPropertySource("once", Map.of("once", "kept")));
+        } else if ("throw".equals(repetition) || isDown) {
+            throw new IllegalStateException("cannot derive");
         }
     }
 }

@@ -1,5 +1,6 @@
 package coracle.spring;
 
+import static coracle.spring.Applications.awaitRefresh;
 import static coracle.spring.Applications.eventually;
 import static coracle.spring.Applications.importing;
 import static coracle.spring.Applications.sameAsRestart;
@@ -106,6 +107,35 @@ class PostProcessorsTest {
             assertThat(sameAsRestart(coracle, context, start, state)).isEqualTo("db://new kept");
             coracle.kv().delete("shop/derive.from");
             assertThat(sameAsRestart(coracle, context, start, state)).isEqualTo("none kept");
+        }
+    }
+
+    @Test
+    void skipsAPostProcessorThatCannotRunTwice(TestServer server, Coracle coracle, CapturedOutput log) {
+        Supplier<ConfigurableApplicationContext> start =
+                () -> importing(Shop.class, server).run("--encrypt.key=secret", "--derive.once=throw");
+        Function<ConfigurableApplicationContext, String> state =
+                it -> passwords(it) + " " + it.getEnvironment().getProperty("once");
+        try (var context = start.get()) {
+            coracle.kv().put("shop/db/password", cipher("new"));
+            assertThat(sameAsRestart(coracle, context, start, state)).isEqualTo("new new kept");
+            assertThat(log).contains("cannot run again", DerivedProperties.class.getName());
+            coracle.kv().put("shop/db/password", "{cipher}damaged");
+            eventually(() -> assertThat(log).contains("rejects the change of [db.password]"));
+            assertThat(state.apply(context)).isEqualTo("new new kept");
+        }
+    }
+
+    @Test
+    void keepsTheValuesWhileAPostProcessorFails(TestServer server, Coracle coracle, CapturedOutput log) {
+        try (var context = importing(Shop.class, server).run()) {
+            awaitRefresh(coracle, context);
+            DerivedProperties.isDown = true;
+            coracle.kv().put("shop/db/password", "new");
+            eventually(() -> assertThat(log).contains("rejects the change of [db.password]"));
+            assertThat(passwords(context)).isEqualTo("none none");
+        } finally {
+            DerivedProperties.isDown = false;
         }
     }
 }

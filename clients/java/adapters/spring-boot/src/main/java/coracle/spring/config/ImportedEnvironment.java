@@ -60,11 +60,23 @@ final class ImportedEnvironment {
 
     /** Throws, and changes nothing, if a value is rejected, for example because it cannot be decrypted. */
     void replace(List<Source> next) {
-        var processed = process(next);
+        try {
+            replace(next, Set.of());
+        } catch (IllegalStateException rejected) {
+            var unrepeatable = processors.findUnrepeatable(unprocessed(sources));
+            if (unrepeatable.isEmpty()) {
+                throw rejected;
+            }
+            replace(next, unrepeatable);
+        }
+    }
+
+    private void replace(List<Source> next, Set<Class<?>> skipped) {
+        var processed = process(next, skipped);
         var derived = processors.outputs();
         if (!derived.stream().allMatch(processed::contains)) {
             // A post-processor that runs only once in a process keeps its source.
-            var repeated = process(sources);
+            var repeated = process(sources, skipped);
             derived.removeIf(name -> !processed.contains(name) && !repeated.contains(name));
         }
         var names = new HashSet<>(derived);
@@ -83,7 +95,18 @@ final class ImportedEnvironment {
     }
 
     /** Returns the sources that a start with these imports would have after the post-processors. */
-    private MutablePropertySources process(List<Source> imports) {
+    private MutablePropertySources process(List<Source> imports, Set<Class<?>> skipped) {
+        var scratch = unprocessed(imports);
+        processors.run(scratch, skipped);
+        var result = scratch.getPropertySources();
+        result.stream()
+                .filter(ConfigurationPropertySources::isAttachedConfigurationPropertySource)
+                .forEach(it -> result.remove(it.getName()));
+        return result;
+    }
+
+    /** Returns the environment that a start with these imports would pass to the post-processors. */
+    private ConfigurableEnvironment unprocessed(List<Source> imports) {
         var layers = new MutablePropertySources();
         imports.forEach(source -> source.layers().forEach(layers::addLast));
         var result = new MutablePropertySources();
@@ -95,11 +118,7 @@ final class ImportedEnvironment {
         scratch.setActiveProfiles(environment.getActiveProfiles());
         scratch.setDefaultProfiles(environment.getDefaultProfiles());
         scratch.setConversionService(environment.getConversionService());
-        processors.run(scratch);
-        result.stream()
-                .filter(ConfigurationPropertySources::isAttachedConfigurationPropertySource)
-                .forEach(it -> result.remove(it.getName()));
-        return result;
+        return scratch;
     }
 
     @SuppressWarnings("unchecked")

@@ -7,6 +7,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
+import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
@@ -35,6 +37,7 @@ final class PostProcessors {
     private final Object bootstrapContext;
     private final Map<String, PropertySource<?>> inputs = new HashMap<>();
     private final Set<String> outputs = new HashSet<>();
+    private final Set<Class<?>> repeatable = new HashSet<>();
 
     /** Takes the sources that the environment had right after the post-processors. */
     PostProcessors(ApplicationEnvironmentPreparedEvent event, List<PropertySource<?>> processed) {
@@ -75,18 +78,47 @@ final class PostProcessors {
         return outputs;
     }
 
-    /** Throws if a post-processor rejects a value. */
-    void run(ConfigurableEnvironment environment) {
+    /** Throws if a post-processor that is not skipped rejects a value. */
+    void run(ConfigurableEnvironment environment, Set<Class<?>> skipped) {
+        create().filter(it -> !skipped.contains(it.getClass())).forEachOrdered(it -> run(it, environment));
+    }
+
+    /**
+     * Takes values that the application has accepted, and returns the post-processors that fail on them and have never
+     * run twice. One that has run twice fails for another reason, such as an outage of a key service.
+     */
+    Set<Class<?>> findUnrepeatable(ConfigurableEnvironment accepted) {
+        var found = new HashSet<Class<?>>();
+        create().forEachOrdered(it -> {
+            try {
+                run(it, accepted);
+            } catch (IllegalStateException error) {
+                if (!repeatable.contains(it.getClass())) {
+                    found.add(it.getClass());
+                    LogFactory.getLog(PostProcessors.class)
+                            .warn("a post-processor cannot run again, so its properties need a restart: "
+                                    + error.getMessage() + ": " + error.getCause());
+                }
+            }
+        });
+        return found;
+    }
+
+    private void run(Object processor, ConfigurableEnvironment environment) {
+        call(processor, "postProcessEnvironment", environment, application);
+        repeatable.add(processor.getClass());
+    }
+
+    private Stream<?> create() {
         var loader = application.getClassLoader();
         var type = ClassUtils.resolveClassName(
                 ClassUtils.isPresent(BOOT_4_FACTORY, loader) ? BOOT_4_FACTORY : BOOT_3_FACTORY, loader);
         Object factory = call(type, "fromSpringFactories", loader);
         DeferredLogFactory logs = Supplier::get;
-        ((List<?>) call(factory, "getEnvironmentPostProcessors", logs, bootstrapContext))
+        return ((List<?>) call(factory, "getEnvironmentPostProcessors", logs, bootstrapContext))
                 .stream()
                         .dropWhile(it -> !(it instanceof ConfigDataEnvironmentPostProcessor))
-                        .skip(1)
-                        .forEachOrdered(it -> call(it, "postProcessEnvironment", environment, application));
+                        .skip(1);
     }
 
     private static @Nullable Object call(Object target, String method, @Nullable Object... arguments) {
