@@ -193,22 +193,14 @@ def test_the_main_process_waits_until_a_cold_shutdown(
         result.get(DEADLINE)
 
 
-@pytest.mark.parametrize("process", ["worker", "producer"])
-def test_expired_results_are_freed_when_full(
-    limited: Limited, deployment: Deployment, process: str
-) -> None:
+def test_a_starting_worker_frees_indexed_results(limited: Limited, deployment: Deployment) -> None:
     store, keys = Store(limited.client, "celery"), (f"celery.r/{it}" for it in itertools.count())
     store.expiry._indexes_until = math.inf  # The server expires all other keys by itself.
-    store.keep_sweeping = store.make_space = lambda *_: None
+    store.keep_sweeping = lambda *_: None
     for size in (300_000, 30_000, 3_000, 0):
         until_full(lambda size=size: store.put_many([next(keys)], bytes(size), -1))
-    if process == "worker":
-        deployment.worker()
-        wait_for(lambda: not limited.client.kv.count("celery.r/"))
-    else:
-        with pytest.raises(ProblemError):
-            deployment.send("echo", 1)
-        deployment.send("echo", 1)
+    deployment.worker()
+    wait_for(lambda: not limited.client.kv.count("celery.r/"))
 
 
 def test_a_result_that_can_never_fit_fails(limited: Limited, deployment: Deployment) -> None:

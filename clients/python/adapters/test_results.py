@@ -49,6 +49,19 @@ def test_mget_returns_a_list_as_with_redis(app: Celery) -> None:
     assert [name for name, _ in backend.get_many(["b", "a"], interval=0, max_iterations=1)] == ["a"]
 
 
+def test_mget_can_still_be_read_by_key(app: Celery) -> None:
+    backend = app.backend
+    backend.mark_as_done("a", 7)
+    stored, missing = keys = [backend.get_key_for_task(it) for it in "ab"]
+    values, expected = backend.mget(keys), {stored: backend.get(stored), missing: None}
+    assert values[stored] == values[0] == values.get(stored) == expected[stored]
+    assert dict(values) == dict(values.items()) == expected
+    assert list(values.values()) == values
+    assert missing in values
+    assert "other" not in values
+    assert values.get("other", 1) == 1
+
+
 def test_a_repeated_task_counts_once_in_its_chord(app: Celery, coracle: Coracle) -> None:
     callback, sent = app.signature("workload.echo"), []
     coracle.queue("celery.celery").configure()

@@ -103,7 +103,7 @@ class Broker:
         if place.is_expendable:
             write()
         else:
-            wait_for_space(write, self.store, len(value.data))
+            wait_for_space(write, self.store.headroom, len(value.data))
 
     def _configure_and_send(
         self, queue: str, value: Value, place: Placement, ttl: float | None
@@ -183,7 +183,7 @@ class Broker:
         return [(unquote(it.key.split("/")[1]), Binding(**it.value.json())) for it in entries]
 
     def bind(self, exchange: str, binding: Binding) -> None:
-        declare(partial(self._bind, exchange, binding), self.store)
+        declare(partial(self._bind, exchange, binding), self.store.headroom)
 
     def _bind(self, exchange: str, binding: Binding) -> None:
         key, value = self._key(exchange, binding), Value.from_json(asdict(binding))

@@ -13,14 +13,15 @@ from ..errors import ClosedError, CoracleError, ProblemError
 from ..runtime.signal import wait_blocking
 from ..transport.retry import Backoff
 from .callers import is_consumer_setup
-from .space import Sweeper, is_full, wait_for_space, warn_full
+from .headroom import Headroom
+from .space import is_full, wait_for_space, warn_full
 
 T = TypeVar("T")
 
 _POSTPONED = "the worker declares a queue or binding later"
 
 
-def declare(write: Callable[[], T], sweeper: Sweeper) -> T | None:
+def declare(write: Callable[[], T], headroom: Headroom) -> T | None:
     """Returns `None` if a thread repeats the write, until it succeeds or its client is closed."""
 
     def write_or_postpone() -> T | None:
@@ -33,7 +34,7 @@ def declare(write: Callable[[], T], sweeper: Sweeper) -> T | None:
             threading.Thread(None, _repeat, "coracle-declare", (write,), daemon=True).start()
             return None
 
-    return wait_for_space(write_or_postpone, sweeper)
+    return wait_for_space(write_or_postpone, headroom)
 
 
 def _repeat(write: Callable[[], object]) -> None:

@@ -7,9 +7,11 @@ space, and a producer that was rejected sends again only once it has restored th
 
 from __future__ import annotations
 
+import contextlib
+
 from ..client import Coracle
 from ..clock import now
-from ..errors import ProblemError
+from ..errors import CoracleError, ProblemError
 from ..transport.retry import is_transient
 from .callers import is_worker
 
@@ -46,4 +48,6 @@ class Headroom:
     def on_rejection(self) -> None:
         self._next_check = 0.0
         if is_worker():
-            self._client.kv.delete(self._key)
+            # The worker's write is rejected again, and so repeats this.
+            with contextlib.suppress(CoracleError):
+                self._client.kv.delete(self._key)

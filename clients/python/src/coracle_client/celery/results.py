@@ -26,6 +26,7 @@ from .late_acks import commit_success
 from .settings import load_backend_settings
 from .space import is_full, warn_full
 from .store import Store
+from .value_list import ValueList
 from .waiting import Values, follow
 
 Meta = dict[str, Any]
@@ -116,10 +117,8 @@ class Results(KeyValueStoreBackend):  # type: ignore[misc]
         watched = _watched.get() or {}
         return watched[key] if key in watched else self._store.get(key)
 
-    def mget(self, keys: list[str]) -> list[bytes | None]:
-        """Returns a list as Redis does. Celery also accepts a dict, but Airflow does not."""
-        values = self._store.get_many(keys)[0]
-        return [values[it] for it in keys]
+    def mget(self, keys: list[str]) -> ValueList:
+        return ValueList(keys, self._store.get_many(keys)[0])
 
     def set(self, key: str, value: str | bytes) -> None:
         self._store.update(key, lambda _: ensure_bytes(value), self.expires)

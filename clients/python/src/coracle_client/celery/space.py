@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from celery._state import get_current_worker_task
 from celery.exceptions import SoftTimeLimitExceeded
@@ -16,7 +16,7 @@ from ..runtime.background import log
 from ..runtime.signal import wait_blocking
 from ..transport.retry import Backoff
 from .callers import has_task_returned, is_event, is_worker
-from .headroom import byte_limit
+from .headroom import Headroom, byte_limit
 
 T = TypeVar("T")
 
@@ -26,10 +26,6 @@ _RETRIED_BYTES_PER_SECOND = 512 * 1024
 _WARNING_INTERVAL = 60.0
 
 _next_warning: dict[str, float] = {}
-
-
-class Sweeper(Protocol):
-    def make_space(self, rejection: ProblemError) -> None: ...
 
 
 def is_full(error: CoracleError) -> bool:
@@ -50,7 +46,7 @@ def check_size(size: int, most: int, limit: str) -> None:
         raise ProblemError(problem)
 
 
-def wait_for_space(write: Callable[[], T], sweeper: Sweeper, size: int = 0) -> T:
+def wait_for_space(write: Callable[[], T], headroom: Headroom, size: int = 0) -> T:
     """Repeats a worker's write of `size` bytes until it fits. Other callers get the rejection.
 
     It raises `too_large` if the write would not fit even beside no other data.
@@ -63,8 +59,8 @@ def wait_for_space(write: Callable[[], T], sweeper: Sweeper, size: int = 0) -> T
             except ProblemError as error:
                 if not is_full(error) or is_event():
                     raise
-                if error.code != codes.RATE_LIMITED:
-                    sweeper.make_space(error)
+                if byte_limit(error):
+                    headroom.on_rejection()
                 if not (is_waiting := is_worker()):
                     raise
                 _pause(error, size, backoff)

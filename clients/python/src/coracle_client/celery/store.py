@@ -7,7 +7,6 @@ keys, deletes the expired ones.
 
 from __future__ import annotations
 
-import math
 import os
 import random
 import threading
@@ -18,7 +17,6 @@ from functools import partial
 from typing import TypeVar
 
 from ..client import Coracle
-from ..clock import now
 from ..errors import ClosedError, CoracleError, ProblemError
 from ..generated.models import Entry, TxnResult
 from ..runtime.background import log
@@ -26,15 +24,14 @@ from ..txn import Txn
 from ..value import Value
 from .chunks import MAX_VALUE, Chunks, is_reference
 from .deadlines import Expiry, Put, deadline_after, header_of, timestamp, unexpired
-from .headroom import Headroom, byte_limit
-from .space import wait_for_space, warn_full
+from .headroom import Headroom
+from .space import wait_for_space
 
 T = TypeVar("T")
 
 _BATCH = 30
 """Keys per transaction. That many of the largest values fit into its response."""
 _SWEEP_INTERVAL = 60.0
-_BRIEF_SWEEP = 1.0
 
 
 def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
@@ -103,7 +100,7 @@ class Store:
         entry: Entry | None = None
         while (data := change(self.read(entry))) is not None:
             replace = partial(self._replace, key, data, ttl, entry, stand_in, commit)
-            response = wait_for_space(replace, self, len(data)) if waits else replace()
+            response = wait_for_space(replace, self.headroom, len(data)) if waits else replace()
             if response.succeeded:
                 if entry:
                     self.chunks.discard(header_of(entry.value))
@@ -119,7 +116,7 @@ class Store:
 
         for batch in _batches(keys):
             write = partial(self.expiry.write, partial(create, batch))
-            if not wait_for_space(write, self).succeeded:
+            if not wait_for_space(write, self.headroom).succeeded:
                 for key in batch:
                     self.update(key, lambda _: data, ttl)
 
@@ -144,20 +141,11 @@ class Store:
                 self.chunks.discard(header_of(entry.value))
         return True
 
-    def make_space(self, rejection: ProblemError) -> None:
-        """Frees what it can at once, because kombu closes a connection after a rejection."""
-        try:
-            self.sweep(until=now() + _BRIEF_SWEEP)
-            if byte_limit(rejection):
-                self.headroom.on_rejection()
-        except CoracleError as error:
-            warn_full("freeing space for Celery failed", error)
-
-    def sweep(self, until: float = math.inf) -> None:
+    def sweep(self) -> None:
         """Deletes the index's expired keys. It yields to another process that does the same."""
         end = self.expiry.index + timestamp()
         read = partial(self.client.api.kv_list, start=self.expiry.index, end=end, limit=_BATCH)
-        while now() < until and (page := read()):
+        while page := read():
             # A value has the revision of its index entry, unless an operator has changed either.
             due = {it.key.split("/", 2)[2]: it for it in page.items}
             if not due:

@@ -76,7 +76,7 @@ class Topology(virtual.Channel):  # type: ignore[misc]
         if passive or declaration.auto_delete:
             state = self.broker.show(queue)
         else:
-            state = declare(partial(self.broker.create, queue), self.broker.store)
+            state = declare(partial(self.broker.create, queue), self.broker.store.headroom)
         if state is None and queue not in self.declared:
             raise NotFound(f"no queue {queue!r}")
         return queue_declare_ok_t(queue, state.ready if state else 0, 0)
