@@ -109,7 +109,7 @@ def provisioning(site: Installation) -> None:
     site.step("roll back while the Jobs have no token")
     site.shell("kubectl delete secret coracle")
     roll_back(site, low)
-    assert len(site.pods("coracle-reapply-1-.*")) == 2
+    assert "unauthenticated" in site.shell("kubectl logs job/coracle-reapply")
     assert site.pods("coracle-cleanup-1-.*")
 
 
