@@ -81,7 +81,8 @@ impl QueueTxn<'_, '_> {
     /// Lets the dedup ID name a requeued message again, because no delivery of it counts. A newer message keeps the ID.
     pub fn restore_dedup_id(&mut self, id: MessageId, body: &MessageBody<'_>) {
         if self.txn.level().replaces_messages()
-            && let Some(dedup_id) = body.dedup_id.filter(|dedup_id| self.waiting_message(dedup_id).is_none())
+            && let Some(dedup_id) = body.dedup_id
+            && self.waiting_message(dedup_id).is_none_or(|other| other < id)
         {
             self.put(self.keys.waiting_dedup(dedup_id), encoded(id));
         }

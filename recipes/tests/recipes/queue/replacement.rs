@@ -80,3 +80,31 @@ fn a_message_is_canceled_after_a_delivery_only_if_that_did_not_count() {
         assert_eq!(run(&mut driver, Operation::Cancel("q".into(), "u".into())), expected);
     }
 }
+
+#[test]
+fn a_dedup_id_names_the_newer_of_two_requeued_messages() {
+    for order in [[1, 2], [2, 1]] {
+        let mut driver = Driver::new();
+        let [old, new] = [1, 2].map(|session| {
+            assert!(driver.open(session));
+            let sent = send(&mut driver, Message { dedup_id: Some("u".into()), ..message() }, true);
+            let terms = QueueReceiveOptions {
+                max: 1,
+                visibility: None,
+                bound: true,
+                at_most_once: false,
+                node: None,
+            };
+            let attach = Attach::Session(SessionId(session));
+            let receive =
+                Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new(), owner: None };
+            run(&mut driver, Operation::Receive(receive));
+            sent.id
+        });
+        for session in order {
+            assert!(driver.close(&[session]));
+        }
+        run(&mut driver, Operation::Cancel("q".into(), "u".into()));
+        assert_eq!([old, new].map(|id| queue::find(driver.store.view(), "q", id).is_some()), [true, false]);
+    }
+}
