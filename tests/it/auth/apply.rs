@@ -212,6 +212,9 @@ skipped
         assert!(run(&fixture, "fails admin role show b").starts_with('3'));
     }
     assert!(run(&fixture, "fails admin apply -f d/g --best-effort --url 127.0.0.1:1").starts_with('5'));
+    assert!(
+        run(&fixture, "fails admin apply -f d/g --best-effort --url $CORACLE_URL/wrong").starts_with('3')
+    );
     run(&fixture, ": >d/g; admin apply -f d/g --best-effort --url 127.0.0.1:1");
 }
 

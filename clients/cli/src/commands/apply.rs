@@ -12,6 +12,8 @@ mod txn;
 use std::io::Write;
 use std::path::PathBuf;
 
+use clap::builder::FalseyValueParser;
+use coracle_client::api::ErrorCode;
 use coracle_client::api::auth::AuthTxn;
 use coracle_client::{Coracle, Error};
 use serde_json::json;
@@ -46,14 +48,16 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
     /// Skip objects that are invalid or rejected, with a warning, instead of failing. Roles, users and tokens are skipped together
-    #[arg(long, env = "CORACLE_APPLY_BEST_EFFORT")]
+    #[arg(long, env = "CORACLE_APPLY_BEST_EFFORT", value_parser = FalseyValueParser::new())]
     best_effort: bool,
 }
 
 impl ApplyArgs {
-    /// Whether the command continues after this error. An unreachable cluster says nothing about an object.
+    /// Whether the command continues after this error. An unreachable cluster or a wrong URL says nothing about an object.
     fn skips(&self, error: &Error) -> bool {
-        self.best_effort && exit_code(error) != UNAVAILABLE
+        let is_wrong_url =
+            matches!(error.error_code(), Some(ErrorCode::RouteNotFound | ErrorCode::Unrecognised));
+        self.best_effort && exit_code(error) != UNAVAILABLE && !is_wrong_url
     }
 }
 

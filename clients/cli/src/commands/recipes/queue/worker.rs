@@ -14,9 +14,9 @@ use std::pin::pin;
 
 use coracle_client::api::Span;
 use coracle_client::{Coracle, Job};
-use futures::StreamExt;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::watch;
 
 use self::acks::Acks;
@@ -187,7 +187,13 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
                 };
                 is_signalled = true;
             }
-            Some(ended) = jobs.next() => result = result.and(ended),
+            Some(ended) = jobs.next() => {
+                result = result.and(ended);
+                // One receive then serves all jobs that were acknowledged together.
+                while let Some(ended) = jobs.next().now_or_never().flatten() {
+                    result = result.and(ended);
+                }
+            }
             Some(target) = moves.next(), if stage == WorkerStage::Work => match target {
                 Ok(queue) => {
                     // If this drops a delivery, the run is received again after its visibility timeout.
