@@ -15,7 +15,10 @@ def public_api(folder: str) -> griffe.Module:
     """Returns a module of only the exported names. Griffe would take every submodule as public."""
     package = griffe.load("coracle_client", search_paths=[folder], try_relative_path=False)
     modules = package.modules_collection
-    exported = [f"{path}.{name}" for path in PUBLIC_MODULES for name in modules[path].exports]
+    # An earlier release lacks the modules that were added since.
+    present = {package.path, *(module.path for module in package.modules.values())}
+    public = [path for path in PUBLIC_MODULES if path in present]
+    exported = [f"{path}.{name}" for path in public for name in modules[path].exports]
     api = griffe.Module("api", filepath=package.filepath, modules_collection=modules)
     api.exports = []
     for path in (*exported, *UNEXPORTED):
