@@ -8,7 +8,9 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import coracle.client.errors.Effect;
 import coracle.client.errors.ProtocolException;
+import coracle.client.errors.UnreachableException;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.io.BufferedReader;
@@ -20,8 +22,11 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.SocketTimeoutException;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -52,6 +57,31 @@ class FailoverTest {
             var read = coracle.async().kv().get("k");
             respond(proxy, "503 Service Unavailable\r\nRetry-After: 120");
             assertEquals(Optional.empty(), result(read));
+        }
+    }
+
+    @Test
+    void aWriteThatTimesOutHasAnUnknownEffectOnlyIfItHadAConnection() throws Exception {
+        var waiting = new ArrayList<Socket>();
+        try (var mute = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+                var coracle = new Coracle(
+                        new Config().url("127.0.0.1:" + mute.getLocalPort()).timeout(Duration.ofSeconds(2)))) {
+            Supplier<Effect> effect = () -> assertThrows(
+                            UnreachableException.class, () -> coracle.kv().put("k", "v"))
+                    .effect();
+            Conditions.eventually("a write is sent", () -> effect.get() == Effect.UNKNOWN);
+            // Once the backlog is full, the kernel ignores new connections.
+            assertThrows(SocketTimeoutException.class, () -> {
+                while (true) {
+                    waiting.add(new Socket());
+                    waiting.get(waiting.size() - 1).connect(mute.getLocalSocketAddress(), 200);
+                }
+            });
+            assertEquals(Effect.NONE, effect.get());
+        } finally {
+            for (Socket socket : waiting) {
+                socket.close();
+            }
         }
     }
 

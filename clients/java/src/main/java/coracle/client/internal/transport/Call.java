@@ -204,7 +204,7 @@ public final class Call {
         return copy.waiting(duration);
     }
 
-    HttpRequest toRequest(String endpoint, @Nullable String token, ClusterId cluster) {
+    HttpRequest toRequest(String endpoint, @Nullable String token, ClusterId cluster, SendGate gate) {
         var url = new StringBuilder(endpoint).append(path);
         char separator = '?';
         for (var parameter : query.entrySet()) {
@@ -213,12 +213,10 @@ public final class Call {
                 separator = '&';
             }
         }
+        var publisher =
+                body == null ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofByteArray(body);
         var request = HttpRequest.newBuilder(URI.create(url.toString()))
-                .method(
-                        method,
-                        body == null
-                                ? HttpRequest.BodyPublishers.noBody()
-                                : HttpRequest.BodyPublishers.ofByteArray(body))
+                .method(method, gate.guard(publisher))
                 .header("Coracle-Values", "base64");
         headers.forEach(request::header);
         if (idempotencyKey != null) {

@@ -1,5 +1,6 @@
 package coracle.client.internal.transport;
 
+import coracle.client.errors.Effect;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
@@ -27,6 +28,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     private final CompletableFuture<Response> response = new CompletableFuture<>();
     private final CompletableFuture<Void> bodyEnd = new CompletableFuture<>();
     private final ByteArrayOutputStream body = new ByteArrayOutputStream();
+    private final SendGate gate = new SendGate();
     private final AtomicBoolean hasEnded = new AtomicBoolean();
     private volatile HttpResponse.@Nullable ResponseInfo head;
     private volatile @Nullable CompletableFuture<HttpResponse<Void>> sending;
@@ -55,9 +57,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                 timeout,
                 () -> response.completeExceptionally(AttemptFailure.unreachable(
                         call + ": no response from " + endpoint + " within " + Durations.format(timeout),
-                        call.effectIfSent(),
+                        stopSending(),
                         null)));
-        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster), info -> {
+        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster, gate), info -> {
             head = info;
             lease.liveness().noteHeard();
             return this;
@@ -79,7 +81,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     /** Stops waiting for a cluster that the client has left. The endpoint may be the one that leads to the new one. */
     void dropAfterSwitch() {
         response.completeExceptionally(AttemptFailure.unreachable(
-                        call + ": the client has switched to another cluster", call.effectIfSent(), null)
+                        call + ": the client has switched to another cluster", stopSending(), null)
                 .toRepeat());
     }
 
@@ -90,12 +92,17 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
     /** Ends the exchange as a timeout, because its node is silent. */
     void abandon() {
         String why = lease.route().endpoint() + " is silent, while another node responds";
-        response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, call.effectIfSent(), null));
+        response.completeExceptionally(AttemptFailure.unreachable(call + ": " + why, stopSending(), null));
         var stream = lines;
         if (stream != null) {
             stream.close();
             stream.end(why);
         }
+    }
+
+    /** Returns the effect of an attempt that ends now. */
+    private Effect stopSending() {
+        return gate.close() ? Effect.NONE : call.effectIfSent();
     }
 
     private void release() {
