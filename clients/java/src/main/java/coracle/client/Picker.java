@@ -10,6 +10,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeSet;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.DoubleSupplier;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -23,6 +24,9 @@ final class Picker {
         private final double start;
         private Model.Instance instance;
         private long turns;
+        /** Where in its interval the next turn is, from 0 to 1. */
+        private double phase;
+
         private int index;
         /** Its standing in {@link #pickAmong}. */
         private long credit;
@@ -35,11 +39,12 @@ final class Picker {
 
         /** Adding up intervals instead would accumulate rounding errors. */
         double due() {
-            return start + (turns + 0.5) / share;
+            return start + (turns + phase) / share;
         }
     }
 
     private final @Nullable String strategy;
+    private final DoubleSupplier phases;
     private final Map<String, Candidate> byId = new HashMap<>();
     private final List<Candidate> byIndex = new ArrayList<>();
     private final TreeSet<Candidate> byTurn = new TreeSet<>(
@@ -48,7 +53,20 @@ final class Picker {
 
     /** {@code strategy} is the service's setting, which may be unknown to this client. */
     Picker(@Nullable String strategy) {
+        this(strategy, () -> 0.5);
+    }
+
+    private Picker(@Nullable String strategy, DoubleSupplier phases) {
         this.strategy = strategy;
+        this.phases = phases;
+    }
+
+    /**
+     * Returns a picker with a new random order in each round, for callers that discard some picks. In a fixed order,
+     * two filters that alternate could always discard the same instances.
+     */
+    static Picker shuffling(@Nullable String strategy) {
+        return new Picker(strategy, () -> ThreadLocalRandom.current().nextDouble());
     }
 
     boolean follows(@Nullable String other) {
@@ -65,6 +83,7 @@ final class Picker {
         remove(instance.id());
         if (share > 0) {
             var added = new Candidate(instance, share, now);
+            added.phase = phases.getAsDouble();
             added.index = byIndex.size();
             byIndex.add(added);
             byId.put(instance.id(), added);
@@ -91,6 +110,7 @@ final class Picker {
         Candidate next = Objects.requireNonNull(byTurn.pollFirst());
         now = next.due();
         next.turns++;
+        next.phase = phases.getAsDouble();
         byTurn.add(next);
         return Optional.of(next.instance);
     }

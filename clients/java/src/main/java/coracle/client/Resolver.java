@@ -36,6 +36,8 @@ public final class Resolver implements AutoCloseable {
     /** The least time between requests, so that a service that changes constantly does not keep the client busy. */
     private static final Duration PAUSE = Duration.ofMillis(50);
 
+    private static final int SMALL_SERVICE = 64;
+
     private final Context context;
     private final Supplier<Call> request;
     private final Cancellation stop = new Cancellation();
@@ -44,6 +46,7 @@ public final class Resolver implements AutoCloseable {
     private final Map<String, Model.Instance> byId = new TreeMap<>();
     private @Nullable List<Model.Instance> copy;
     private Picker picker = new Picker(null);
+    private Picker filterPicker = Picker.shuffling(null);
     private boolean isDegraded;
     private volatile boolean isConnected;
     /** Is set for a server before 0.1.2, which applies {@code protect} only to lists. */
@@ -80,10 +83,16 @@ public final class Resolver implements AutoCloseable {
     }
 
     /**
-     * Picks among the instances that match, for example to prefer a zone or to avoid one that just failed. Unlike {@link
-     * #pick()}, it examines every instance.
+     * Picks among the instances that match, for example to prefer a zone or to avoid one that just failed. In a large
+     * service it tests one instance after another until one matches, so the cost depends on the share that matches.
      */
     public Optional<Model.Instance> pick(Predicate<Model.Instance> filter) {
+        for (int left = triesBeforeScan(); left > 0; left--) {
+            var match = nextForFilter().filter(filter);
+            if (match.isPresent()) {
+                return match;
+            }
+        }
         var matching = instances().stream()
                 .filter(instance -> instance.weight() > 0)
                 .filter(filter)
@@ -91,6 +100,16 @@ public final class Resolver implements AutoCloseable {
         synchronized (this) {
             return picker.pickAmong(matching);
         }
+    }
+
+    /** A scan keeps the picks of any mix of filters in exact proportion, and is the faster way to find a rare match. */
+    private synchronized int triesBeforeScan() {
+        return byId.size() <= SMALL_SERVICE ? 0 : byId.size() / 2;
+    }
+
+    private synchronized Optional<Model.Instance> nextForFilter() {
+        stop.check();
+        return filterPicker.pick();
     }
 
     /** Returns the current instances, ordered by ID. */
@@ -207,6 +226,7 @@ public final class Resolver implements AutoCloseable {
         synchronized (this) {
             if (!picker.follows(strategy)) {
                 picker = new Picker(strategy);
+                filterPicker = Picker.shuffling(strategy);
             }
             byId.keySet().forEach(id -> changed.put(id, Optional.empty()));
             current.forEach(instance -> changed.put(instance.id(), Optional.of(instance)));
@@ -239,9 +259,11 @@ public final class Resolver implements AutoCloseable {
             if (instance.isPresent()) {
                 byId.put(id, instance.get());
                 picker.put(instance.get());
+                filterPicker.put(instance.get());
             } else {
                 byId.remove(id);
                 picker.remove(id);
+                filterPicker.remove(id);
             }
         });
         copy = null;

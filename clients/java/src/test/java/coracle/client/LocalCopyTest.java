@@ -6,12 +6,16 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.generated.Model;
+import coracle.client.generated.Query;
 import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.IntFunction;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -76,6 +80,35 @@ class LocalCopyTest {
         }
         assertEquals(100, Collections.frequency(picks, "a"));
         assertEquals(300, Collections.frequency(picks, "b"));
+    }
+
+    @Test
+    void aFilteredPickDoesNotScanALargeService(Coracle coracle) {
+        for (int port = 0; port < 200; port++) {
+            var instance = new Requests.Registration().address("h").port(port + 1);
+            coracle.api().servicesInstancesPut("web", "i" + (1000 + port), instance, new Query().permanent(true));
+        }
+        var resolver = coracle.service("web").resolver();
+        var tests = new AtomicInteger();
+        IntFunction<String> pickInHalf = half -> resolver.pick(instance -> {
+                    tests.incrementAndGet();
+                    return instance.id().startsWith("i1" + half);
+                })
+                .orElseThrow()
+                .id();
+        var picked = new HashSet<String>();
+        for (int round = 0; round < 100; round++) {
+            assertTrue(picked.add(pickInHalf.apply(0)), "each match has one turn per round");
+        }
+        assertTrue(tests.get() <= 200, tests + " instances were tested");
+
+        picked.clear();
+        for (int round = 0; round < 10_000; round++) {
+            picked.add(pickInHalf.apply(round % 2));
+        }
+        assertEquals(200, picked.size(), "filters that alternate reach all instances");
+        assertEquals("i1007", resolver.pick(it -> it.id().equals("i1007")).orElseThrow().id());
+        assertTrue(resolver.pick(it -> false).isEmpty());
     }
 
     @Test
