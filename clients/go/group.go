@@ -199,54 +199,6 @@ func (m *Membership) SetValue(ctx context.Context, value Value) error {
 	return result.wait(ctx, "updating "+m.label())
 }
 
-// Slots yields this member's share of total slots, and again whenever it changes. The share is empty while the member's
-// session is lost, because other members then take over. An error is the last element.
-//
-// Two members can briefly work on the same slot. If that is harmful, also acquire a lock per slot.
-func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, error] {
-	return func(yield func([]int64, error) bool) {
-		ctx, stop := either(ctx, m.active)
-		defer stop()
-		var last []int64
-		isFirst, wantsMore := true, true
-		report := func(slots []int64) bool {
-			if isFirst || !slices.Equal(slots, last) {
-				last, isFirst = slots, false
-				wantsMore = yield(slices.Clone(slots), nil)
-			}
-			return wantsMore
-		}
-		for wantsMore {
-			session, _ := m.current()
-			err := m.followSlots(ctx, session, total, report)
-			if wantsMore && (ctx.Err() != nil || session.Check() == nil) {
-				if m.active.Err() != nil {
-					err = m.Err()
-				}
-				yield(nil, err)
-				return
-			}
-			if wantsMore && report(nil) {
-				sleep(ctx, lossDelay)
-			}
-		}
-	}
-}
-
-// followSlots reports the member's slots for as long as session lasts.
-func (m *Membership) followSlots(ctx context.Context, session *Session, total int, report func([]int64) bool) error {
-	ctx, stop := either(ctx, session.alive)
-	defer stop()
-	return longPoll(ctx, m.group.client, m.group.read("").Param("slots", total), "", func(group *api.Group) bool {
-		for _, member := range group.Members {
-			if member.Session == session.id {
-				return report(member.Slots)
-			}
-		}
-		return report(nil)
-	})
-}
-
 // Done returns a channel that is closed when the membership has ended permanently.
 func (m *Membership) Done() <-chan struct{} { return m.active.Done() }
 

@@ -2,6 +2,7 @@ package coracle_test
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -51,18 +52,58 @@ func TestAResolverDownloadsOnlyTheChange(t *testing.T) {
 	equal(t, bytes.Load() < 1000, true)
 }
 
-func TestAResolverPollsAServerWhoseWatchIgnoresProtect(t *testing.T) {
-	var polls atomic.Int64
+func TestAResolverPollsOnlyWhileItsServersWatchIgnoresProtect(t *testing.T) {
+	var polls, newWatches atomic.Int64
+	var isUpgraded atomic.Bool
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
 		if r.URL.Query().Has("wait") {
 			polls.Add(1)
 		}
-		forward.ServeHTTP(filteredWriter{w, "Coracle-Cluster", new(atomic.Int64)}, r)
+		if !isUpgraded.Load() {
+			w = filteredWriter{w, "Coracle-Cluster", new(atomic.Int64)}
+		} else if r.URL.Query().Has("watch") {
+			newWatches.Add(1)
+		}
+		forward.ServeHTTP(w, r)
 	})}})
 	resolver := must(client.Service("old-server").Resolver(ctx))
 	_, owner := connect(t)
-	must(owner.Service("old-server").Register(ctx, coracle.Instance{Address: "h"}))
+	must(owner.Service("old-server").Register(ctx, coracle.Instance{ID: "a", Address: "h"}))
 	eventually(t, "a poll brings the instance", func() bool { return polls.Load() > 0 && len(resolver.Instances()) == 1 })
+
+	isUpgraded.Store(true)
+	must(client.Service("old-server").Register(ctx, coracle.Instance{ID: "b", Address: "h"}))
+	eventually(t, "the resolver watches again", func() bool { return newWatches.Load() > 0 && len(resolver.Instances()) == 2 })
+}
+
+func TestSlotsDownloadOnlyTheChange(t *testing.T) {
+	var bytes, polls atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if r.URL.Query().Has("wait") {
+			polls.Add(1)
+		}
+		if strings.HasPrefix(r.URL.Path, "/v1/groups/") {
+			w = filteredWriter{w, "", &bytes}
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	_, owner := connect(t)
+	large := coracle.Text(strings.Repeat("x", 4000))
+	first := must(owner.Group("large").Join(ctx, "0", large))
+	for i := range 3 {
+		must(owner.Group("large").Join(ctx, fmt.Sprint(i+1), large))
+	}
+	next, stop := iter.Pull2(must(client.Group("large").Join(ctx, "me", coracle.Value{})).Slots(ctx, 64))
+	defer stop()
+	before, err, _ := next()
+	expect(t, err)
+	expect(t, first.Leave(ctx))
+	after, err, _ := next()
+	expect(t, err)
+	equal(t, len(after) > len(before), true)
+	equal(t, fmt.Sprint(after), fmt.Sprint(must(owner.Group("large").Get(ctx, 64)).Members[3].Slots))
+	equal(t, polls.Load(), 0)
+	equal(t, bytes.Load() < 4000, true)
 }
 
 func TestAMirrorLoadsALargeSnapshotThroughABufferingProxy(t *testing.T) {

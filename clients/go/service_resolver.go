@@ -43,7 +43,10 @@ func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request)
 		err := c.stream(ctx, request, defaultHeartbeat, reader)
 		switch {
 		case reader.ignoresProtect:
-			return r.poll(ctx, c, request)
+			if err := r.poll(ctx, c, request); err != nil {
+				return err
+			}
+			continue
 		case err == nil:
 			continue
 		case r.instances == nil || ctx.Err() != nil || !c.transport.copyOutlasts(err):
@@ -54,15 +57,21 @@ func (r *Resolver) follow(ctx context.Context, c *Client, request *wire.Request)
 	}
 }
 
-// poll downloads the whole list after each change.
+// poll downloads the whole list after each change, until the server has been upgraded.
 func (r *Resolver) poll(ctx context.Context, c *Client, request *wire.Request) error {
 	return longPoll(ctx, c, request, ErrServiceNotFound, func(service *api.ServiceInstances) bool {
 		if service == nil {
 			service = &api.ServiceInstances{}
 		}
 		r.update(func() { r.replace(service.Items, string(service.Strategy)) })
-		return true
+		return watchesIgnoreProtect(c)
 	})
+}
+
+// watchesIgnoreProtect relies on release 0.1.2, the first to apply protect to watches and to identify its cluster.
+func watchesIgnoreProtect(c *Client) bool {
+	chosen, _ := c.transport.routes.affinity.current()
+	return chosen == cluster{}
 }
 
 // serviceReader applies one watch to a resolver.
@@ -80,8 +89,7 @@ type serviceReader struct {
 }
 
 func (s *serviceReader) handle(frame *frame) error {
-	// The release that applies protect to watches is also the first to identify its cluster.
-	if chosen, _ := s.client.transport.routes.affinity.current(); chosen == (cluster{}) {
+	if watchesIgnoreProtect(s.client) {
 		s.ignoresProtect = true
 		return errStopped
 	}

@@ -8,9 +8,8 @@ with Coracle() as c:
     # The member is renewed in the background, and rejoins after an outage.
     with workers.join("w1", "10.0.0.7") as me, workers.watch() as changes:
         next(changes)  # Returns at the start, and then whenever a member joins or leaves.
-        group = workers.shares(16)
-        slots = next(member.slots for member in group.members or [] if member.id == me.id)
-        print(f"view {group.view}: my slots are {slots}")
+        slots = me.slots(16)
+        print(f"my slots are {slots}")
     # docs:end
 
     assert slots == list(range(16))

@@ -233,3 +233,15 @@ def test_a_picker_agrees_with_a_list_of_its_instances():
             picks = (it.pick(strategy, excluded) for it in picker.pools(zone))
             picked = next(filter(None, picks), None)
             assert any(picked is it for it in usable or [None])
+
+
+def test_a_member_reads_only_its_own_slots(coracle, requests):
+    group = coracle.group("g")
+    with group.join("a") as replaced, group.join("b") as other:
+        shares = [it.slots for it in group.shares(64).members]
+        requests.clear()
+        assert [replaced.slots(64), other.slots(64)] == shares
+        assert all("/members/" in it for it in requests if it.startswith("/v1/groups"))
+        with group.join("a") as successor:
+            assert (replaced.slots(64), successor.slots(64)) == ([], shares[0])
+        assert (successor.slots(64), len(other.slots(64))) == ([], 64)

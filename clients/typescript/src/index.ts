@@ -43,7 +43,8 @@ export type { AppendOptions, DeleteOptions, Entry, GetOptions, Key, KeyRange } f
 export type { CommentOptions, Kv, KvEvent, ListOptions, PutOptions, VersionPolicyOptions } from './kv.js';
 export type { Latch } from './latch.js';
 export type { Lock, LockName, LockOptions, Locks, LocksOptions } from './lock.js';
-export type { Assignment, JoinOptions, MemberData, Membership } from './membership.js';
+export type { JoinOptions, MemberData, Membership } from './membership.js';
+export type { Assignment } from './slots.js';
 export type { Mirror } from './mirror.js';
 export type { Delivery, NackOptions } from './queue/delivery.js';
 export type { ReceiveOptions } from './queue/inbox.js';

@@ -3,7 +3,7 @@
 import { abortable, isAborted, onAbort, throwIfAborted } from './abort.js';
 import { checkOptions, integer } from './arguments.js';
 import { valueBody } from './body.js';
-import { ClaimRequest, WAIT_STEP } from './claim/request.js';
+import { ClaimRequest } from './claim/request.js';
 import { inForeground, settlesWithin, sleep } from './clock.js';
 import { CALL, CLEANUP_GRACE } from './core.js';
 import type { CallOptions, Core } from './core.js';
@@ -23,8 +23,9 @@ import { warn } from './log.js';
 import { CLIENT_CLOSED } from './session/lease.js';
 import { isSameName } from './session/names.js';
 import { reasonOf } from './session/session.js';
+import { followSlots } from './slots.js';
+import type { Assignment } from './slots.js';
 import { Backoff } from './transport/backoff.js';
-import { revisionOf } from './transport/call.js';
 import type { Call } from './transport/call.js';
 import { segment, withQuery } from './transport/url.js';
 import type { ValueInput } from './value.js';
@@ -39,13 +40,6 @@ export interface MemberData {
 export interface JoinOptions extends MemberData, CallOptions {
   /** How long the member stays after this process stops renewing it. Default: 15 s. */
   ttl?: Duration | undefined;
-}
-
-export interface Assignment {
-  /** The slots to work on. There are none while the member is cut off from the cluster. */
-  readonly slots: readonly number[];
-  /** The revision of the last join or leave that was seen. It works as a fencing token for a slot. */
-  readonly view: number;
 }
 
 const REMOVED: Loss = { reason: 'revoked', detail: 'the member was removed or replaced' };
@@ -122,21 +116,25 @@ export class Membership implements AsyncDisposable {
    */
   async *assignments(slots: number, options: CallOptions = {}): AsyncGenerator<Assignment, void> {
     checkOptions(options, CALL);
-    const path = `/v1/groups/${segment(this.#group)}?slots=${integer(slots, 'slots', 1)}`;
+    integer(slots, 'slots', 1);
     const backoff = new Backoff();
     let last: Assignment | undefined;
-    let after: number | undefined;
+    const isNew = (next: Assignment): boolean => next.view !== last?.view || next.slots.length !== last.slots.length;
     while (!this.signal.aborted) {
-      let next = last;
       try {
         if (this.isJoined || last?.slots.length === 0) {
           const { lease } = await this.#current(options.signal, Infinity);
-          const call: Call = { method: 'GET', target: withQuery(path, { after }), wait: after && WAIT_STEP };
-          const reply = await this.#core.send<api.Group | undefined>(call, options, [lease.signal]);
-          after = revisionOf(reply);
-          backoff.reset();
-          const member = reply.data?.members?.find(({ session }) => session === lease.id);
-          if (reply.data) next = { slots: member?.slots ?? [], view: reply.data.view };
+          for await (const next of followSlots(
+            this.#core,
+            { group: this.#group, id: this.id, lease },
+            slots,
+            options,
+          )) {
+            if (lease.remaining() === 0) break;
+            if (!isNew(next)) continue;
+            backoff.reset();
+            yield (last = next);
+          }
         }
       } catch (error) {
         throwIfAborted([this.#core.closing, options.signal]);
@@ -145,12 +143,11 @@ export class Membership implements AsyncDisposable {
           ? transport.isFinal(error)
           : rejectionLoss(error, transport.rejections);
         if (error instanceof InvalidError || isRejected) throw error;
-        after = undefined;
         if (this.isJoined)
           await sleep(Math.min(backoff.next(), this.#request?.lease.remaining() ?? 0), [options.signal]);
       }
-      if (!this.isJoined) [next, after] = [{ slots: [], view: last?.view ?? 0 }, undefined];
-      if (next && (next.view !== last?.view || next.slots.length !== last.slots.length)) yield (last = next);
+      const none = { slots: [], view: last?.view ?? 0 };
+      if (!this.isJoined && isNew(none)) yield (last = none);
     }
     if ((this.signal.reason as ClaimLostError).reason !== 'released') throw this.signal.reason;
   }

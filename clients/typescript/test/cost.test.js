@@ -218,3 +218,36 @@ test('a mirror loads a large snapshot through a buffering proxy', async (t) => {
   await kv.put('buffered/next', 'x');
   await until(() => mirror.size === 5);
 });
+
+test('assignments download only the change, and each has the view of its slots', async (t) => {
+  let bytes = 0;
+  let beforeMemberRead;
+  const url = await serve(t, async (request, response) => {
+    if (request.method === 'GET' && request.url.includes('/members/')) await beforeMemberRead?.();
+    const write = response.write.bind(response);
+    if (request.url.startsWith('/v1/groups/')) response.write = (chunk) => ((bytes += chunk.length), write(chunk));
+    forward(t, request, response);
+  });
+  const c = connect(t);
+  const group = c.group('large');
+  const others = await Promise.all([...'abcd'].map((id) => group.join(id, { value: 'x'.repeat(4000) })));
+  const assignments = (await connect(t, { url }).group('large').join('me')).assignments(64);
+  const expectCurrent = async () => {
+    const { value } = await assignments.next();
+    const { view, members } = await group.show({ slots: 64 });
+    assert.deepEqual(value, { view, slots: members.at(-1).slots });
+  };
+  await expectCurrent();
+  assert.ok(bytes > 16_000, `${bytes} bytes`);
+
+  bytes = 0;
+  await others.pop().leave();
+  await c.kv.put('unrelated', '');
+  await expectCurrent();
+  assert.ok(bytes < 4000, `${bytes} bytes`);
+
+  await others.pop().leave();
+  beforeMemberRead = () => others[0].leave();
+  await expectCurrent();
+  assert.equal((await group.show()).size, 2);
+});

@@ -161,6 +161,21 @@ class AsyncMembership(BaseMembership):
                 raise
         member.target = target
 
+    async def slots(self, total: int) -> list[int]:
+        """Reads only this member's share of `total` slots. It is empty unless it is `joined`."""
+        member = self._member
+        try:
+            response = await member.engine.caller.send(
+                read(member.target.acquire[1], {"slots": total})
+            )
+        except CoracleError as error:
+            if has_code(error, codes.MEMBER_NOT_FOUND):
+                return []
+            raise
+        found = response.decode(models.GroupMember)
+        is_own = self.state == "joined" and found.session == member.claim.session.id
+        return list(found.slots or ()) if is_own else []
+
     async def leave(self) -> None:
         await self._leave()
 
@@ -180,6 +195,7 @@ class Membership(BaseMembership):
         return LossEvent(self._member)
 
     update = blocking(AsyncMembership.update)
+    slots = blocking(AsyncMembership.slots)
     leave = blocking(AsyncMembership.leave)
     __exit__ = blocking(AsyncMembership.__aexit__)
 
