@@ -44,6 +44,8 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 	request := b.write("POST", "/enter").Param("id", id)
 	party := newBid(b.object, ErrBarrierWaiting, "/leave")
 	party.objects[0] += "/" + id
+	// The last party can arrive while this one gives up, and then this one is inside.
+	party.isUnfinished = true
 	party.releases[0].Param("id", id)
 	s := applyOptions(request, options, "Wait TTL InSession Fence")
 	response, _, err := party.wait(ctx, request, s, s.steps())
@@ -55,8 +57,8 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 // all of them to leave. It then fails with [ErrBarrierBroken] if another party has crashed or failed, which servers
 // before 0.1.5 do not report. The context of work is canceled if the party's session is lost.
 //
-// If work fails, Run returns without waiting. With [InSession], the others take that party for finished, because only
-// the end of its session can remove it. It takes the options of [Barrier.Enter], where [Wait] limits only the entry.
+// If work fails or is canceled, Run returns without waiting. It takes the options of [Barrier.Enter], where [Wait] limits
+// only the entry.
 func (b *Barrier) Run(
 	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
 ) (err error) {
@@ -69,13 +71,9 @@ func (b *Barrier) Run(
 	}
 	hasLeft := false
 	defer func() {
-		if hasLeft {
-			return
-		} else if party.ownsSession {
-			// A leave would report unfinished work as finished.
-			party.releases = nil
+		if !hasLeft {
+			err = party.abandon(ctx, err)
 		}
-		err = party.abandon(ctx, err)
 	}()
 	inside, cancel := either(ctx, party.session.alive)
 	defer cancel()
@@ -92,13 +90,15 @@ func (b *Barrier) Run(
 		}
 		return err
 	}
+	// Work that was canceled may have returned early.
+	party.isUnfinished = inside.Err() != nil
 	for isStrict := true; !hasLeft; {
 		leave := party.identify(party.releases[0]).Param("wait", maxWaitStep)
 		if isStrict {
 			leave.Param("strict", true)
 		}
 		response, err := b.client.transport.send(inside, leave)
-		if isStrict && isAny(err, ErrUnknownParameter) {
+		if isStrict && isUnsupported(err) {
 			isStrict = false
 			continue
 		}

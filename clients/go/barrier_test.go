@@ -3,9 +3,11 @@ package coracle_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -44,31 +46,79 @@ func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 	expect(t, <-fast)
 }
 
-func TestAFailedPartyBreaksADoubleBarrier(t *testing.T) {
+func TestAPartyThatDidNotFinishBreaksADoubleBarrier(t *testing.T) {
 	ctx, client := connect(t)
-	barrier, failure := client.Barrier("double-failed"), errors.New("no result")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
-	other := background(func() error {
-		return barrier.Run(ctx, "other", func(context.Context, coracle.Arrival) error { return nil })
-	})
-	expect(t, barrier.Run(ctx, "failing", func(context.Context, coracle.Arrival) error { return failure }), failure)
-	expect(t, <-other, coracle.ErrBarrierBroken)
+	failure := errors.New("no result")
+	for name, options := range map[string][]coracle.Option{
+		"own":    nil,
+		"shared": {coracle.InSession(must(client.Session(ctx, time.Hour)))},
+	} {
+		for _, want := range []error{failure, context.Canceled} {
+			barrier := client.Barrier("double-failed-" + name)
+			expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+			other := background(func() error { return barrier.Run(ctx, "other", noWork) })
+			working, cancel := context.WithCancel(ctx)
+			expect(t, barrier.Run(working, "failing", func(context.Context, coracle.Arrival) error {
+				if want == failure {
+					return failure
+				}
+				cancel()
+				return nil
+			}, options...), want)
+			cancel()
+			expect(t, <-other, coracle.ErrBarrierBroken)
+		}
+	}
 }
 
-func TestADoubleBarrierWorksWithoutStrictLeaves(t *testing.T) {
-	var rejected atomic.Int64
-	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
-		if r.URL.Query().Has("strict") {
-			rejected.Add(1)
-			r.URL.RawQuery += "&unknown=true"
+func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
+	ctx, direct := connect(t)
+	barrier := direct.Barrier("double-late")
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+	result, admitted := make(chan error, 1), make(chan struct{})
+	arrive := sync.OnceFunc(func() {
+		go func() {
+			result <- barrier.Run(ctx, "other", func(context.Context, coracle.Arrival) error {
+				close(admitted)
+				return nil
+			})
+		}()
+		<-admitted
+	})
+	_, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if strings.HasSuffix(r.URL.Path, "/leave") {
+			arrive()
 		}
 		forward.ServeHTTP(w, r)
 	})}})
-	barrier := client.Barrier("double-old")
-	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](1)}))
-	expect(t, barrier.Run(ctx, "a", func(context.Context, coracle.Arrival) error { return nil }))
-	equal(t, rejected.Load(), 1)
+	expect(t, client.Barrier("double-late").Run(ctx, "hasty", noWork, coracle.Wait(time.Millisecond)), coracle.ErrNotAcquired)
+	expect(t, <-result, coracle.ErrBarrierBroken)
 }
+
+func TestADoubleBarrierWorksWithAnOlderServerOrFeatureLevel(t *testing.T) {
+	for code, status := range map[coracle.Code]int{coracle.ErrUnknownParameter: 400, coracle.ErrNotImplemented: 501} {
+		var rejected atomic.Int64
+		ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+			if query := r.URL.Query(); !query.Has("strict") && !query.Has("failed") {
+				forward.ServeHTTP(w, r)
+				return
+			}
+			rejected.Add(1)
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(status)
+			fmt.Fprintf(w, `{"code":%q,"title":"old","retry":"after_change","effect":"none"}`, string(code))
+		})}})
+		barrier, failure := client.Barrier("double-old"), errors.New("no result")
+		expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](1)}))
+		expect(t, barrier.Run(ctx, "a", noWork))
+		fail := func(context.Context, coracle.Arrival) error { return failure }
+		expect(t, barrier.Run(ctx, "a", fail, coracle.InSession(must(client.Session(ctx, time.Hour)))), failure)
+		eventually(t, "the failed party has left", func() bool { return must(barrier.Get(ctx)).Inside == 0 })
+		equal(t, rejected.Load(), 2)
+	}
+}
+
+func noWork(context.Context, coracle.Arrival) error { return nil }
 
 func TestGatesAndLatchesCanBeAwaitedBeforeTheyExist(t *testing.T) {
 	ctx, client := connect(t)

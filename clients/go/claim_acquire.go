@@ -25,6 +25,8 @@ type bid struct {
 	name string
 	// isNameIgnored is set if a node did not echo the name.
 	isNameIgnored bool
+	// isUnfinished marks a barrier's party whose release must not count as finished work.
+	isUnfinished bool
 	// releases withdraw the claim, one request per object.
 	releases []*wire.Request
 	// enclosing are the locks whose holders wait for this claim, innermost first.

@@ -60,7 +60,7 @@ func (b *bid) sendReleases() (result error) {
 		defer cancel()
 	}
 	for _, release := range b.releases {
-		_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release)))
+		err := b.sendRelease(ctx, release)
 		if b.client.transport.outlasts(err) && b.session.alive.Err() == nil {
 			return err
 		}
@@ -73,6 +73,17 @@ func (b *bid) sendReleases() (result error) {
 		return b.session.closeOnce().wait(b.client.cleanup, "releasing "+b.label)
 	}
 	return result
+}
+
+func (b *bid) sendRelease(ctx context.Context, release *wire.Request) error {
+	if b.isUnfinished {
+		_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release).Param("failed", true)))
+		if !isUnsupported(err) {
+			return err
+		}
+	}
+	_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release)))
+	return err
 }
 
 // identify returns a copy of request that refers to this claim.

@@ -249,3 +249,6 @@ func isOutage(err error) bool {
 func isTemporary(err error) bool {
 	return isOutage(err) || isAny(err, ErrQuotaExceeded, ErrDiskFull, ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired)
 }
+
+// isUnsupported reports whether the node's release, or its cluster's feature level, lacks a parameter.
+func isUnsupported(err error) bool { return isAny(err, ErrUnknownParameter, ErrNotImplemented) }

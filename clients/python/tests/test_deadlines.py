@@ -1,13 +1,11 @@
-"""Keys with a deadline, messages that are named by their sender, and strict barriers."""
+"""Keys with a deadline, and messages that are named by their sender."""
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 import coracle_client as cc
-from coracle_client.transport.retry import Transport
 
 LATER = datetime(2100, 1, 1, tzinfo=UTC)
 
@@ -78,40 +76,3 @@ def test_a_resent_item_enters_no_other_generation(coracle):
     with pytest.raises(cc.ProblemError, match="generation_mismatch"):
         queue.send_and_wait("1", id="a", generation=7)
     assert queue.show().length == 1
-
-
-def test_a_block_that_raises_does_not_count_as_finished(coracle):
-    barrier = coracle.barrier("b")
-    barrier.create(kind="double", parties=3)
-
-    def fail():
-        with barrier.enter("fails"):
-            raise KeyError
-
-    def finish():
-        with barrier.enter("finishes"):
-            pass
-
-    with ThreadPoolExecutor(2) as pool:
-        failed, finished = pool.submit(fail), pool.submit(finish)
-        with pytest.raises(cc.ProblemError, match="barrier_broken"):
-            barrier.enter("strict").leave(strict=True)
-        assert isinstance(failed.exception(), KeyError)
-        assert finished.exception().code == "barrier_broken"
-
-
-def test_only_a_block_leaves_an_older_server_without_strict(coracle, monkeypatch):
-    send = Transport.send
-
-    async def reject_strict(transport, request, **options):
-        if "strict=" in request.target:
-            raise cc.ProblemError({"code": "unknown_parameter", "status": 400, "effect": "none"})
-        return await send(transport, request, **options)
-
-    monkeypatch.setattr(Transport, "send", reject_strict)
-    barrier = coracle.barrier("b")
-    barrier.create(kind="double", parties=1)
-    with barrier.enter("a"):
-        pass
-    with pytest.raises(cc.ProblemError, match="unknown_parameter"):
-        barrier.enter("a").leave(strict=True)

@@ -10,6 +10,7 @@ import type { Core, ReadOptions, WriteOptions } from './core.js';
 import { NotAcquiredError, isProblem } from './errors.js';
 import type * as api from './generated/types.js';
 import { waitUntilOpen } from './latch.js';
+import { revisionOf } from './transport/call.js';
 import type { Call } from './transport/call.js';
 import { segment, withQuery } from './transport/url.js';
 import { watch } from './watch.js';
@@ -17,26 +18,34 @@ import type { Watch, WatchOptions } from './watch.js';
 
 export interface LeaveOptions extends WaitOptions {
   /**
-   * Once no party is inside, fails with `barrier_broken` if one was removed with its session instead of leaving. Use it
-   * with `wait` if the next step needs everyone's work.
+   * Once no party is inside, fails with `barrier_broken` if one has failed or died. Use it with `wait` if the next step
+   * needs everyone's work.
    */
   strict?: boolean | undefined;
 }
 
-/** A party that has passed a barrier. In a double barrier, it stays inside until it leaves. */
+/**
+ * A party that has passed a barrier. In a double barrier, it stays inside until it leaves. If it is disposed of before
+ * `leave`, as after an exception, it counts as failed.
+ */
 export class Arrival implements AsyncDisposable {
   readonly generation: number;
   /** The party's place in the order of arrival, from 0. */
   readonly index: number | undefined;
+  readonly #core: Core;
+  readonly #path: string;
   readonly #leavePath: string;
   readonly #request: ClaimRequest | undefined;
   #hasLeft = false;
+  #haveAllLeft = false;
 
   /** @internal */
-  constructor(entered: api.EnteredOrEntering, leavePath: string, request: ClaimRequest | undefined) {
+  constructor(core: Core, path: string, id: string, entered: api.EnteredOrEntering, request?: ClaimRequest) {
     this.generation = entered.generation ?? 0;
     this.index = entered.index;
-    this.#leavePath = leavePath;
+    this.#core = core;
+    this.#path = path;
+    this.#leavePath = withQuery(`${path}/leave`, { id, generation: this.generation });
     this.#request = request;
   }
 
@@ -47,17 +56,18 @@ export class Arrival implements AsyncDisposable {
 
   /**
    * Leaves a double barrier, and waits up to `wait` for the others. Returns how many parties are still inside.
-   * For a cyclic barrier, or a second time, it does nothing and returns 0.
+   * A second call waits again. For a cyclic barrier, it does nothing and returns 0.
    */
   async leave(options: LeaveOptions = {}): Promise<number> {
     checkOptions(options, [...CALL, 'wait', 'strict']);
     const strict = flag(options.strict, 'strict') || undefined;
     const end = waitEnd(options);
     const request = this.#request;
-    if (!request || this.#hasLeft) return 0;
-    this.#hasLeft = true;
+    if (!request || this.#haveAllLeft) return 0;
     const { generation } = this;
-    const call: Call = { method: 'POST', target: withQuery(this.#leavePath, { generation, strict }) };
+    const call: Call = { method: 'POST', target: withQuery(this.#leavePath, { strict }) };
+    if (this.#hasLeft) return this.#waitAgain(call, end, options);
+    this.#hasLeft = true;
     let reply;
     try {
       reply = await request.send<api.Leaving>(call, options);
@@ -70,6 +80,7 @@ export class Arrival implements AsyncDisposable {
       while (reply.status === 202 && now() < end) {
         reply = await request.send<api.Leaving>({ ...call, wait: waitStep(end) }, options);
       }
+      this.#haveAllLeft = reply.data.inside === 0;
       return reply.data.inside;
     } finally {
       await request.finish();
@@ -77,7 +88,32 @@ export class Arrival implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.leave();
+    if (this.#hasLeft) return;
+    try {
+      this.check();
+    } finally {
+      this.#hasLeft = true;
+      await this.#request?.withdraw(undefined, { generation: this.generation, failed: true });
+    }
+  }
+
+  /** The party's session may be closed by now, so this reads the barrier until the generation has ended. */
+  async #waitAgain(leave: Call, end: number, options: WaitOptions): Promise<number> {
+    for (let after: number | undefined, inside = 0; ;) {
+      const call: Call = {
+        method: 'GET',
+        target: withQuery(this.#path, { after }),
+        wait: after && Math.max(waitStep(end), 1),
+      };
+      const reply = await this.#core.send<api.Barrier | undefined>(call, options);
+      if (reply.data && reply.data.generation !== this.generation) break;
+      inside = reply.data?.inside ?? inside;
+      after = revisionOf(reply);
+      if (now() >= end) return inside;
+    }
+    await this.#core.send(leave, options);
+    this.#haveAllLeft = true;
+    return 0;
   }
 }
 
@@ -159,12 +195,15 @@ export class Barrier {
         if (status !== 202) {
           if (kind === 'double') request.lease.check();
           else await request.finish();
-          return new Arrival(data, leavePath, kind === 'double' ? request : undefined);
+          return new Arrival(this.#core, this.#path, id, data, kind === 'double' ? request : undefined);
         }
         if (now() >= end) throw timedOut(data.position);
       }
     } catch (error) {
-      await (isProblem(error, 'barrier_broken') ? request.finish() : request.withdraw(error, { generation }));
+      // The last party can arrive while this one gives up, and then this one is inside.
+      await (isProblem(error, 'barrier_broken')
+        ? request.finish()
+        : request.withdraw(error, { generation, failed: true }));
       throw isProblem(error, 'barrier_waiting') ? timedOut(undefined, error) : error;
     }
   }

@@ -1,9 +1,9 @@
-// Keys with deadlines, messages that are replaced or resent, and strict leaves.
+// Keys with deadlines, and messages that are replaced or resent.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { InvalidError } from 'coracle-client';
-import { connect, until, warnings } from './setup.js';
+import { connect } from './setup.js';
 
 test('a deadline can be set, kept, changed and removed', async (t) => {
   const c = connect(t);
@@ -58,20 +58,4 @@ test('an item that is resent after the release does not enter the next generatio
   await queue.send('x', item);
   for (const headers of [undefined, { A: 'b' }]) assert.ok((await queue.send('x', { ...item, headers })).duplicate);
   await assert.rejects(queue.sendAll([{ id: 'b', value: 'x' }], { generation: 1 }), { code: 'generation_mismatch' });
-});
-
-test('a strict leave fails if another party was removed', async (t) => {
-  warnings(t);
-  const c = connect(t);
-  const barrier = c.barrier('strict');
-  await barrier.create({ kind: 'double', parties: 2 });
-  const session = await c.session('1h');
-  const [arrival] = await Promise.all([
-    barrier.enter('a', { wait: '1m' }),
-    barrier.enter('b', { wait: '1m', session }),
-  ]);
-  const failed = assert.rejects(arrival.leave({ wait: '1m', strict: true }), { code: 'barrier_broken' });
-  await until(async () => (await barrier.show()).inside === 1);
-  await session.close();
-  await failed;
 });

@@ -15,9 +15,9 @@ from .resource import AsyncResource, Resource
 from .runtime.blocking import blocking, blocking_as, run
 from .runtime.opening import opening
 from .session import BaseSession
-from .transport.request import Request, utf8, with_query, write
+from .transport.request import Request, read, utf8, with_query, write
 from .transport.response import Response
-from .transport.retry import is_unsupported, wait_steps
+from .transport.retry import WAIT_STEP, is_unsupported, wait_steps
 
 
 class BaseParty:
@@ -27,6 +27,7 @@ class BaseParty:
         self.generation = entered.generation
         self.index = entered.index
         """The party's position in the order of arrival, from 0."""
+        self._have_all_left = entered.session is None
         if entered.session is None:  # A cyclic barrier has no inside, so nothing is held.
             claim.start_release(is_needed=False)
 
@@ -41,6 +42,7 @@ class BaseParty:
             await claim.release()
             return
         claim.end("released")
+        claim.is_unfinished = False
         has_left = False
         try:
             for step, _ in wait_steps(wait):
@@ -52,12 +54,32 @@ class BaseParty:
                         raise
                     strict = False
                     response = await self._send_leave(step, strict, has_left)
-                has_left = True
-                if response.status != 202 or not wait:
+                has_left, self._have_all_left = True, response.status != 202
+                if self._have_all_left or not wait:
                     return
         finally:
             claim.start_release(is_needed=not has_left)
-        raise NotAcquiredError(f"the wait for {claim.target} has ended: other parties are inside")
+        raise self._others_are_inside()
+
+    async def _wait_again(self, wait: float, strict: bool) -> None:
+        """Continues the wait of an earlier `leave`, whose session may be closed."""
+        target, send, after = self._claim.target, self._claim.engine.caller.send, None
+        path, end = target.acquire[1].removesuffix("/enter"), now() + wait
+        while True:
+            step = 0 if after is None else min(max(end - now(), 0.001), WAIT_STEP)
+            response = await send(read(path, {"after": after}, step))
+            is_changed, after = response.status != 304, response.revision
+            if is_changed and response.decode(models.Barrier).generation != self.generation:
+                break
+            if now() >= end:
+                raise self._others_are_inside()
+        query = {"generation": self.generation, "strict": strict or None}
+        (await send(write(*target.releases[0], query))).decode(models.Leaving)
+        self._have_all_left = True
+
+    def _others_are_inside(self) -> NotAcquiredError:
+        target = self._claim.target
+        return NotAcquiredError(f"the wait for {target} has ended: other parties are inside")
 
     async def _send_leave(self, wait: float, strict: bool, has_left: bool) -> Response:
         method, target = self._claim.target.releases[0]
@@ -73,7 +95,6 @@ class BaseParty:
         if error is None:
             await self._leave(self._wait, None)
         else:
-            self._claim.end_with_session()  # Leaving would report that the work is done.
             await leave_block(self._claim, error)
 
 
@@ -81,8 +102,8 @@ class AsyncParty(BaseParty):
     """A party that has passed a cyclic barrier, or is inside a double barrier.
 
     The end of its block leaves a double barrier, and waits for the others. It raises the problem
-    `barrier_broken` if one of them was removed instead of leaving. A block that raises does not
-    wait, and its party is removed, unless it has a shared `session`: that party leaves.
+    `barrier_broken` if one of them has failed or died. A block that raises does not wait, and its
+    party counts as failed.
     """
 
     @property
@@ -92,9 +113,13 @@ class AsyncParty(BaseParty):
     async def leave(self, wait: Duration | None = None, *, strict: bool = False) -> None:
         """Leaves a double barrier, and waits for the others unless `wait` is 0.
 
-        With `strict`, it raises the problem `barrier_broken` if a party was removed instead.
+        With `strict`, it raises the problem `barrier_broken` if a party has failed or died.
         """
-        await self._leave(wait_seconds(wait), bool(strict))
+        limit = wait_seconds(wait)
+        if limit and self._claim.loss() == "released" and not self._have_all_left:
+            await self._wait_again(limit, bool(strict))
+        else:
+            await self._leave(limit, bool(strict))
 
     async def __aenter__(self) -> Self:
         self._claim.enter_block()

@@ -32,7 +32,7 @@ from .runtime.engine import Engine
 from .runtime.signal import Signal
 from .transport.request import Request, read, segment, write
 from .transport.response import Response
-from .transport.retry import WAIT_STEP, Transport, wait_steps
+from .transport.retry import WAIT_STEP, Transport, is_unsupported, wait_steps
 from .value import Value
 
 _BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
@@ -79,6 +79,8 @@ class Claim(Lease):
         self.target, self.session, self._owns_session = target, session, owns_session
         self.token: int | None = None
         self.generation: int | None = None
+        self.is_unfinished = target.family == "barriers"
+        """Whether a release must not count as finished work. A party is inside before it knows."""
         self.grant: Response
         self.nesting = Nesting()
         self._name = os.urandom(16).hex()
@@ -137,7 +139,8 @@ class Claim(Lease):
         return request
 
     def release_request(self, method: str, path: str) -> Request:
-        request = self.request(method, path, {"token": self.token, "generation": self.generation})
+        query = {"token": self.token, "generation": self.generation}
+        request = self.request(method, path, {**query, "failed": self.is_unfinished or None})
         if not self._release_by_name:
             del request.headers["Coracle-Claim"]
         return request
@@ -162,10 +165,6 @@ class Claim(Lease):
         """Starts the release for a caller that cannot wait for it."""
         if not self.engine.is_orphaned:
             self.start_release()
-
-    def end_with_session(self) -> None:
-        """Makes the release only close the claim's session, if it has its own."""
-        self._needs_release &= not self._owns_session
 
     def start_release(self, *, is_needed: bool = True) -> Task[bool]:
         """Ends the claim in the background. The result is whether it was still held."""
@@ -361,6 +360,9 @@ class Claim(Lease):
             request = self.release_request(method, path)
             await self.engine.keepalive.persist(request, (self.session.ended,))
         except ProblemError as error:
+            if self.is_unfinished and is_unsupported(error):
+                self.is_unfinished = False
+                return await self._send_release(method, path)
             if error.code in _ALREADY_ENDED or error.status == 404:
                 return False
             raise

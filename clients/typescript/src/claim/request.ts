@@ -39,6 +39,9 @@ export const DEFAULT_TTL = '15s';
 /** The longest `wait` of one request. It stays below the idle timeouts of proxies. */
 export const WAIT_STEP = 10_000;
 
+/** The node's release, or its cluster's feature level, lacks a parameter. */
+const UNSUPPORTED = ['unknown_parameter', 'not_implemented'] as const;
+
 /** Returns when a wait that starts now ends. */
 export function waitEnd(options: WaitOptions): number {
   return now() + milliseconds(options.wait ?? 0, 'wait');
@@ -154,12 +157,17 @@ export class ClaimRequest {
       return;
     }
     const headers = this.#isNameStored ? { 'coracle-claim': this.#name } : undefined;
-    const results = await Promise.allSettled(
-      this.#releasePaths.map((path) => {
-        const target = withQuery(path, { ...query, session: lease.id });
-        return this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
-      }),
-    );
+    const send = async (path: string, { failed, ...rest }: Query): Promise<unknown> => {
+      const target = withQuery(path, { ...rest, failed, session: lease.id });
+      try {
+        return await this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
+      } catch (error) {
+        // An older cluster does not record that a barrier's party has failed.
+        if (failed && isProblem(error, ...UNSUPPORTED)) return send(path, rest);
+        throw error;
+      }
+    };
+    const results = await Promise.allSettled(this.#releasePaths.map((path) => send(path, query)));
     await this.finish();
     for (const result of results) if (result.status === 'rejected') throw unwrapSessionLoss(result.reason);
   }
@@ -178,7 +186,7 @@ export class ClaimRequest {
         if (isDecided && error.status === 403 && !this.#ownsSession) {
           warn(`a release was refused, so the claim lasts until session ${this.lease.id} ends: ${error.message}`);
         }
-        if (this.#ownsSession || isDecided || isAborted(signals)) throw error;
+        if (this.#ownsSession || isDecided || isProblem(error, ...UNSUPPORTED) || isAborted(signals)) throw error;
       }
       await sleep(backoff.next(), signals, true);
     }

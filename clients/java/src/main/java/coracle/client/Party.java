@@ -28,6 +28,7 @@ public final class Party implements AutoCloseable {
     private final String id;
     private final Release release;
     private final AtomicBoolean hasEnded = new AtomicBoolean();
+    private volatile boolean hasFinished;
     private volatile @Nullable Long generation;
     private volatile Barrier.@Nullable Arrival entered;
 
@@ -56,10 +57,7 @@ public final class Party implements AutoCloseable {
         return leaveAndWait(wait, false);
     }
 
-    /**
-     * Like {@link #leave}, but fails with {@code barrier_broken} if another party was removed with its session instead of
-     * leaving. {@link #close} counts as leaving, so a party whose work has failed closes its {@link #session} first.
-     */
+    /** Like {@link #leave}, but fails with {@code barrier_broken} if another party has failed or died. */
     public boolean leaveStrict(Duration wait) {
         return await(() -> leaveStrictAsync(wait));
     }
@@ -70,6 +68,7 @@ public final class Party implements AutoCloseable {
 
     private CompletableFuture<Boolean> leaveAndWait(Duration wait, boolean isStrict) {
         Context.Deadline deadline = context.deadline(wait);
+        hasFinished = true;
         return context.start(cancellation -> Futures.repeat(() -> {
                     session().check();
                     Call call = release.identify(leaveCall())
@@ -87,7 +86,10 @@ public final class Party implements AutoCloseable {
                 }));
     }
 
-    /** Leaves without waiting for the others, unless this party has already left. */
+    /**
+     * Leaves without waiting for the others, unless this party has already left. Without an earlier {@link #leave}, as
+     * after an exception, the party counts as failed.
+     */
     @Override
     public void close() {
         Blocking.join(withdraw());
@@ -104,7 +106,7 @@ public final class Party implements AutoCloseable {
         return Futures.recover(
                 admitted,
                 error -> release.withdraw(
-                        List.of(leaveCall()),
+                        List.of(withdrawal()),
                         Failures.hasCode(error, ErrorCode.BARRIER_WAITING)
                                 ? new NotAcquiredException(error.getMessage(), error)
                                 : error));
@@ -149,7 +151,12 @@ public final class Party implements AutoCloseable {
     CompletableFuture<Void> withdraw() {
         return hasEnded.getAndSet(true)
                 ? completedFuture(null)
-                : release.send(List.of(leaveCall())).thenAccept(wasInside -> {});
+                : release.send(List.of(withdrawal())).thenAccept(wasInside -> {});
+    }
+
+    /** A party that gives up its wait can already be inside too, if the last one has just arrived. */
+    private Call withdrawal() {
+        return leaveCall().flag(Release.FAILED, !hasFinished);
     }
 
     private Call leaveCall() {

@@ -31,6 +31,9 @@ import org.jspecify.annotations.Nullable;
  * that safe at any time, and keeps the session's other claims unaffected.
  */
 final class Release {
+    /** Marks the release of a barrier's party that has not finished its work. An older cluster rejects it. */
+    static final String FAILED = "failed";
+
     private static final String HEADER = "Coracle-Claim";
 
     private final Context context;
@@ -108,6 +111,10 @@ final class Release {
     private CompletableFuture<Boolean> sendOnce(Call call) {
         var sent = context.engine().background().orElse(session.keepAlive().ended(), stop -> context.send(call, stop));
         return Futures.then(sent, response -> completedFuture(true), error -> {
+            if (Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER, ErrorCode.NOT_IMPLEMENTED) && call.has(FAILED)) {
+                call.forgetIdempotencyKey();
+                return sendOnce(call.flag(FAILED, false));
+            }
             boolean hadEnded = Failures.isSessionGone(error)
                     || error instanceof SessionLostException
                     || Failures.hasCode(

@@ -107,7 +107,9 @@ class LocalCopyTest {
             picked.add(pickInHalf.apply(round % 2));
         }
         assertEquals(200, picked.size(), "filters that alternate reach all instances");
-        assertEquals("i1007", resolver.pick(it -> it.id().equals("i1007")).orElseThrow().id());
+        assertEquals(
+                "i1007",
+                resolver.pick(it -> it.id().equals("i1007")).orElseThrow().id());
         assertTrue(resolver.pick(it -> false).isEmpty());
     }
 

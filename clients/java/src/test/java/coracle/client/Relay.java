@@ -15,6 +15,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.UnaryOperator;
 
 /** A proxy whose target can change while earlier requests stay open. It removes credentials. */
 final class Relay implements AutoCloseable {
@@ -26,6 +27,7 @@ final class Relay implements AutoCloseable {
     private volatile boolean isDenying;
     private volatile boolean isBuffering;
     private volatile String droppedHeader = "";
+    private volatile UnaryOperator<String> targets = UnaryOperator.identity();
 
     Relay(String target) throws IOException {
         this.target = target;
@@ -57,6 +59,11 @@ final class Relay implements AutoCloseable {
         droppedHeader = header;
     }
 
+    /** Passes the path and query of each further request through a function, which may block. */
+    void rewrite(UnaryOperator<String> function) {
+        targets = function;
+    }
+
     /** Counts the requests so far whose method, path and query match a pattern. */
     long count(String pattern) {
         return requests.stream().filter(request -> request.matches(pattern)).count();
@@ -81,7 +88,9 @@ final class Relay implements AutoCloseable {
                 return;
             }
             var node = (HttpURLConnection)
-                    URI.create(target + exchange.getRequestURI()).toURL().openConnection();
+                    URI.create(target + targets.apply(exchange.getRequestURI().toString()))
+                            .toURL()
+                            .openConnection();
             node.setRequestMethod(exchange.getRequestMethod());
             exchange.getRequestHeaders().forEach((name, values) -> {
                 if (!name.equalsIgnoreCase("Authorization")) {

@@ -3,13 +3,19 @@ package coracle.client;
 import static coracle.client.Conditions.LONG;
 import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.ProblemException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
+import coracle.client.testing.TestServer;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 
@@ -17,19 +23,73 @@ import org.junit.jupiter.api.extension.ExtendWith;
 class StrictLeaveTest {
     @Test
     void failsOnlyIfAnotherPartyEndedWithoutLeaving(Coracle coracle) throws Exception {
-        var barrier = coracle.barrier("b");
-        barrier.create(new Requests.NewBarrier().kind("double").parties(2));
-        var finishing = barrier.async().enter("other", LONG);
-        try (var party = barrier.enter("me", LONG)) {
-            result(finishing).close();
-            assertTrue(party.leaveStrict(LONG));
-        }
+        var barrier = create(coracle, 2);
+        for (var others : List.of(barrier, barrier.session(coracle.session(LONG)))) {
+            var finishing = others.async().enter("other", LONG);
+            try (var party = barrier.enter("me", LONG)) {
+                try (var other = result(finishing)) {
+                    assertFalse(other.leave(Duration.ZERO));
+                }
+                assertTrue(party.leaveStrict(LONG));
+            }
 
-        var failing = barrier.async().enter("other", LONG);
-        try (var party = barrier.enter("me", LONG)) {
-            result(failing).session().close();
-            var broken = assertThrows(ProblemException.class, () -> party.leaveStrict(LONG));
-            assertEquals(ErrorCode.BARRIER_BROKEN, broken.code());
+            var failing = others.async().enter("other", LONG);
+            try (var party = barrier.enter("me", LONG)) {
+                result(failing).close();
+                assertBroken(party);
+            }
+
+            var ignored = others.async().enter("other", LONG);
+            try (var party = barrier.enter("me", LONG)) {
+                result(ignored).close();
+                assertTrue(party.leave(LONG));
+            }
+
+            var dying = others.async().enter("other", LONG);
+            try (var party = barrier.enter("me", LONG)) {
+                result(dying).session().close();
+                assertBroken(party);
+            }
         }
+    }
+
+    @Test
+    void aPartyThatGivesUpAsItIsAdmittedHasNotFinished(TestServer server, Coracle coracle) throws Exception {
+        var barrier = create(coracle, 2);
+        var other = new CompletableFuture<Party>();
+        try (var relay = new Relay(server.url());
+                var hasty = relay.newClient()) {
+            relay.rewrite(target -> {
+                if (target.contains("/leave") && !other.isDone()) {
+                    other.complete(barrier.enter("other", LONG));
+                }
+                return target;
+            });
+            assertThrows(NotAcquiredException.class, () -> hasty.barrier("b").enter("hasty", Duration.ofMillis(200)));
+            assertBroken(result(other));
+        }
+    }
+
+    @Test
+    void aFailedPartyLeavesAnOlderServer(TestServer server) throws Exception {
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            relay.rewrite(target -> target.replace("failed=", "unknown="));
+            var barrier = create(coracle, 1);
+            barrier.session(coracle.session(LONG)).enter("a", LONG).close();
+            assertEquals(0, barrier.show().orElseThrow().inside());
+            assertEquals(1, relay.count(".*failed=.*"));
+        }
+    }
+
+    private static Barrier create(Coracle coracle, int parties) {
+        var barrier = coracle.barrier("b");
+        barrier.create(new Requests.NewBarrier().kind("double").parties(parties));
+        return barrier;
+    }
+
+    private static void assertBroken(Party party) {
+        var broken = assertThrows(ProblemException.class, () -> party.leaveStrict(LONG));
+        assertEquals(ErrorCode.BARRIER_BROKEN, broken.code());
     }
 }

@@ -101,6 +101,10 @@ public final class Call {
         return query(name, isSet ? "true" : null);
     }
 
+    public boolean has(String parameter) {
+        return query.containsKey(parameter);
+    }
+
     /** Sets {@code wait}, or omits it if it is zero. */
     public Call waiting(Duration duration) {
         return query("wait", duration.isZero() ? null : duration);

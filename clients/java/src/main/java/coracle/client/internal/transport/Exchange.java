@@ -80,9 +80,9 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     /** Stops waiting for a cluster that the client has left. The endpoint may be the one that leads to the new one. */
     void dropAfterSwitch() {
-        response.completeExceptionally(AttemptFailure.unreachable(
-                        call + ": the client has switched to another cluster", stopSending(), null)
-                .toRepeat());
+        response.completeExceptionally(
+                AttemptFailure.unreachable(call + ": the client has switched to another cluster", stopSending(), null)
+                        .toRepeat());
     }
 
     Routes.Lease lease() {

@@ -1,0 +1,87 @@
+// A double barrier reports that all have finished only if they have.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { NotAcquiredError } from 'coracle-client';
+import { connect, forward, proxy, serve, until, warnings } from './setup.js';
+
+const wait = '1m';
+const BROKEN = { code: 'barrier_broken' };
+
+async function double(client, name, parties = 2) {
+  await client.barrier(name).create({ kind: 'double', parties });
+  return client.barrier(name);
+}
+
+test('a strict leave fails if another party was removed', async (t) => {
+  warnings(t);
+  const c = connect(t);
+  const barrier = c.barrier('strict');
+  await barrier.create({ kind: 'double', parties: 2 });
+  const session = await c.session('1h');
+  const [arrival] = await Promise.all([
+    barrier.enter('a', { wait: '1m' }),
+    barrier.enter('b', { wait: '1m', session }),
+  ]);
+  const failed = assert.rejects(arrival.leave({ wait: '1m', strict: true }), { code: 'barrier_broken' });
+  await until(async () => (await barrier.show()).inside === 1);
+  await session.close();
+  await failed;
+});
+
+test('a party that is disposed of has finished only if it has left', async (t) => {
+  const c = connect(t);
+  const barrier = await double(c, 'disposed');
+  for (const session of [undefined, await c.session('1h')]) {
+    const enter = () => Promise.all([barrier.enter('a', { wait }), barrier.enter('b', { wait, session })]);
+    let [party, other] = await enter();
+    await other[Symbol.asyncDispose]();
+    await assert.rejects(party.leave({ wait, strict: true }), BROKEN);
+
+    [party, other] = await enter();
+    await other[Symbol.asyncDispose]();
+    assert.equal(await party.leave({ wait }), 0);
+
+    [party, other] = await enter();
+    await other.leave();
+    await other[Symbol.asyncDispose]();
+    assert.equal(await party.leave({ wait, strict: true }), 0);
+  }
+});
+
+test('a party that gives up as it is admitted has not finished', async (t) => {
+  const barrier = await double(connect(t), 'late');
+  let other;
+  const url = await proxy(
+    t,
+    (request) => request.url.includes('/leave') && (other ??= barrier.enter('other', { wait })),
+  );
+  await assert.rejects(connect(t, { url }).barrier('late').enter('hasty', { wait: 50 }), NotAcquiredError);
+  await until(() => other);
+  await assert.rejects((await other).leave({ wait, strict: true }), BROKEN);
+});
+
+test('a repeated leave waits again', async (t) => {
+  const barrier = await double(connect(t), 'repeated');
+  const [early, late] = await Promise.all(['a', 'b'].map((id) => barrier.enter(id, { wait })));
+  assert.deepEqual([await early.leave(), await early.leave(), await early.leave({ wait: 50 })], [1, 1, 1]);
+  await Promise.all([assert.rejects(early.leave({ wait, strict: true }), BROKEN), late[Symbol.asyncDispose]()]);
+  assert.equal(await early.leave(), 0);
+});
+
+for (const [code, status] of Object.entries({ unknown_parameter: 400, not_implemented: 501 })) {
+  test(`a failed party leaves a server that responds with ${code}`, async (t) => {
+    let rejected = 0;
+    const url = await serve(t, (request, response) => {
+      if (!request.url.includes('failed=')) return forward(t, request, response);
+      rejected++;
+      response.writeHead(status).end(JSON.stringify({ code, retry: 'after_change', effect: 'none' }));
+    });
+    const c = connect(t, { url });
+    const barrier = await double(c, code, 1);
+    const party = await barrier.enter('a', { wait, session: await c.session('1h') });
+    await party[Symbol.asyncDispose]();
+    await until(async () => (await barrier.show()).inside === 0);
+    assert.equal(rejected, 1);
+  });
+}
