@@ -91,7 +91,11 @@ func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
 		}
 		forward.ServeHTTP(w, r)
 	})}})
-	expect(t, client.Barrier("double-late").Run(ctx, "hasty", noWork, coracle.Wait(time.Millisecond)), coracle.ErrNotAcquired)
+	waiting, cancel := context.WithCancel(ctx)
+	hasty := background(func() error { return client.Barrier("double-late").Run(waiting, "hasty", noWork) })
+	eventually(t, "the party waits", func() bool { return must(barrier.Get(ctx)).Waiting == 1 })
+	cancel()
+	expect(t, <-hasty, context.Canceled)
 	expect(t, <-result, coracle.ErrBarrierBroken)
 }
 

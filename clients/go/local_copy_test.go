@@ -72,7 +72,8 @@ func TestAResolverPollsOnlyWhileItsServersWatchIgnoresProtect(t *testing.T) {
 	eventually(t, "a poll brings the instance", func() bool { return polls.Load() > 0 && len(resolver.Instances()) == 1 })
 
 	isUpgraded.Store(true)
-	must(client.Service("old-server").Register(ctx, coracle.Instance{ID: "b", Address: "h"}))
+	must(client.Group("any").Get(ctx, 0)) // Its response identifies the cluster.
+	must(owner.Service("old-server").Register(ctx, coracle.Instance{ID: "b", Address: "h"}))
 	eventually(t, "the resolver watches again", func() bool { return newWatches.Load() > 0 && len(resolver.Instances()) == 2 })
 }
 

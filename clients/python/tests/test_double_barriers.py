@@ -41,14 +41,15 @@ def test_a_party_that_gives_up_as_it_is_admitted_has_not_finished(coracle, monke
 
     async def arrive_first(transport, request, aborts):
         if "/leave" in request.target and not others:
-            others.append(await asyncio.to_thread(barrier.enter, "other"))
+            others.append(await asyncio.to_thread(client.barrier("b").enter, "other"))
         return await persist(transport, request, aborts)
 
     monkeypatch.setattr(Transport, "persist", arrive_first)
-    with pytest.raises(cc.NotAcquiredError):
-        barrier.enter("hasty", wait=0.001)
-    with pytest.raises(cc.ProblemError, match="barrier_broken"):
-        others[0].leave(strict=True)
+    with cc.Coracle() as client:
+        with pytest.raises(cc.NotAcquiredError):
+            barrier.enter("hasty", wait=0.001)
+        with pytest.raises(cc.ProblemError, match="barrier_broken"):
+            others[0].leave(strict=True)
 
 
 def test_a_repeated_leave_waits_again(coracle):

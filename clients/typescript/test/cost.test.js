@@ -231,7 +231,8 @@ test('assignments download only the change, and each has the view of its slots',
   const c = connect(t);
   const group = c.group('large');
   const others = await Promise.all([...'abcd'].map((id) => group.join(id, { value: 'x'.repeat(4000) })));
-  const assignments = (await connect(t, { url }).group('large').join('me')).assignments(64);
+  const proxied = connect(t, { url });
+  const assignments = (await proxied.group('large').join('me')).assignments(64);
   const expectCurrent = async () => {
     const { value } = await assignments.next();
     const { view, members } = await group.show({ slots: 64 });
@@ -250,4 +251,5 @@ test('assignments download only the change, and each has the view of its slots',
   beforeMemberRead = () => others[0].leave();
   await expectCurrent();
   assert.equal((await group.show()).size, 2);
+  await proxied.close();
 });

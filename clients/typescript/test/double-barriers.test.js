@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NotAcquiredError } from 'coracle-client';
+import { AbortError } from 'coracle-client';
 import { connect, forward, proxy, serve, until, warnings } from './setup.js';
 
 const wait = '1m';
@@ -56,9 +56,15 @@ test('a party that gives up as it is admitted has not finished', async (t) => {
     t,
     (request) => request.url.includes('/leave') && (other ??= barrier.enter('other', { wait })),
   );
-  await assert.rejects(connect(t, { url }).barrier('late').enter('hasty', { wait: 50 }), NotAcquiredError);
+  const c = connect(t, { url });
+  const quitting = new AbortController();
+  const hasty = assert.rejects(c.barrier('late').enter('hasty', { wait, signal: quitting.signal }), AbortError);
+  await until(async () => (await barrier.show()).waiting === 1);
+  quitting.abort();
+  await hasty;
   await until(() => other);
   await assert.rejects((await other).leave({ wait, strict: true }), BROKEN);
+  await c.close();
 });
 
 test('a repeated leave waits again', async (t) => {
@@ -83,5 +89,6 @@ for (const [code, status] of Object.entries({ unknown_parameter: 400, not_implem
     await party[Symbol.asyncDispose]();
     await until(async () => (await barrier.show()).inside === 0);
     assert.equal(rejected, 1);
+    await c.close();
   });
 }

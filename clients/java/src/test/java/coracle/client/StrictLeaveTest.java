@@ -1,13 +1,13 @@
 package coracle.client;
 
 import static coracle.client.Conditions.LONG;
+import static coracle.client.Conditions.eventually;
 import static coracle.client.Conditions.result;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.ProblemException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Requests;
@@ -65,7 +65,9 @@ class StrictLeaveTest {
                 }
                 return target;
             });
-            assertThrows(NotAcquiredException.class, () -> hasty.barrier("b").enter("hasty", Duration.ofMillis(200)));
+            var entering = hasty.barrier("b").async().enter("hasty", LONG);
+            eventually("the party waits", () -> barrier.show().orElseThrow().waiting() == 1);
+            entering.cancel(true);
             assertBroken(result(other));
         }
     }
