@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AbortError } from 'coracle-client';
-import { connect, forward, proxy, serve, until, warnings } from './setup.js';
+import { connect, proxy, until, warnings } from './setup.js';
 
 const wait = '1m';
 const BROKEN = { code: 'barrier_broken' };
@@ -75,20 +75,18 @@ test('a repeated leave waits again', async (t) => {
   assert.equal(await early.leave(), 0);
 });
 
-for (const [code, status] of Object.entries({ unknown_parameter: 400, not_implemented: 501 })) {
-  test(`a failed party leaves a server that responds with ${code}`, async (t) => {
-    let rejected = 0;
-    const url = await serve(t, (request, response) => {
-      if (!request.url.includes('failed=')) return forward(t, request, response);
-      rejected++;
-      response.writeHead(status).end(JSON.stringify({ code, retry: 'after_change', effect: 'none' }));
-    });
-    const c = connect(t, { url });
-    const barrier = await double(c, code, 1);
-    const party = await barrier.enter('a', { wait, session: await c.session('1h') });
-    await party[Symbol.asyncDispose]();
-    await until(async () => (await barrier.show()).inside === 0);
-    assert.equal(rejected, 1);
-    await c.close();
+test('a failed party leaves an older server', async (t) => {
+  let rejected = 0;
+  const url = await proxy(t, (request, step) => {
+    if (step !== 'request' || !request.url.includes('failed=')) return;
+    rejected++;
+    request.url = request.url.replace('failed=', 'unknown=');
   });
-}
+  const c = connect(t, { url });
+  const barrier = await double(c, 'older', 1);
+  const party = await barrier.enter('a', { wait, session: await c.session('1h') });
+  await party[Symbol.asyncDispose]();
+  await until(async () => (await barrier.show()).inside === 0);
+  assert.equal(rejected, 1);
+  await c.close();
+});

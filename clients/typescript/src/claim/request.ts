@@ -39,9 +39,6 @@ export const DEFAULT_TTL = '15s';
 /** The longest `wait` of one request. It stays below the idle timeouts of proxies. */
 export const WAIT_STEP = 10_000;
 
-/** The node's release, or its cluster's feature level, lacks a parameter. */
-const UNSUPPORTED = ['unknown_parameter', 'not_implemented'] as const;
-
 /** Returns when a wait that starts now ends. */
 export function waitEnd(options: WaitOptions): number {
   return now() + milliseconds(options.wait ?? 0, 'wait');
@@ -162,8 +159,8 @@ export class ClaimRequest {
       try {
         return await this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
       } catch (error) {
-        // An older cluster does not record that a barrier's party has failed.
-        if (failed && isProblem(error, ...UNSUPPORTED)) return send(path, rest);
+        // An older server does not record that a barrier's party has failed.
+        if (failed && isProblem(error, 'unknown_parameter')) return send(path, rest);
         throw error;
       }
     };
@@ -186,7 +183,7 @@ export class ClaimRequest {
         if (isDecided && error.status === 403 && !this.#ownsSession) {
           warn(`a release was refused, so the claim lasts until session ${this.lease.id} ends: ${error.message}`);
         }
-        if (this.#ownsSession || isDecided || isProblem(error, ...UNSUPPORTED) || isAborted(signals)) throw error;
+        if (this.#ownsSession || isDecided || isAborted(signals)) throw error;
       }
       await sleep(backoff.next(), signals, true);
     }

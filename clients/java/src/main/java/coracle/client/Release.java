@@ -31,7 +31,7 @@ import org.jspecify.annotations.Nullable;
  * that safe at any time, and keeps the session's other claims unaffected.
  */
 final class Release {
-    /** Marks the release of a barrier's party that has not finished its work. An older cluster rejects it. */
+    /** Marks the release of a barrier's party that has not finished its work. An older server rejects it. */
     static final String FAILED = "failed";
 
     private static final String HEADER = "Coracle-Claim";
@@ -111,7 +111,7 @@ final class Release {
     private CompletableFuture<Boolean> sendOnce(Call call) {
         var sent = context.engine().background().orElse(session.keepAlive().ended(), stop -> context.send(call, stop));
         return Futures.then(sent, response -> completedFuture(true), error -> {
-            if (Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER, ErrorCode.NOT_IMPLEMENTED) && call.has(FAILED)) {
+            if (Failures.hasCode(error, ErrorCode.UNKNOWN_PARAMETER) && call.has(FAILED)) {
                 call.forgetIdempotencyKey();
                 return sendOnce(call.flag(FAILED, false));
             }
