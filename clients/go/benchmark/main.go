@@ -101,7 +101,7 @@ func callCost(ctx context.Context, server *coracletest.Server) error {
 	return compare("CPU per GET", "µs", [2]string{"client", "net/http"}, [2]func() (float64, error){client, bare})
 }
 
-// holdingCost measures two renewal periods. Each lock has its own session, and a long poll as under Run.
+// holdingCost measures two renewal periods. Each lock has its own session, and is watched for its loss as under Run.
 func holdingCost(ctx context.Context, client *coracle.Client) error {
 	const workers, each, period = 20, 50, 10 * time.Second
 	claims, failures := make([]*coracle.Claim, workers*each), make([]error, workers*each)

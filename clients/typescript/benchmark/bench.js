@@ -64,7 +64,7 @@ async function cpuPerCall(server) {
   options.agent.destroy();
 }
 
-/** Holds locks with a session each. If they are `watched`, each also long-polls for its loss. */
+/** Holds locks with a session each. Using their signals opens the client's stream of losses. */
 async function holdLocks(server) {
   const client = server.client();
   const held = [];
@@ -74,7 +74,7 @@ async function holdLocks(server) {
   }
   for (const title of ['holding', 'holding and watching the signals of']) {
     const [start, startCpu] = [performance.now(), cpu()];
-    // This covers two renewals of each session, and one long poll.
+    // This covers two renewals of each session.
     await setTimeout(10_000);
     const share = (cpu() - startCpu) / (performance.now() - start);
     console.log(`${title} ${LOCKS} locks with a TTL of 15 s: ${(share * 100).toFixed(1)} % of a core`);
