@@ -5,9 +5,11 @@ import (
 	"crypto/rand"
 	"fmt"
 	"iter"
+	"math"
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -94,9 +96,19 @@ func (m *Membership) label() string { return m.group.label() + "/members/" + m.i
 
 // join adds the member with a new session.
 func (m *Membership) join(ctx context.Context) error {
-	// The session has nothing else to lose.
+	// The session has nothing else to lose. A removal before the join is that of an attempt which the node undid,
+	// because its response was not delivered. The removal and the join's response can arrive in either order.
+	var removal atomic.Pointer[api.Lost]
+	var joinedAt atomic.Int64
+	joinedAt.Store(math.MaxInt64)
+	endIfRemoved := func() {
+		if lost := removal.Load(); lost != nil && lost.Revision > joinedAt.Load() {
+			m.end(claimLost(m.label(), fmt.Errorf("it was %s at revision %d", lost.Reason, lost.Revision)))
+		}
+	}
 	session, err := m.group.client.openSession(ctx, m.ttl, nil, func(lost api.Lost) {
-		m.end(claimLost(m.label(), fmt.Errorf("it was %s at revision %d", lost.Reason, lost.Revision)))
+		removal.Store(&lost)
+		endIfRemoved()
 	})
 	if err != nil {
 		return err
@@ -104,10 +116,13 @@ func (m *Membership) join(ctx context.Context) error {
 	claim := rand.Text()
 	m.putting.Lock()
 	defer m.putting.Unlock()
-	if err := m.putLatest(ctx, session, claim); err != nil {
+	joined, err := m.putLatest(ctx, session, claim)
+	if err != nil {
 		session.closeOnce()
 		return err
 	}
+	joinedAt.Store(joined.Revision)
+	endIfRemoved()
 	session.listenForLoss(session.alive, 0)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,23 +131,24 @@ func (m *Membership) join(ctx context.Context) error {
 }
 
 // putLatest publishes the latest value that the server accepts.
-func (m *Membership) putLatest(ctx context.Context, session *Session, claim string) error {
+func (m *Membership) putLatest(ctx context.Context, session *Session, claim string) (*api.Joined, error) {
 	m.mu.Lock()
 	accepted, pending := m.value, m.pending
 	m.mu.Unlock()
 	if pending != nil {
-		err := m.put(ctx, session, claim, pending)
+		joined, err := m.put(ctx, session, claim, pending)
 		if !isBadValue(err) {
-			return err
+			return joined, err
 		}
 		m.group.client.log.Warn("coracle: a member joins again with its previous value", "of", m.label(), "error", err)
 	}
 	return m.put(ctx, session, claim, accepted)
 }
 
-func (m *Membership) put(ctx context.Context, session *Session, claim string, value *Value) error {
+func (m *Membership) put(ctx context.Context, session *Session, claim string, value *Value) (*api.Joined, error) {
 	request := m.group.write("PUT", "/members/{id}", m.id).Raw(value.Bytes, value.ContentType)
-	err := m.group.client.do(ctx, request.Param("session", session.id).AddHeader("Coracle-Claim", claim))
+	request.Param("session", session.id).AddHeader("Coracle-Claim", claim)
+	joined, err := fetch[api.Joined](ctx, m.group.client, request)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err == nil {
@@ -141,7 +157,7 @@ func (m *Membership) put(ctx context.Context, session *Session, claim string, va
 	if m.pending == value && (err == nil || isBadValue(err)) {
 		m.pending = nil
 	}
-	return err
+	return joined, err
 }
 
 func isBadValue(err error) bool { return isAny(err, ErrInvalid, ErrInvalidArgument, ErrTooLarge) }
@@ -194,7 +210,8 @@ func (m *Membership) SetValue(ctx context.Context, value Value) error {
 		m.putting.Lock()
 		defer m.putting.Unlock()
 		session, claim := m.current()
-		result.set(m.put(ctx, session, claim, &value))
+		_, err := m.put(ctx, session, claim, &value)
+		result.set(err)
 	})
 	return result.wait(ctx, "updating "+m.label())
 }

@@ -182,17 +182,20 @@ export class Membership implements AsyncDisposable {
     const call = this.#joinCall(this.#data);
     const request = await ClaimRequest.open(this.#core, [], { ...options, ttl: this.#ttl });
     const { lease } = request;
-    let isRemoved = false;
+    // A removal before the join is that of an attempt which the node undid, because its response was not delivered.
+    let removedAt = 0;
+    let joinedAt: number;
     lease.observers.add(() => {
       const isThisMember = ({ family, name, item }: api.Lost): boolean =>
         family === 'groups' && isSameName(this.#group, name) && isSameName(this.id, item);
-      isRemoved ||= lease.holdings?.lost.some(isThisMember) ?? false;
+      const removals = lease.holdings?.lost.filter(isThisMember) ?? [];
+      removedAt = Math.max(removedAt, ...removals.map(({ revision }) => revision));
       if (this.#request !== request || this.#core.closing.aborted) return;
-      if (isRemoved) void this.#end(REMOVED);
+      if (removedAt > joinedAt) void this.#end(REMOVED);
       else if (lease.loss && !this.signal.aborted) this.#rejoined = this.#rejoin();
     });
     try {
-      await request.send(call, options);
+      joinedAt = (await request.send<api.Joined>(call, options)).data.revision;
       throwIfAborted([this.#core.closing, this.signal]);
       lease.check();
     } catch (error) {
@@ -202,7 +205,7 @@ export class Membership implements AsyncDisposable {
     }
     this.#request = request;
     lease.watchForLoss();
-    if (isRemoved as boolean) void this.#end(REMOVED);
+    if (removedAt > joinedAt) void this.#end(REMOVED);
   }
 
   async #rejoin(): Promise<void> {

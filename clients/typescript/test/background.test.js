@@ -133,6 +133,26 @@ test('a registration, a membership, a session and a resolver log why they end', 
   await c.close();
 });
 
+test('a member ignores a removal before its join', async (t) => {
+  warnings(t);
+  const admin = connect(t);
+  let renewals = 0;
+  const url = await serve(t, async (request, response) => {
+    if (request.method === 'PUT') {
+      const session = new URL(request.url, url).searchParams.get('session');
+      await admin.api.groupsMembersPut({ name: 'undone', id: 'm', session, body: '' });
+      await admin.group('undone').remove('m');
+    }
+    if (request.url.includes('/renew')) renewals += 1;
+    forward(t, request, response);
+  });
+  const member = await connect(t, { url }).group('undone').join('m', { ttl: '3s' });
+  await until(() => renewals >= 2 || member.signal.aborted);
+  assert.equal(member.signal.aborted, false);
+  await admin.group('undone').remove('m');
+  await until(() => member.signal.aborted);
+});
+
 test('a resolver warns once if its default strategy ignores weights', async (t) => {
   const logged = warnings(t);
   const service = connect(t).service('weights');

@@ -144,7 +144,7 @@ public final class Membership implements AutoCloseable {
                     if (error != null || stop.isCancelled()) {
                         claim.closeOwnSession();
                     } else {
-                        follow(claim.session());
+                        follow(claim.session(), joined.revision());
                     }
                 }));
     }
@@ -163,11 +163,12 @@ public final class Membership implements AutoCloseable {
                 });
     }
 
-    private void follow(Session session) {
+    private void follow(Session session, long joinedAt) {
         KeepAlive keepAlive = session.keepAlive();
-        // The session is this member's own, so a loss in any group concerns it.
+        // The session is this member's own, so a loss in any group concerns it. One before the join is that of an
+        // attempt which the node undid, because its response was not delivered.
         keepAlive.listen(report -> report.renewed().lost().stream()
-                .filter(lost -> lost.family().equals("groups"))
+                .filter(lost -> lost.family().equals("groups") && lost.revision() > joinedAt)
                 .findAny()
                 .ifPresent(lost -> end(new ClaimLostException(
                         "the member " + id + " was removed from the group " + group + ": " + lost.reason(), null))));
