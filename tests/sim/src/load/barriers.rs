@@ -313,7 +313,7 @@ mod tests {
                 session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
                 enter(id).await?;
             }
-            let leaving = barrier::leave_claim(NAME.into(), None, Some(ids[0]), None)?;
+            let leaving = barrier::leave_claim(NAME.into(), None, Some(ids[0]), None, false)?;
             let left = barrier::leave(&app, caller.clone(), leaving, wait, false).await?;
             enter(ids[0]).await?;
             Ok(awaited(left).await.err().map(|fault| fault.code))
