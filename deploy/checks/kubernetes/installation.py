@@ -117,7 +117,9 @@ class Installation:
         soon("all pods are ready and vote", is_settled)
         for pod in self.pods():
             assert pod.restarts == 0 or INVALID in str(pod.spec), f"{pod.name} has restarted"
-            assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
+            # 0.1.3 warns about the chart's newer settings, and ignores them.
+            if "coracle:released" not in str(pod.spec):
+                assert all("is not a setting" not in it.log.read_text() for it in pod.containers)
 
     def lose_volumes(self, *ordinals: int) -> None:
         # The volumes are lost together, so no new pod may meet an old one that is still stopping.
