@@ -54,13 +54,27 @@ func (b *Barrier) enter(ctx context.Context, id string, options []Option) (*bid,
 }
 
 // Run enters a double barrier as the party id, calls work once all parties have arrived, and then leaves and waits for
-// all of them to leave. It then fails with [ErrBarrierBroken] if another party has crashed or failed, which servers
-// before 0.1.5 do not report. The context of work is canceled if the party's session is lost.
+// all of them to leave. It ignores parties that have crashed or failed, so use [Barrier.RunStrict] if the next step
+// needs everyone's work. The context of work is canceled if the party's session is lost.
 //
 // If work fails or is canceled, Run returns without waiting. It takes the options of [Barrier.Enter], where [Wait] limits
 // only the entry.
 func (b *Barrier) Run(
 	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
+) error {
+	return b.run(ctx, id, work, false, options)
+}
+
+// RunStrict is like [Barrier.Run], but fails with [ErrBarrierBroken] if another party has crashed or failed. It needs a
+// server of version 0.1.5 or later.
+func (b *Barrier) RunStrict(
+	ctx context.Context, id string, work func(ctx context.Context, arrival Arrival) error, options ...Option,
+) error {
+	return b.run(ctx, id, work, true, options)
+}
+
+func (b *Barrier) run(
+	ctx context.Context, id string, work func(context.Context, Arrival) error, isStrict bool, options []Option,
 ) (err error) {
 	if work == nil {
 		return invalid("the function to run is nil")
@@ -92,16 +106,12 @@ func (b *Barrier) Run(
 	}
 	// Work that was canceled may have returned early.
 	party.isUnfinished = inside.Err() != nil
-	for isStrict := true; !hasLeft; {
+	for !hasLeft {
 		leave := party.identify(party.releases[0]).Param("wait", maxWaitStep)
 		if isStrict {
 			leave.Param("strict", true)
 		}
 		response, err := b.client.transport.send(inside, leave)
-		if isStrict && isUnsupported(err) {
-			isStrict = false
-			continue
-		}
 		if _, err := decoded[api.Leaving](response, err); err != nil {
 			return err
 		}

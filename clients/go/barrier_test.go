@@ -46,7 +46,7 @@ func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
 	expect(t, <-fast)
 }
 
-func TestAPartyThatDidNotFinishBreaksADoubleBarrier(t *testing.T) {
+func TestAPartyThatDidNotFinishFailsOnlyStrictRuns(t *testing.T) {
 	ctx, client := connect(t)
 	failure := errors.New("no result")
 	for name, options := range map[string][]coracle.Option{
@@ -55,8 +55,9 @@ func TestAPartyThatDidNotFinishBreaksADoubleBarrier(t *testing.T) {
 	} {
 		for _, want := range []error{failure, context.Canceled} {
 			barrier := client.Barrier("double-failed-" + name)
-			expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
-			other := background(func() error { return barrier.Run(ctx, "other", noWork) })
+			expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](3)}))
+			plain := background(func() error { return barrier.Run(ctx, "plain", noWork) })
+			strict := background(func() error { return barrier.RunStrict(ctx, "strict", noWork) })
 			working, cancel := context.WithCancel(ctx)
 			expect(t, barrier.Run(working, "failing", func(context.Context, coracle.Arrival) error {
 				if want == failure {
@@ -66,7 +67,8 @@ func TestAPartyThatDidNotFinishBreaksADoubleBarrier(t *testing.T) {
 				return nil
 			}, options...), want)
 			cancel()
-			expect(t, <-other, coracle.ErrBarrierBroken)
+			expect(t, <-plain)
+			expect(t, <-strict, coracle.ErrBarrierBroken)
 		}
 	}
 }
@@ -78,7 +80,7 @@ func TestAPartyThatGivesUpAsItIsAdmittedBreaksADoubleBarrier(t *testing.T) {
 	result, admitted := make(chan error, 1), make(chan struct{})
 	arrive := sync.OnceFunc(func() {
 		go func() {
-			result <- barrier.Run(ctx, "other", func(context.Context, coracle.Arrival) error {
+			result <- barrier.RunStrict(ctx, "other", func(context.Context, coracle.Arrival) error {
 				close(admitted)
 				return nil
 			})
@@ -118,7 +120,8 @@ func TestADoubleBarrierWorksWithAnOlderServerOrFeatureLevel(t *testing.T) {
 		fail := func(context.Context, coracle.Arrival) error { return failure }
 		expect(t, barrier.Run(ctx, "a", fail, coracle.InSession(must(client.Session(ctx, time.Hour)))), failure)
 		eventually(t, "the failed party has left", func() bool { return must(barrier.Get(ctx)).Inside == 0 })
-		equal(t, rejected.Load(), 2)
+		equal(t, rejected.Load(), 1)
+		expect(t, barrier.RunStrict(ctx, "a", noWork), code)
 	}
 }
 

@@ -30,10 +30,10 @@ def test_a_block_that_raises_does_not_count_as_finished(coracle, is_shared):
 
     with ThreadPoolExecutor(2) as pool:
         failed, finished = pool.submit(fail), pool.submit(finish)
-        with pytest.raises(cc.ProblemError, match="barrier_broken"):
-            barrier.enter("strict").leave(strict=True)
+        with pytest.raises(cc.ProblemError, match="barrier_broken"), barrier.enter("s") as party:
+            party.leave(strict=True)
         assert isinstance(failed.exception(), KeyError)
-        assert finished.exception().code == "barrier_broken"
+        assert finished.exception() is None
 
 
 def test_a_party_that_gives_up_as_it_is_admitted_has_not_finished(coracle, monkeypatch):
@@ -82,6 +82,6 @@ def test_a_block_works_with_an_older_server_or_feature_level(coracle, monkeypatc
         pass
     with pytest.raises(KeyError), barrier.enter("a", session=coracle.session("1h")):
         raise KeyError
-    assert (len(rejected), barrier.show().inside) == (2, 0)
+    assert (len(rejected), barrier.show().inside) == (1, 0)
     with pytest.raises(cc.ProblemError, match=code):
         barrier.enter("a").leave(strict=True)

@@ -17,7 +17,7 @@ from .runtime.opening import opening
 from .session import BaseSession
 from .transport.request import Request, read, utf8, with_query, write
 from .transport.response import Response
-from .transport.retry import WAIT_STEP, is_unsupported, wait_steps
+from .transport.retry import WAIT_STEP, wait_steps
 
 
 class BaseParty:
@@ -35,8 +35,7 @@ class BaseParty:
         """Raises `ClaimLostError` if the party is no longer inside. It sends no request."""
         self._claim.check()
 
-    async def _leave(self, wait: float, strict: bool | None) -> None:
-        """With `strict=None`, it is strict if the server supports that."""
+    async def _leave(self, wait: float, strict: bool) -> None:
         claim = self._claim
         if claim.loss():
             await claim.release()
@@ -47,13 +46,10 @@ class BaseParty:
         try:
             for step, _ in wait_steps(wait):
                 try:
-                    response = await self._send_leave(step, strict is not False, has_left)
+                    response = await self._send_leave(step, strict, has_left)
                 except ProblemError as error:
                     has_left |= error.code == codes.BARRIER_BROKEN
-                    if not (strict is None and is_unsupported(error)):
-                        raise
-                    strict = False
-                    response = await self._send_leave(step, strict, has_left)
+                    raise
                 has_left, self._have_all_left = True, response.status != 202
                 if self._have_all_left or not wait:
                     return
@@ -93,7 +89,7 @@ class BaseParty:
 
     async def _leave_block(self, error: BaseException | None) -> None:
         if error is None:
-            await self._leave(self._wait, None)
+            await self._leave(self._wait, strict=False)
         else:
             await leave_block(self._claim, error)
 
@@ -101,9 +97,9 @@ class BaseParty:
 class AsyncParty(BaseParty):
     """A party that has passed a cyclic barrier, or is inside a double barrier.
 
-    The end of its block leaves a double barrier, and waits for the others. It raises the problem
-    `barrier_broken` if one of them has failed or died. A block that raises does not wait, and its
-    party counts as failed.
+    The end of its block leaves a double barrier, and waits for the others. It ignores parties that
+    have failed or died, so end the block with `leave(strict=True)` if the next step needs
+    everyone's work. A block that raises does not wait, and its party counts as failed.
     """
 
     @property
