@@ -70,6 +70,12 @@ pub fn not_all_left(generation: u64, why: BreakReason) -> ApiError {
     error.with_unknown_effect()
 }
 
+/// The error of a strict leave that has only withdrawn a claim, and so knows nothing of the others' work.
+pub fn not_inside() -> ApiError {
+    let detail = "the party has withdrawn instead of leaving from inside, so others may still be working";
+    ApiError::new(ErrorCode::NotHolder, detail).with_unknown_effect()
+}
+
 /// The API name of a kind of barrier.
 fn kind_name(kind: Kind) -> &'static str {
     match kind {

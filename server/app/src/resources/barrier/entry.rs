@@ -9,7 +9,7 @@ use coracle_store::{Attach, Cause, Event, FeatureLevel, Revision, Selection, Ses
 
 use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
-use crate::error::barrier::{broken, not_all_left};
+use crate::error::barrier::{broken, not_all_left, not_inside};
 use crate::error::claim::ClaimConflict;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
@@ -268,7 +268,7 @@ pub fn leave_claim(
 ///
 /// # Errors
 /// The party is not at the barrier, or its session ends or the barrier is deleted while it waits for the others. With
-/// `is_strict`, also if another party was removed instead of leaving.
+/// `is_strict`, also if it was only waiting to enter, or if another party was removed instead of leaving.
 pub async fn leave(
     app: &App,
     caller: Caller,
@@ -302,6 +302,7 @@ pub async fn leave(
         };
     let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
     let generation = match done.outcome {
+        Outcome::Withdrawn if is_strict => return Err(not_inside().at_revision(done.revision)),
         Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
         Outcome::Left { generation, inside: 0 } => {
             if is_strict {
