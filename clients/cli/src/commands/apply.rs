@@ -104,7 +104,8 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         } else {
             match step.run().await {
                 Ok(outcome) => outcome,
-                Err(error) if args.skips(&error) => {
+                // Without a transaction, a part of the access has changed by now, which must not pass as success.
+                Err(error) if args.skips(&error) && !entry.section.is_access() => {
                     step = skip(entry, &error.to_string());
                     Outcome::Skipped
                 }

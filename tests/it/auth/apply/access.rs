@@ -145,3 +145,15 @@ async fn a_rejected_object_prevents_every_change_of_access() {
         "[roles.admin]\n[roles.root]\nallow=['admin *']\n[tokens.admin]\nroles=['root']\npermanent=true";
     assert_eq!(errors(&fixture, &format!("{moved}\nsecret_file='../admin.token'")), "");
 }
+
+#[tokio::test]
+async fn best_effort_fails_at_a_rejected_role_if_the_access_does_not_fit_into_one_request() {
+    let fixture = example().await;
+    let rules: Vec<String> = (0..100).map(|number| format!("read kv/{number:0400}")).collect();
+    let roles: Vec<String> = (0..110).map(|number| format!("[roles.r{number}]\nallow={rules:?}\n")).collect();
+    std::fs::write(fixture.path("d/g"), format!("[roles.admin]\n{}", roles.concat())).unwrap();
+    let before = revision(&fixture);
+    let output = run(&fixture, "fails admin apply -f d/g --best-effort");
+    assert!(output.contains("one at a time") && output.contains("roles.admin: stopped here"), "{output}");
+    assert_eq!(revision(&fixture), before);
+}
