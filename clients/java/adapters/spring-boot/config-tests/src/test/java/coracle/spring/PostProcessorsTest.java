@@ -127,6 +127,20 @@ class PostProcessorsTest {
     }
 
     @Test
+    void installsNoCiphertextIfTheDecrypterFailsAtTheFirstChange(
+            TestServer server, Coracle coracle, CapturedOutput log) {
+        try (var context = importing(Shop.class, server)
+                .run("--spring.cloud.decrypt-environment-post-processor.enabled=false")) {
+            DerivedProperties.isDown = true;
+            coracle.kv().put("shop/db/password", cipher("new"));
+            eventually(() -> assertThat(log).contains("cannot decrypt a value while a post-processor fails"));
+            assertThat(passwords(context)).isEqualTo("none none");
+        } finally {
+            DerivedProperties.isDown = false;
+        }
+    }
+
+    @Test
     void keepsTheValuesWhileAPostProcessorFails(TestServer server, Coracle coracle, CapturedOutput log) {
         try (var context = importing(Shop.class, server).run()) {
             awaitRefresh(coracle, context);

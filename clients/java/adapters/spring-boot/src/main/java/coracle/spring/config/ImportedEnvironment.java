@@ -73,6 +73,10 @@ final class ImportedEnvironment {
 
     private void replace(List<Source> next, Set<Class<?>> skipped) {
         var processed = process(next, skipped);
+        boolean hasBootstrap = parent != null && parent.containsBean(BOOTSTRAP_DECRYPTER);
+        if (!skipped.isEmpty() && !hasBootstrap) {
+            requireDecrypted(next, processed);
+        }
         var derived = processors.outputs();
         if (!derived.stream().allMatch(processed::contains)) {
             // A post-processor that runs only once in a process keeps its source.
@@ -85,13 +89,28 @@ final class ImportedEnvironment {
         var added = Set.copyOf(names);
         next.forEach(source -> source.layers().forEach(layer -> names.add(layer.getName())));
         copy(names, processed, result);
-        if (parent != null && parent.containsBean(BOOTSTRAP_DECRYPTER)) {
+        if (hasBootstrap) {
             decryptAsBootstrap(result);
             names.add("decrypted");
         }
         copy(names, result, environment.getPropertySources());
         derived.addAll(added);
         sources = next;
+    }
+
+    /** A decrypter whose key service is down at the first refresh looks like a post-processor that cannot run twice. */
+    private static void requireDecrypted(List<Source> imports, MutablePropertySources processed) {
+        for (var source : imports) {
+            for (String name : source.getPropertyNames()) {
+                var value = processed.stream()
+                        .map(it -> it.getProperty(name))
+                        .filter(Objects::nonNull)
+                        .findFirst();
+                if (value.isPresent() && value.get().toString().startsWith("{cipher}")) {
+                    throw new IllegalStateException("cannot decrypt a value while a post-processor fails: " + name);
+                }
+            }
+        }
     }
 
     /** Returns the sources that a start with these imports would have after the post-processors. */
