@@ -82,6 +82,8 @@ type worker[M any] struct {
 	nextSession time.Time
 	// nextKeep is when to try "keep" again after an older server has rejected it.
 	nextKeep time.Time
+	// wasEmpty is whether the last receive succeeded without a message.
+	wasEmpty bool
 	// busy counts the open deliveries, and freed is signaled when that falls.
 	busy     atomic.Int64
 	freed    chan struct{}
@@ -129,6 +131,7 @@ func work[M any](
 
 	err := w.receiveAll()
 	stopReceiving()
+	w.attendPosition()
 	w.handlers.waitUntil(context.Background())
 	w.closeOwnSession()
 	if c.open.Err() != nil && ctx.Err() == nil {
@@ -202,6 +205,7 @@ type batch[M any] struct {
 
 // receive makes one call, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
+	w.wasEmpty = false
 	visibility := w.leases.visibility
 	session, err := w.receiveSession()
 	if err != nil {
@@ -217,6 +221,7 @@ func (w *worker[M]) receive(limit int) error {
 	} else if err != nil {
 		return err
 	}
+	w.wasEmpty = len(received.Items) == 0
 	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
 	since := min(response.sent.Add(waited), clock.Now())
 	isReplay := response.header.Get("Idempotency-Replayed") == "true"

@@ -94,6 +94,15 @@ func (w *worker[M]) waitUntilShutdown(request *wire.Request) (*response, error) 
 	return response, err
 }
 
+// attendPosition repeats an empty receive while a shutdown waits for the handlers. The position outlasts each receive, and
+// without another one it would delay the next message.
+func (w *worker[M]) attendPosition() {
+	for w.wasEmpty && w.keepsPosition && w.ownSession != nil && w.waiting.Err() == nil {
+		// After an error, closing the session still removes the position.
+		_ = w.receive(min(w.freeHandlers(), maxBatch))
+	}
+}
+
 // closeOwnSession withdraws the last receive, and requeues its messages without counting their delivery.
 func (w *worker[M]) closeOwnSession() {
 	if w.ownSession == nil {

@@ -263,3 +263,17 @@ async fn an_idle_worker_writes_nothing() {
     fixture.run("coracle queue send q y").await;
     fixture.queue_has("length", 0).await;
 }
+
+#[tokio::test]
+async fn a_worker_that_waits_for_a_command_keeps_a_receive_at_its_position() {
+    let fixture = fixture().await;
+    let node = &fixture.cluster.nodes[0];
+    let (mut worker, _) = fixture.start_job("coracle queue work q --parallel 2 -- ./job").await;
+    fixture.queue_has("waiting", 1).await;
+    worker.signal(Signal::INT);
+    // Longer than one receive.
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!(node.metric("coracle_parked_requests").await, fixture.queue("waiting").await);
+    fixture.run("touch go").await;
+    assert_eq!(worker.code().await, Some(0));
+}

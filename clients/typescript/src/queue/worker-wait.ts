@@ -6,7 +6,7 @@
 import { now } from '../clock.js';
 import { isProblem } from '../errors.js';
 import { Lease } from '../session/lease.js';
-import type { Message } from './delivery.js';
+import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
 import type { Inbox, InboxOptions, Receive } from './inbox.js';
 
@@ -40,6 +40,13 @@ export class WorkerWait<M extends Message> {
     this.#hasSentKeep = keep;
     const own = lease && { lease, withdrawn: this.#withdrawer.signal };
     return this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max }, { own, keep });
+  }
+
+  /** Sends a finished receive again as a new request, also after the worker's signal has been aborted. */
+  repeat(receive: Receive): Promise<Delivery<M>[]> {
+    const options = { ...this.#options, signal: undefined };
+    const call = this.#inbox.core.prepare({ method: 'POST', target: receive.call.target, wait: RECEIVE_STEP }, options);
+    return this.#inbox.send({ ...receive, call }, options);
   }
 
   /** Returns whether `error` may be an older server's rejection of `keep`, which the next receives then omit. */

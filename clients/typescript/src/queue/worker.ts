@@ -134,7 +134,7 @@ class Worker<M extends Message> {
       }
       try {
         receive ??= await this.#wait.prepare(Math.min(this.#free, MAX_BATCH));
-        const started = this.#inbox.send(receive, this.#options).then((jobs) => this.#start(jobs));
+        const started = this.#receiveAndStart(receive);
         await (receive.own ? abortable(started, signals) : started);
         receive = undefined;
         backoff.reset();
@@ -156,7 +156,12 @@ class Worker<M extends Message> {
     }
   }
 
-  #start(jobs: readonly Delivery<M>[]): void {
+  async #receiveAndStart(receive: Receive): Promise<void> {
+    let jobs = await this.#inbox.send(receive, this.#options);
+    // During a shutdown, a kept position without a receive would delay the next message.
+    while (jobs.length === 0 && this.#isStopping && receive.own && 'queue' in this.#inbox.origin) {
+      jobs = await this.#wait.repeat(receive);
+    }
     this.#free -= jobs.length;
     for (const job of jobs) this.#running.set(job, job.state.handleWith(this.#process(job)));
   }

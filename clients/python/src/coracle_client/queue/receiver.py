@@ -50,15 +50,15 @@ class Receiver:
         own, ends = None if self._given else session, (stop, inbox.engine.closed)
         keeps = session and "queue" in inbox.source.identity and now() >= self._next_keep
         query = {**query, "session": session and session.id, "keep": True if keeps else None}
+        until = settled if own and settled else stop
         try:
-            deliveries, gap = await inbox.receive(
-                query,
-                RECEIVE_STEP,
-                None,
-                settled if own and settled else stop,
-                session,
-                closes_session=bool(own and settled),
-            )
+            while True:
+                deliveries, gap = await inbox.receive(
+                    query, RECEIVE_STEP, None, until, session, closes_session=bool(own and settled)
+                )
+                # After `stop`, a kept position without a receive would delay the next message.
+                if deliveries or not (keeps and stop.is_set):
+                    break
         except CoracleError as error:
             if keeps and is_unsupported(error):
                 self._next_keep = now() + _KEEP_RETRY_INTERVAL

@@ -165,6 +165,10 @@ pub async fn supervise(client: Coracle, work: &Work) -> Result<(), Failure> {
             Some(received) = OptionFuture::from(receiving.as_mut()) => {
                 receiving = None;
                 match received {
+                    // The position outlasts the wait. Without a receive, it would delay the next message.
+                    Ok((_, empty)) if empty.jobs.is_empty() && stage > WorkerStage::Work => {
+                        receiving = Some(Box::pin(inbox.receive(work.options.batch_size(0), false)));
+                    }
                     Ok((queue, Received { jobs: received, session })) => for job in received {
                         has_started |= !work.is_foreign(&job);
                         let delivery = Delivery { queue: queue.clone(), job, session: session.clone(), acks: &acks };

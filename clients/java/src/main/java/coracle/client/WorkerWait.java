@@ -86,6 +86,11 @@ final class WorkerWait<M> {
         return Futures.then(
                 drained.orElse(sessionEnded, stop -> receiver.send(call, visibility, stop)),
                 jobs -> {
+                    if (jobs.isEmpty() && source.isQueue() && stopping.isCancelled()) {
+                        // A kept position without a receive would delay the next message.
+                        call.forgetIdempotencyKey();
+                        return receiveAs(own, call, visibility);
+                    }
                     for (Job<M> job : jobs) {
                         Runnable detach = sessionEnded.onCancel(reason -> {
                             if (reason instanceof SessionLostException) {
