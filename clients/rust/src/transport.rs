@@ -55,7 +55,7 @@ pub(crate) struct Transport {
     /// The time (Unix milliseconds) up to which the cluster has expired idempotency keys. It matters if it is later
     /// than the local time, which happens after a clock was ahead.
     pub(crate) keys_expired_until: AtomicU64,
-    /// Limits the renewals of sessions that are in flight.
+    /// Limits the renewals of sessions and registrations that are in flight.
     pub(crate) renewal_turns: RenewalTurns,
     pub(crate) contact: FirstContact,
     pub(crate) affinity: Arc<ClusterAffinity>,

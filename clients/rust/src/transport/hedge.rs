@@ -20,23 +20,30 @@ const MAX_ATTEMPTS: u32 = 4;
 /// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(250);
 
-/// The most renewals of sessions in flight, apart from those that could not wait for their turn.
-const MAX_RENEWALS: usize = 8;
+/// The most renewals in flight while the cluster keeps up.
+const USUAL_RENEWALS: usize = 8;
 
-/// Lets many sessions share a few connections.
+/// The most renewals in flight, however late they are. At a starved node, a longer backlog would only time out.
+const MAX_RENEWALS: usize = 128;
+
+/// Lets many sessions and registrations share a few connections.
 #[derive(Debug)]
-pub(crate) struct RenewalTurns(Semaphore);
+pub(crate) struct RenewalTurns {
+    usual: Semaphore,
+    all: Semaphore,
+}
 
 impl Default for RenewalTurns {
     fn default() -> Self {
-        Self(Semaphore::new(MAX_RENEWALS))
+        Self { usual: Semaphore::new(USUAL_RENEWALS), all: Semaphore::new(MAX_RENEWALS) }
     }
 }
 
 impl RenewalTurns {
-    /// Waits for a turn, but for no longer than a twelfth of the TTL.
-    pub(crate) async fn take(&self, ttl: Duration) -> Option<SemaphorePermit<'_>> {
-        tokio::time::timeout(ttl / 12, self.0.acquire()).await.ok()?.ok()
+    /// Waits for a turn. After a twelfth of the TTL, only `MAX_RENEWALS` applies.
+    pub(crate) async fn take(&self, ttl: Duration) -> [Option<SemaphorePermit<'_>>; 2] {
+        let usual = tokio::time::timeout(ttl / 12, self.usual.acquire()).await.ok().and_then(Result::ok);
+        [usual, self.all.acquire().await.ok()]
     }
 }
 
@@ -70,5 +77,20 @@ impl Transport {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn late_renewals_are_limited_too() {
+        let turns = RenewalTurns::default();
+        let mut taken =
+            futures::future::join_all((0..MAX_RENEWALS).map(|_| turns.take(Duration::ZERO))).await;
+        assert!(tokio::time::timeout(Duration::from_millis(20), turns.take(Duration::ZERO)).await.is_err());
+        taken.truncate(taken.len() - 1);
+        assert!(tokio::time::timeout(Duration::from_secs(50), turns.take(Duration::ZERO)).await.is_ok());
     }
 }

@@ -29,6 +29,7 @@ pub(super) async fn renew_loop(
     let mut must_register = false;
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
+        let turn = transport.renewal_turns.take(shared.ttl).await;
         let started = Instant::now();
         let pending = lock(&shared.updates).clone();
         let mut updates = InstanceUpdates { status: pending.status.or(correction.take()), ..pending.clone() };
@@ -43,6 +44,7 @@ pub(super) async fn renew_loop(
         } else {
             clock::timeout_at(sent + timeout + TICK, renew(&shared, &updates, timeout)).await
         };
+        drop(turn);
         let is_draining = *shared.state.borrow() == RegistrationState::Draining;
         let renewal = match renewal.unwrap_or(Err(FAILED)) {
             // The instance's session may belong to the principal of earlier credentials. Registering again takes it
