@@ -30,8 +30,8 @@ type transport struct {
 	keysExpiredUntil atomic.Int64
 	// hedges has one element per renewal that is trying further nodes.
 	hedges chan struct{}
-	// renewals has one element per renewal in flight, apart from those that could not wait.
-	renewals chan struct{}
+	// renewals has one element per renewal in flight. usualRenewals omits those that ran out of patience.
+	renewals, usualRenewals chan struct{}
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -42,6 +42,7 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
 		renewals:      make(chan struct{}, maxRenewals),
+		usualRenewals: make(chan struct{}, usualRenewals),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		log:           config.Logger,

@@ -71,7 +71,7 @@ func (t *transport) whileResponsive(ctx context.Context, route *route) (_ contex
 	if l.pending++; l.pending == 1 {
 		l.busySince = time.Now()
 	}
-	if !l.isMonitored {
+	if !l.isMonitored && !route.isTrial.Load() {
 		l.isMonitored = true
 		go t.monitor(route)
 	}

@@ -12,16 +12,30 @@ import (
 // node that responds. Without a limit, a client with many sessions would double the load on a node that is already slow.
 const maxHedges = 16
 
-// maxRenewals is how many connections the renewals share while the cluster keeps up.
-const maxRenewals = 8
+// usualRenewals is how many connections the renewals share while the cluster keeps up.
+const usualRenewals = 8
 
-// awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience it admits the
-// renewal anyway, because a claim matters more than a connection.
+// maxRenewals limits the renewals in flight, however late they are. If a backlog waited at a starved node instead of
+// here, each request would time out before its turn, and the retries would keep it that way.
+const maxRenewals = 128
+
+// awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience only
+// maxRenewals applies, because a claim matters more than a connection.
 func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration) (release func()) {
+	releaseUsual := takeSlot(ctx, t.usualRenewals, time.After(patience))
+	releaseAny := takeSlot(ctx, t.renewals, nil)
+	return func() {
+		releaseAny()
+		releaseUsual()
+	}
+}
+
+// takeSlot returns without a slot after the timeout, or when ctx is done.
+func takeSlot(ctx context.Context, slots chan struct{}, timeout <-chan time.Time) (release func()) {
 	select {
-	case t.renewals <- struct{}{}:
-		return func() { <-t.renewals }
-	case <-time.After(patience):
+	case slots <- struct{}{}:
+		return func() { <-slots }
+	case <-timeout:
 	case <-ctx.Done():
 	}
 	return func() {}
@@ -103,6 +117,8 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 				continue
 			}
 		}
-		start(t.routes.following(tried[len(tried)-1]))
+		trial := t.routes.following(tried[len(tried)-1])
+		trial.isTrial.Store(true)
+		start(trial)
 	}
 }

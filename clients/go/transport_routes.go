@@ -28,6 +28,8 @@ type route struct {
 	silence     silence
 	liveness    liveness
 	routes      *routes
+	// isTrial is set while the route belongs to one renewal. It is not probed, or each renewal would probe every node.
+	isTrial atomic.Bool
 }
 
 // routes keeps the client on one endpoint until it fails.
@@ -109,6 +111,7 @@ func (r *routes) reconnect(old *route) {
 }
 
 func (r *routes) replace(old, next *route) {
+	next.isTrial.Store(false)
 	r.active.CompareAndSwap(old, next)
 	r.discard(old)
 }

@@ -1,0 +1,65 @@
+package coracle
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+// starvedCluster returns three URLs that together serve 200 requests per second, in order. A request takes its turn even
+// if its client has given up.
+func starvedCluster(t *testing.T) (urls []string) {
+	var mu sync.Mutex
+	var busyUntil time.Time
+	for range 3 {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			mu.Lock()
+			delay := max(time.Until(busyUntil), 0) + 5*time.Millisecond
+			busyUntil = time.Now().Add(delay)
+			mu.Unlock()
+			sleep(r.Context(), delay)
+			w.WriteHeader(http.StatusNoContent)
+		}))
+		t.Cleanup(server.Close)
+		urls = append(urls, server.URL)
+	}
+	return urls
+}
+
+func TestABacklogOfRenewalsDoesNotOverwhelmAStarvedCluster(t *testing.T) {
+	const renewals, ttl = 1000, 4 * time.Second
+	client, err := New(Config{URLs: starvedCluster(t)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var renewed atomic.Int64
+	for range renewals {
+		go func() {
+			for delay := time.Duration(0); sleep(ctx, delay); delay = ttl / 6 {
+				if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), ttl); err == nil {
+					renewed.Add(1)
+					return
+				}
+			}
+		}()
+	}
+	routes, connections := client.transport.routes, 0
+	for renewed.Load() < renewals && sleep(ctx, 10*time.Millisecond) {
+		routes.mu.Lock()
+		connections = max(connections, len(routes.sockets))
+		routes.mu.Unlock()
+	}
+	t.Logf("%d renewals succeeded, with up to %d connections", renewed.Load(), connections)
+	if renewed.Load() < renewals || connections > renewals/2 {
+		t.Errorf("want %d renewals, with at most %d connections", renewals, renewals/2)
+	}
+}
