@@ -12,7 +12,7 @@ from conftest import DEADLINE, open_sockets, until
 
 from coracle_client import AsyncCoracle
 from coracle_client.generated.models import Instance
-from coracle_client.runtime.signal import Signal
+from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
 from coracle_client.transport import socket_wire
 from coracle_client.transport.renewal_slots import RenewalSlots
@@ -166,7 +166,7 @@ def test_a_worker_does_without_a_session_of_its_own_above_900_handlers(coracle, 
 
 def test_renewals_take_turns_unless_one_has_waited_too_long():
     async def run():
-        slots, running, release, never = RenewalSlots(), [], asyncio.Event(), (Signal(),)
+        slots, running, release, never = RenewalSlots(8), [], asyncio.Event(), (Signal(),)
         admitted = asyncio.Event()
 
         async def renew(name, patience):
@@ -186,6 +186,31 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
         assert (len(running), slots._free) == (20, 8)
 
     asyncio.run(run())
+
+
+def test_a_backlog_of_renewals_waits_in_the_client(coracle, monkeypatch):
+    exchange, held, renewed, recovered = Routes.exchange, Counter(), set(), Signal()
+
+    async def stall(routes, wire, attempt, **options):
+        if "/renew" in attempt.target:
+            path = attempt.target.partition("?")[0]
+            if not recovered.is_set:
+                held[path] += 1
+                await wait_async((recovered,))
+            renewed.add(path)
+        return await exchange(routes, wire, attempt, **options)
+
+    with contextlib.ExitStack() as stack:
+        service = coracle.service("web")
+        for port in range(1, 201):
+            stack.enter_context(service.register(address="h", port=port, ttl="6s", linger=0))
+        monkeypatch.setattr(Routes, "exchange", stall)
+        stack.callback(recovered.set)
+        # When this many have been hedged, others have run out of patience too.
+        until(lambda: sum(count > 1 for count in list(held.values())) >= 128)
+        assert len(held) == 128
+        recovered.set()
+        until(lambda: len(renewed) == 200)
 
 
 def instance(id, weight=1, zone=None):

@@ -95,6 +95,25 @@ test('slow renewals of many sessions cause only a few extra requests', async (t)
   await c.close();
 });
 
+test('a backlog of renewals waits in the client, and is sent when the node recovers', async (t) => {
+  const renewed = new Set();
+  let beforeTimeout;
+  const url = await proxy(t, async (request) => {
+    if (!request.url.includes('/renew')) return;
+    renewed.add(request.url.split('?')[0]);
+    if (beforeTimeout) return;
+    await once(request.socket, 'close');
+    beforeTimeout ??= renewed.size;
+  });
+  const c = connect(t, { url });
+  const register = (_, i) => c.service('backlog').register({ id: `i${i}`, address: 'h', ttl: '9s' });
+  await Promise.all(Array.from({ length: 200 }, register));
+  await until(() => beforeTimeout && renewed.size === 200);
+  // The next renewals can overtake the news of a closed connection.
+  assert.ok(beforeTimeout < 150, `${beforeTimeout} renewals at once`);
+  await c.close();
+});
+
 test('a renewal from before a drain does not undo the drain by arriving late', async (t) => {
   let release;
   const url = await proxy(t, async (request, step) => {

@@ -25,6 +25,7 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
   let running = 0;
   let first: Route;
   let timer: ReturnType<typeof setTimeout> | undefined;
+  let leaveSlot: (() => void) | undefined;
   let finish: (outcome?: Reply | Failure) => void;
 
   const start = async (route: Route): Promise<void> => {
@@ -55,13 +56,17 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
       clearTimeout(timer);
       resolve(result);
       if (running > 0) controller.abort(SUPERSEDED);
-      leaveSlot();
+      leaveSlot?.();
+      leaveUsualSlot();
     };
   });
-  const leaveSlot = transport.renewalSlots.take(ttl / 12, () => {
-    first = endpoints.current;
-    hedgeLater();
-    void start(first);
+  // A late renewal does without this slot, because a claim matters more than a connection.
+  const leaveUsualSlot = transport.usualRenewals.take(ttl / 12, () => {
+    leaveSlot = transport.allRenewals.take(Infinity, () => {
+      first = endpoints.current;
+      hedgeLater();
+      void start(first);
+    });
   });
   return {
     outcome,

@@ -3,14 +3,21 @@
 import { platform } from '#platform';
 
 /** How many connections the renewals share while the cluster keeps up. */
-const SLOTS = 8;
+export const USUAL_RENEWALS = 8;
+/** Also applies to late renewals. At a starved node, a longer backlog would only time out. */
+export const MAX_RENEWALS = 128;
 
 export class RenewalSlots {
   readonly #waiting = new Set<() => void>();
+  readonly #count: number;
   #used = 0;
 
+  constructor(count: number) {
+    this.#count = count;
+  }
+
   /**
-   * Calls `start` when a slot is free, or after `patience` milliseconds, because a claim matters more than a connection.
+   * Calls `start` when a slot is free, or after `patience` milliseconds, which may be `Infinity`.
    * Returns a function that gives up the slot or the wait for it.
    */
   take(patience: number, start: () => void): () => void {
@@ -22,16 +29,18 @@ export class RenewalSlots {
     };
     const admit = (): void => {
       leaveQueue();
-      hasSlot = this.#used < SLOTS;
+      hasSlot = this.#used < this.#count;
       if (hasSlot) this.#used++;
       start();
     };
-    if (this.#used < SLOTS) {
+    if (this.#used < this.#count) {
       admit();
     } else {
       this.#waiting.add(admit);
-      timer = setTimeout(admit, patience);
-      platform.unref(timer);
+      if (patience < Infinity) {
+        timer = setTimeout(admit, patience);
+        platform.unref(timer);
+      }
     }
     return () => {
       leaveQueue();

@@ -21,7 +21,7 @@ import type { Network } from './endpoints.js';
 import { FirstContact } from './first-contact.js';
 import { IdempotencyKeys } from './idempotency.js';
 import { Rejections } from './rejections.js';
-import { RenewalSlots } from './renewal-slots.js';
+import { MAX_RENEWALS, RenewalSlots, USUAL_RENEWALS } from './renewal-slots.js';
 import { settlesEarlierAttempts } from './response.js';
 import { RetriedWait } from './retried-wait.js';
 
@@ -35,7 +35,8 @@ export class Transport {
   readonly attemptTimeout: number;
   /** How many renewals are being sent to a second node. */
   hedges = 0;
-  readonly renewalSlots = new RenewalSlots();
+  readonly usualRenewals = new RenewalSlots(USUAL_RENEWALS);
+  readonly allRenewals = new RenewalSlots(MAX_RENEWALS);
   readonly affinity: Affinity;
   readonly files: CredentialFiles;
   readonly rejections: Rejections;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Literal, Self, get_args
 
 from ..claim import BRIEF_WAIT
@@ -144,7 +145,8 @@ class Registrar(Lease):
         has_status, self._needs_correction = "status" in updates or self._needs_correction, False
         sent = self._with_check(updates) if has_status else updates
         request = renewal(f"{self._path}/renew", {"generation": self.generation, **sent})
-        response = await send_hedged(self.engine.keepalive, request, self._ttl, self._ttl, aborts)
+        # A limit would leave no time for the request after a long wait for its turn.
+        response = await send_hedged(self.engine.keepalive, request, self._ttl, math.inf, aborts)
         renewed = response.decode(InstanceRenewed)
         if self._updates is updates:
             self._updates = {}

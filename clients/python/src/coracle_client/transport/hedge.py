@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Sequence
 
 from ..clock import now
-from ..errors import CoracleError
+from ..errors import CoracleError, UnreachableError
 from ..runtime.signal import Signal, any_set
 from .endpoints import Route
 from .request import Request
@@ -27,8 +27,14 @@ async def send_hedged(
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
     end = now() + limit
-    async with transport.renewal_slots.turn(min(ttl / 12, limit / 2), aborts):
-        return await _send(transport, request, ttl, end - now(), aborts)
+    async with (
+        # A late renewal does without this slot, because a claim matters more than a socket.
+        transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts),
+        transport.all_renewals.turn(end - now(), aborts) as has_slot,
+    ):
+        if not (has_slot or any_set(aborts)):
+            raise UnreachableError("a renewal was not sent, because earlier ones have no response")
+        return await _send(transport, request, ttl, min(end - now(), ttl), aborts)
 
 
 async def _send(

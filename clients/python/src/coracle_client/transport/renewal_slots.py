@@ -8,19 +8,22 @@ from collections.abc import AsyncIterator, Sequence
 
 from ..runtime.signal import Signal, wait_async
 
-_SLOTS = 8
+USUAL_RENEWALS = 8
+"""How many connections the renewals share while the cluster keeps up."""
+MAX_RENEWALS = 128
+"""Also applies to late renewals. At a starved node, a longer backlog would only time out."""
 
 
 class RenewalSlots:
     """Only the keep-alive thread may use it."""
 
-    def __init__(self) -> None:
-        self._free = _SLOTS
+    def __init__(self, count: int) -> None:
+        self._free = count
         self._waiting: OrderedDict[Signal, None] = OrderedDict()
 
     @contextlib.asynccontextmanager
-    async def turn(self, patience: float, aborts: Sequence[Signal]) -> AsyncIterator[None]:
-        """Runs the block anyway after `patience`, because a claim matters more than a socket."""
+    async def turn(self, patience: float, aborts: Sequence[Signal]) -> AsyncIterator[bool]:
+        """Runs the block after `patience` at the latest, and yields whether it has a slot."""
         granted = Signal()
         try:
             if self._free:
@@ -30,7 +33,7 @@ class RenewalSlots:
                 self._waiting[granted] = None
                 await wait_async((granted, *aborts), patience)
                 self._waiting.pop(granted, None)
-            yield
+            yield granted.is_set
         finally:
             if not granted.is_set:
                 self._waiting.pop(granted, None)

@@ -19,7 +19,8 @@ import java.util.function.UnaryOperator;
 
 /** A proxy whose target can change while earlier requests stay open. It removes credentials. */
 final class Relay implements AutoCloseable {
-    private final HttpServer server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+    private final HttpServer server =
+            HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 512);
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private volatile String target;
     private final List<String> requests = new CopyOnWriteArrayList<>();

@@ -47,7 +47,7 @@ final class HedgedRenewal<T> {
     CompletableFuture<T> run(Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.renewalSlots().acquire(losers, this::startFirst);
+        transport.usualSlots().acquire(losers, this::startFirst);
         if (!hasStarted.get()) {
             Runnable cancelTimer = scheduler.after(patience, this::startFirst);
             losers.onCancel(reason -> cancelTimer.run());
@@ -57,7 +57,7 @@ final class HedgedRenewal<T> {
 
     private void startFirst() {
         if (hasStarted.compareAndSet(false, true)) {
-            start(1);
+            transport.renewalSlots().acquire(losers, () -> start(1));
         }
     }
 

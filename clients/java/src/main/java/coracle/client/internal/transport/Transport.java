@@ -24,7 +24,10 @@ public final class Transport {
     private static final Duration ACCEPTED_AFTER = Duration.ofSeconds(1);
 
     /** How many connections the renewals share while the cluster keeps up. */
-    private static final int MAX_RENEWALS = 8;
+    private static final int USUAL_RENEWALS = 8;
+
+    /** Also applies to late renewals. At a starved node, a longer backlog would only time out. */
+    private static final int MAX_RENEWALS = 128;
 
     /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
     private static final int MAX_HEDGED_RENEWALS = 64;
@@ -39,6 +42,7 @@ public final class Transport {
     private final Scheduler scheduler;
     private final Routes routes;
     private final Cancellation background;
+    private final RenewalSlots usualSlots;
     private final RenewalSlots renewalSlots;
     private final RenewalSlots hedgeSlots;
     private final AccessTokens tokens;
@@ -70,6 +74,7 @@ public final class Transport {
                 endpoints,
                 () -> new ConnectionPool(scheduler, this.tls.context()),
                 trust -> new Liveness(scheduler, trust, this::probe));
+        usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
         renewalSlots = new RenewalSlots(scheduler, MAX_RENEWALS);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
@@ -95,6 +100,10 @@ public final class Transport {
 
     private CompletableFuture<Boolean> probe(Routes.Lease suspect) {
         return new NodeProbe(scheduler, routes, affinity, suspect).run(background);
+    }
+
+    RenewalSlots usualSlots() {
+        return usualSlots;
     }
 
     RenewalSlots renewalSlots() {

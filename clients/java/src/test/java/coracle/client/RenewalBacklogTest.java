@@ -1,0 +1,42 @@
+package coracle.client;
+
+import static coracle.client.Conditions.eventually;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import coracle.client.testing.CoracleExtension;
+import coracle.client.testing.TestServer;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+@ExtendWith(CoracleExtension.class)
+class RenewalBacklogTest {
+    @Test
+    void aBacklogWaitsInTheClientUntilTheNodeRecovers(TestServer server) throws Exception {
+        var attempts = new ConcurrentHashMap<String, Integer>();
+        var stalled = new CompletableFuture<Integer>();
+        try (var relay = new Relay(server.url());
+                var coracle = relay.newClient()) {
+            relay.rewrite(target -> {
+                if (target.contains("/renew")) {
+                    // By the last hedge of the first renewal, the others have run out of patience.
+                    if (attempts.merge(target.split("/renew")[0], 1, Integer::sum) == 4) {
+                        stalled.complete(attempts.size());
+                    }
+                    stalled.join();
+                }
+                return target;
+            });
+            IntStream.rangeClosed(1, 200)
+                    .mapToObj(port -> coracle.async().service("web").register("h", port))
+                    .toList()
+                    .forEach(CompletableFuture::join);
+            eventually("all are renewed", () -> stalled.isDone() && attempts.size() == 200);
+            assertTrue(stalled.join() <= 128, stalled.join() + " renewals at once");
+        } finally {
+            stalled.complete(0);
+        }
+    }
+}
