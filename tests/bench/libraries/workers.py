@@ -14,6 +14,8 @@ BATCH = 100
 
 async def drain(library: str) -> str:
     async with testbed() as bed:
+        # Without settings, the queue can disappear with its last job.
+        await bed.request("PUT", "/v1/queues/jobs", "{}")
         batch = json.dumps({"items": [{"value": "job"}] * BATCH})
         for _ in range(JOBS // BATCH):
             await bed.request("POST", "/v1/queues/jobs/messages?batch=true", batch)
