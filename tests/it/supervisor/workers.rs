@@ -273,7 +273,7 @@ async fn a_worker_that_waits_for_a_command_keeps_a_receive_at_its_position() {
     worker.signal(Signal::INT);
     // Longer than one receive.
     tokio::time::sleep(Duration::from_secs(25)).await;
-    assert_eq!(node.metric("coracle_parked_requests").await, fixture.queue("waiting").await);
+    assert_eq!(node.metric("parked_requests").await, fixture.queue("waiting").await);
     fixture.run("touch go").await;
     assert_eq!(worker.code().await, Some(0));
 }

@@ -129,8 +129,8 @@ class PostProcessorsTest {
     @Test
     void installsNoCiphertextIfTheDecrypterFailsAtTheFirstChange(
             TestServer server, Coracle coracle, CapturedOutput log) {
-        try (var context = importing(Shop.class, server)
-                .run("--spring.cloud.decrypt-environment-post-processor.enabled=false")) {
+        try (var context =
+                importing(Shop.class, server).run("--spring.cloud.decrypt-environment-post-processor.enabled=false")) {
             DerivedProperties.isDown = true;
             coracle.kv().put("shop/db/password", cipher("new"));
             eventually(() -> assertThat(log).contains("cannot decrypt a value while a post-processor fails"));
