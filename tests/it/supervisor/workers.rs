@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use tokio::io::copy;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::{Scene, children, eventually, gone, is_gone, send};
+use super::fixture::{Scene, children, eventually, gone, is_gone, is_stopped, send};
 
 /// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
 async fn fixture() -> Scene {
@@ -43,6 +43,21 @@ async fn a_restart_is_no_failure_of_the_message() {
     }
     assert_eq!(fixture.start("coracle queue work q --once -- sh -c 'exit 7'").code().await, Some(7));
     assert_eq!(fixture.queue("dead").await, 1, "a failure of the command itself is counted");
+}
+
+#[tokio::test]
+async fn a_command_that_exits_on_sigterm_before_its_witness_leaves_no_subprocess() {
+    let fixture = fixture().await;
+    fixture.script("trapping", "echo $$ >command.pid; trap 'exit 1' TERM; ./job & wait");
+    let (worker, step) = fixture.start_job("coracle queue work q -- ./trapping").await;
+    let is_witness =
+        |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains("witness");
+    let witness = children(worker.pid()).into_iter().find(is_witness).unwrap();
+    send(witness, Signal::STOP);
+    eventually("the witness is stopped", || is_stopped(witness)).await;
+    send(witness, Signal::TERM);
+    send(fixture.pid("command.pid").await, Signal::TERM);
+    gone(step).await;
 }
 
 #[tokio::test]

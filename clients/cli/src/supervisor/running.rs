@@ -197,7 +197,7 @@ impl SupervisedGroup<'_> {
         // Read the status before the lease: a lease that is valid after the exit was seen was also valid at the exit.
         let status = self.child.status();
         let is_empty = status.is_some() && self.child.group_is_empty();
-        let is_watched = self.watchdog.poll();
+        let is_watched = self.watchdog.poll(status.is_some());
         self.enforce_lease();
         if self.killed_for().is_some() {
             self.kill();

@@ -82,8 +82,9 @@ impl Watchdog {
     }
 
     /// Processes events from the watchdog and the witness. Returns `false` if either has been killed.
-    pub fn poll(&mut self) -> bool {
-        if self.witness.has_died_of(SIGTERM) {
+    pub fn poll(&mut self, has_command_exited: bool) -> bool {
+        // On a busy machine, the command can handle a signal and exit before the witness runs again.
+        if (has_command_exited && self.witness.has_pending_sigterm()) || self.witness.has_died_of(SIGTERM) {
             self.got_sigterm.get_or_insert_with(Instant::now);
         }
         loop {

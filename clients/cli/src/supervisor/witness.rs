@@ -62,6 +62,19 @@ impl Witness {
         self.socket.as_fd().try_clone_to_owned()
     }
 
+    /// Whether SIGTERM has been sent to the shell, which has not been reaped yet. Only Linux shows that.
+    pub fn has_pending_sigterm(&self) -> bool {
+        let pending = || {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.pid())).ok()?;
+            let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"))?;
+            u128::from_str_radix(mask.trim(), 16).ok()
+        };
+        let sigterm = 1 << (Signal::SIGTERM as u32 - 1);
+        can_inspect_processes()
+            && self.process.status().is_none()
+            && pending().is_some_and(|mask| mask & sigterm != 0)
+    }
+
     pub fn has_died_of(&self, signal: Signal) -> bool {
         self.process.status().and_then(|status| status.signal()) == Some(signal as i32)
     }
