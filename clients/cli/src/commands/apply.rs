@@ -104,7 +104,7 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
         } else {
             match step.run().await {
                 Ok(outcome) => outcome,
-                // Without a transaction, a part of the access has changed by now, which must not pass as success.
+                // Without a transaction, a part of the access may have changed, which must not pass as success.
                 Err(error) if args.skips(&error) && !entry.section.is_access() => {
                     step = skip(entry, &error.to_string());
                     Outcome::Skipped

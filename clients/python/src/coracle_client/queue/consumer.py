@@ -97,7 +97,7 @@ class AsyncConsumer(_Consumer):
 
         A handler that exceeds `time_limit` is cancelled, and its delivery counts as a failure.
 
-        `visibility` defaults to the server's setting. A single active consumer needs `session`.
+        `visibility` defaults to the server's setting.
         `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
         worker = self._worker(concurrency, visibility, session, owner, on_gap, time_limit)
@@ -172,7 +172,7 @@ class Consumer(_Consumer):
         renewed. The delivery counts as a failure if the handler stops early or the delivery times
         out.
 
-        `visibility` defaults to the server's setting. A single active consumer needs `session`.
+        `visibility` defaults to the server's setting.
         `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
         worker = self._worker(concurrency, visibility, session, owner, on_gap, time_limit)
