@@ -71,7 +71,7 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 		due = clock.Now().Add(r.ttl / 3)
 		var err error
 		if !isGone {
-			err = r.renew()
+			err = r.renew(delays.failures > 0)
 			if r.hasEnded(err) {
 				r.end(claimLost(r.label(), err))
 				return
@@ -117,7 +117,7 @@ func (r *Registration) hasEnded(err error) bool {
 	}
 }
 
-func (r *Registration) renew() error {
+func (r *Registration) renew(isRetry bool) error {
 	request := r.service.request("POST", "/instances/{id}/renew", r.id).Param("generation", r.generation)
 	r.mu.Lock()
 	sent := maps.Clone(r.changes)
@@ -140,7 +140,7 @@ func (r *Registration) renew() error {
 	if reported.note != "" {
 		request.Param("note", reported.note)
 	}
-	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl))
+	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl, isRetry))
 	if err != nil {
 		return err
 	}

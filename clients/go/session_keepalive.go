@@ -17,7 +17,7 @@ func (s *Session) keepAlive(due clock.Instant) {
 	defer s.client.transport.routes.affinity.onSwitch(func() { signal(s.renewNow) })()
 	var delays backoff
 	for clock.Sleep(s.alive, due, s.renewNow) && s.Check() == nil {
-		sent, err := s.renew()
+		sent, err := s.renew(delays.failures > 0)
 		switch {
 		case err == nil:
 			due, delays = sent.Add(s.ttl/3), backoff{}
@@ -45,9 +45,9 @@ func (s *Session) keepAlive(due clock.Instant) {
 }
 
 // renew makes one renewal, and returns when it was sent.
-func (s *Session) renew() (clock.Instant, error) {
+func (s *Session) renew(isRetry bool) (clock.Instant, error) {
 	request := wire.New("POST", "/v1/sessions/{id}/renew", s.id).Param("after", s.seenRevision())
-	response, err := s.client.transport.renew(s.alive, request, s.ttl)
+	response, err := s.client.transport.renew(s.alive, request, s.ttl, isRetry)
 	renewed, err := decoded[api.SessionRenewed](response, err)
 
 	s.mu.Lock()

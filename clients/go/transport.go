@@ -30,8 +30,10 @@ type transport struct {
 	keysExpiredUntil atomic.Int64
 	// hedges has one element per renewal that is trying further nodes.
 	hedges chan struct{}
-	// renewals has one element per renewal in flight. usualRenewals omits those that ran out of patience.
-	renewals, usualRenewals chan struct{}
+	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
+	usualRenewals chan struct{}
+	// retries has one element per renewal in flight that follows a failed one.
+	retries chan struct{}
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -41,7 +43,7 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		rotation:      rotation{isFromFile: isFromFile},
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
-		renewals:      make(chan struct{}, maxRenewals),
+		retries:       make(chan struct{}, maxRetries),
 		usualRenewals: make(chan struct{}, usualRenewals),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,

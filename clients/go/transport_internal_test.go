@@ -13,7 +13,8 @@ import (
 )
 
 func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
-	const renewals = 3 * maxHedges
+	// First attempts are not subject to the limit on retries.
+	const renewals = maxRetries + maxHedges
 	var open atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/livez" {
@@ -38,7 +39,7 @@ func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
 		go func() {
 			defer renewing.Done()
 			for ctx.Err() == nil {
-				client.transport.renew(ctx, wire.New("POST", "/renew"), 9*time.Second)
+				client.transport.renew(ctx, wire.New("POST", "/renew"), 9*time.Second, false)
 			}
 		}()
 	}

@@ -15,17 +15,20 @@ const maxHedges = 16
 // usualRenewals is how many connections the renewals share while the cluster keeps up.
 const usualRenewals = 8
 
-// maxRenewals limits the renewals in flight, however late they are. If a backlog waited at a starved node instead of
+// maxRetries limits the renewals in flight that follow a failed one. If a backlog waited at a starved node instead of
 // here, each request would time out before its turn, and the retries would keep it that way.
-const maxRenewals = 128
+const maxRetries = 128
 
-// awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience only
-// maxRenewals applies, because a claim matters more than a connection.
-func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration) (release func()) {
+// awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience it admits the
+// renewal anyway, because a claim matters more than a connection. A retry also needs one of maxRetries slots.
+func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration, isRetry bool) (release func()) {
 	releaseUsual := takeSlot(ctx, t.usualRenewals, time.After(patience))
-	releaseAny := takeSlot(ctx, t.renewals, nil)
+	if !isRetry {
+		return releaseUsual
+	}
+	releaseRetry := takeSlot(ctx, t.retries, nil)
 	return func() {
-		releaseAny()
+		releaseRetry()
 		releaseUsual()
 	}
 }
@@ -43,13 +46,13 @@ func takeSlot(ctx context.Context, slots chan struct{}, timeout <-chan time.Time
 
 // renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
 // asks the following ones, and stays with the one that responds.
-func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
+func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, isRetry bool) (*response, error) {
 	type result struct {
 		route    *route
 		response *response
 		failed   *failure
 	}
-	defer t.awaitRenewalSlot(ctx, ttl/12)()
+	defer t.awaitRenewalSlot(ctx, ttl/12, isRetry)()
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
@@ -57,6 +60,7 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 	first := t.routes.current()
 	var tried []*route
 	running, isHedging := 0, false
+	releaseRetry := func() {}
 	start := func(route *route) {
 		tried = append(tried, route)
 		running++
@@ -76,6 +80,7 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 		if isHedging {
 			<-t.hedges
 		}
+		releaseRetry()
 	}()
 
 	start(first)
@@ -98,6 +103,10 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 			if running == 0 && len(tried) == limit {
 				t.routes.failOver(first)
 				return nil, r.failed.err
+			}
+			if running == 0 && !isRetry {
+				// The next attempt is no longer a hedge.
+				isRetry, releaseRetry = true, takeSlot(ctx, t.retries, nil)
 			}
 		}
 		if len(tried) == limit {

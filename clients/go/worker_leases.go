@@ -71,7 +71,7 @@ func (l *leases) keepAlive(ctx context.Context) {
 		l.mu.Unlock()
 		var failed error
 		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).needsNoRenewal), maxBatch) {
-			response, err := l.client.transport.renew(ctx, l.renewal(batch), l.visibility)
+			response, err := l.client.transport.renew(ctx, l.renewal(batch), l.visibility, false)
 			if err := l.apply(batch, response, err); err != nil {
 				failed = err
 			}

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from conftest import DEADLINE, open_sockets, until
 
-from coracle_client import AsyncCoracle
+from coracle_client import AsyncCoracle, UnreachableError
 from coracle_client.generated.models import Instance
 from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
@@ -188,12 +188,17 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
     asyncio.run(run())
 
 
-def test_a_backlog_of_renewals_waits_in_the_client(coracle, monkeypatch):
+@pytest.mark.parametrize(("fails_first", "at_once"), [(True, 128), (False, 200)])
+def test_only_retried_renewals_wait_in_the_client(coracle, monkeypatch, fails_first, at_once):
+    failed = set()
     exchange, held, renewed, recovered = Routes.exchange, Counter(), set(), Signal()
 
     async def stall(routes, wire, attempt, **options):
         if "/renew" in attempt.target:
             path = attempt.target.partition("?")[0]
+            if fails_first and path not in failed:
+                failed.add(path)
+                raise UnreachableError("the node is down")
             if not recovered.is_set:
                 held[path] += 1
                 await wait_async((recovered,))
@@ -207,8 +212,8 @@ def test_a_backlog_of_renewals_waits_in_the_client(coracle, monkeypatch):
         monkeypatch.setattr(Routes, "exchange", stall)
         stack.callback(recovered.set)
         # When this many have been hedged, others have run out of patience too.
-        until(lambda: sum(count > 1 for count in list(held.values())) >= 128)
-        assert len(held) == 128
+        until(lambda: sum(count > 1 for count in list(held.values())) >= at_once)
+        assert len(held) == at_once
         recovered.set()
         until(lambda: len(renewed) == 200)
 

@@ -95,12 +95,19 @@ test('slow renewals of many sessions cause only a few extra requests', async (t)
   await c.close();
 });
 
-test('a backlog of renewals waits in the client, and is sent when the node recovers', async (t) => {
+test('a backlog of retried renewals waits in the client, and is sent when the node recovers', async (t) => {
+  const failed = new Set();
   const renewed = new Set();
   let beforeTimeout;
   const url = await proxy(t, async (request) => {
     if (!request.url.includes('/renew')) return;
-    renewed.add(request.url.split('?')[0]);
+    const [path] = request.url.split('?');
+    if (!failed.has(path)) {
+      failed.add(path);
+      request.url += '&invalid=true';
+    }
+    if (request.url.endsWith('&invalid=true')) return;
+    renewed.add(path);
     if (beforeTimeout) return;
     await once(request.socket, 'close');
     beforeTimeout ??= renewed.size;

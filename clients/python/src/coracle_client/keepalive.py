@@ -188,7 +188,14 @@ class KeepAlive(Lease):
         if progress := self.progress:
             request.with_json({"progress": progress})
         limit = self.valid_until - now()
-        response = await send_hedged(self.engine.keepalive, request, self.ttl, limit, (self.ended,))
+        response = await send_hedged(
+            self.engine.keepalive,
+            request,
+            self.ttl,
+            limit,
+            (self.ended,),
+            is_retry=self._has_failed,
+        )
         renewed = response.decode(SessionRenewed)
         if self.loss():
             return

@@ -30,7 +30,8 @@ pub(super) async fn renew_loop(shared: &KeepAliveState, mut due: BootInstant) ->
             }
         };
         clock::timeout_at(due.min(valid_until), sooner).await;
-        let turn = transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()));
+        let turn =
+            transport.renewal_turns.take(shared.ttl.min(valid_until.remaining()), backoff.has_failed());
         let _turn = clock::timeout_at(valid_until, turn).await;
         if valid_until.has_passed() {
             return shared.status.borrow().rejection.unwrap_or(LossReason::OutOfTime);

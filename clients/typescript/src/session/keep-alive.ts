@@ -46,6 +46,7 @@ class RenewalLoop implements Renewal {
   /** The end of a `Retry-After` period. */
   #notBefore = 0;
   #inFlight: Hedged | undefined;
+  #hasFailed = false;
   #isStopped = false;
 
   constructor(transport: Transport, call: Call, ttl: number, delay: number, listener: RenewalListener) {
@@ -78,12 +79,14 @@ class RenewalLoop implements Renewal {
     const call = this.#call;
     const third = this.#ttl / 3;
     this.#due = Infinity;
-    this.#inFlight = sendHedged(this.#transport, { ...call, kind: 'renewal', background: true }, this.#ttl);
+    const renewal: Call = { ...call, kind: 'renewal', background: true };
+    this.#inFlight = sendHedged(this.#transport, renewal, this.#ttl, this.#hasFailed);
     const outcome = await this.#inFlight.outcome;
     if (!outcome || this.#isStopped) return;
     const received = now();
     this.#listener({ call, outcome, received });
     this.#inFlight = undefined;
+    this.#hasFailed = !outcome.ok;
     if (outcome.ok) {
       this.#backoff.reset();
       this.#schedule(outcome.sent + third);

@@ -17,7 +17,7 @@ export interface Hedged {
   cancel(): void;
 }
 
-export function sendHedged(transport: Transport, call: Call, ttl: number): Hedged {
+export function sendHedged(transport: Transport, call: Call, ttl: number, isRetry: boolean): Hedged {
   const { endpoints } = transport;
   const controller = new AbortController();
   const signals = [controller.signal, transport.closed];
@@ -50,6 +50,11 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
     timer = setTimeout(hedge, Math.max(ttl / 12, 250));
     platform.unref(timer);
   };
+  const startFirst = (): void => {
+    first = endpoints.current;
+    hedgeLater();
+    void start(first);
+  };
 
   const outcome = new Promise<Reply | Failure | undefined>((resolve) => {
     finish = (result) => {
@@ -62,11 +67,8 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
   });
   // A late renewal does without this slot, because a claim matters more than a connection.
   const leaveUsualSlot = transport.usualRenewals.take(ttl / 12, () => {
-    leaveSlot = transport.allRenewals.take(Infinity, () => {
-      first = endpoints.current;
-      hedgeLater();
-      void start(first);
-    });
+    if (isRetry) leaveSlot = transport.retries.take(Infinity, startFirst);
+    else startFirst();
   });
   return {
     outcome,

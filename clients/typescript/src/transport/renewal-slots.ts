@@ -4,8 +4,8 @@ import { platform } from '#platform';
 
 /** How many connections the renewals share while the cluster keeps up. */
 export const USUAL_RENEWALS = 8;
-/** Also applies to late renewals. At a starved node, a longer backlog would only time out. */
-export const MAX_RENEWALS = 128;
+/** Limits renewals that follow a failed one. At a starved node, more would only time out. */
+export const MAX_RETRIES = 128;
 
 export class RenewalSlots {
   readonly #waiting = new Set<() => void>();

@@ -125,28 +125,33 @@ class Registrar(Lease):
 
     async def _keep_renewing(self, due: float) -> None:
         backoff, aborts = Backoff(), (self.ended, self.engine.closed)
+        has_failed = False
         while True:
             await wait_async((self._renew_now, *aborts), due - now())
             if self.loss():
                 return
             self._renew_now = Signal()
             try:
-                due = await (self._register() if self._is_gone else self._renew())
+                due = await (self._register() if self._is_gone else self._renew(has_failed))
                 backoff = Backoff()
+                has_failed = False
             except CoracleError as error:
+                has_failed = True
                 if self.loss():
                     return
                 self._handle_failure(error)
                 pause = 1.0 if auth_rejection(error) else backoff.next()
                 due = now() + max(min(pause, self._ttl / 6), error.retry_after)
 
-    async def _renew(self) -> float:
+    async def _renew(self, is_retry: bool) -> float:
         updates, aborts = self._updates, (self.ended, self.engine.closed)
         has_status, self._needs_correction = "status" in updates or self._needs_correction, False
         sent = self._with_check(updates) if has_status else updates
         request = renewal(f"{self._path}/renew", {"generation": self.generation, **sent})
         # A limit would leave no time for the request after a long wait for its turn.
-        response = await send_hedged(self.engine.keepalive, request, self._ttl, math.inf, aborts)
+        response = await send_hedged(
+            self.engine.keepalive, request, self._ttl, math.inf, aborts, is_retry=is_retry
+        )
         renewed = response.decode(InstanceRenewed)
         if self._updates is updates:
             self._updates = {}

@@ -6,6 +6,7 @@ aborting it early would never succeed on a cluster that is slow everywhere.
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 from ..clock import now
 from ..errors import CoracleError, UnreachableError
@@ -23,16 +24,22 @@ def hedge_delay(ttl: float) -> float:
 
 
 async def send_hedged(
-    transport: Transport, request: Request, ttl: float, limit: float, aborts: Sequence[Signal]
+    transport: Transport,
+    request: Request,
+    ttl: float,
+    limit: float,
+    aborts: Sequence[Signal],
+    *,
+    is_retry: bool = False,
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
     end = now() + limit
     async with (
         # A late renewal does without this slot, because a claim matters more than a socket.
         transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts),
-        transport.all_renewals.turn(end - now(), aborts) as has_slot,
+        transport.retries.turn(end - now(), aborts) if is_retry else nullcontext(True) as may_send,
     ):
-        if not (has_slot or any_set(aborts)):
+        if not (may_send or any_set(aborts)):
             raise UnreachableError("a renewal was not sent, because earlier ones have no response")
         return await _send(transport, request, ttl, min(end - now(), ttl), aborts)
 

@@ -10,8 +10,8 @@ from ..runtime.signal import Signal, wait_async
 
 USUAL_RENEWALS = 8
 """How many connections the renewals share while the cluster keeps up."""
-MAX_RENEWALS = 128
-"""Also applies to late renewals. At a starved node, a longer backlog would only time out."""
+MAX_RETRIES = 128
+"""Limits renewals that follow a failed one. At a starved node, more would only time out."""
 
 
 class RenewalSlots:

@@ -25,7 +25,7 @@ from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route
 from .idempotency import IdempotencyKeys
-from .renewal_slots import MAX_RENEWALS, USUAL_RENEWALS, RenewalSlots
+from .renewal_slots import MAX_RETRIES, USUAL_RENEWALS, RenewalSlots
 from .request import Request, with_query
 from .response import Response
 from .routes import SILENCE_LIMIT, ClusterSwitchedError, Routes
@@ -122,7 +122,7 @@ class Transport:
         self.own_delay: Callable[[], float] = lambda: 0.0
         """Returns how long this process recently kept the transport's thread from running."""
         self.usual_renewals = RenewalSlots(USUAL_RENEWALS)
-        self.all_renewals = RenewalSlots(MAX_RENEWALS)
+        self.retries = RenewalSlots(MAX_RETRIES)
         self.traceparent: Callable[[], str | None] | None = None
 
     @property

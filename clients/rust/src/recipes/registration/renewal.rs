@@ -29,7 +29,7 @@ pub(super) async fn renew_loop(
     let mut must_register = false;
     loop {
         clock::timeout_at(due, shared.updated.notified()).await;
-        let turn = transport.renewal_turns.take(shared.ttl).await;
+        let turn = transport.renewal_turns.take(shared.ttl, backoff.has_failed()).await;
         let started = Instant::now();
         let pending = lock(&shared.updates).clone();
         let mut updates = InstanceUpdates { status: pending.status.or(correction.take()), ..pending.clone() };

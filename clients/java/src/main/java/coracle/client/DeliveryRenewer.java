@@ -116,7 +116,7 @@ final class DeliveryRenewer {
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
         return Futures.then(
-                context.transport().renew(call, timeout, stop, response -> validity(response, timeout)),
+                context.transport().renew(call, timeout, false, stop, response -> validity(response, timeout)),
                 valid -> {
                     for (Delivery delivery : deliveries) {
                         Moment until = valid.get(delivery.receipt());

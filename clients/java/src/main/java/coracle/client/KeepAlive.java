@@ -165,7 +165,7 @@ final class KeepAlive {
         new Recurring(scheduler, stop, () -> {
                     Moment next = scheduler.now().plus(ttl.dividedBy(6));
                     return context.transport()
-                            .renew(Call.post(path + "/renew"), ttl, stop, response -> response)
+                            .renew(Call.post(path + "/renew"), ttl, false, stop, response -> response)
                             .handle((response, error) -> next);
                 })
                 .runBy(scheduler.now());
@@ -202,6 +202,7 @@ final class KeepAlive {
                 .renew(
                         call,
                         ttl,
+                        backoff.hasFailed(),
                         ended,
                         response -> new Report(
                                 response.decode(Model.SessionRenewed::fromJson),

@@ -331,7 +331,12 @@ public final class Registration implements AutoCloseable {
         Call call = Call.post(path + "/renew").query("generation", generation).queries(parameters);
         return Futures.then(
                 context.transport()
-                        .renew(call, ttl, stop, response -> response.decode(Model.InstanceRenewed::fromJson)),
+                        .renew(
+                                call,
+                                ttl,
+                                backoff.hasFailed(),
+                                stop,
+                                response -> response.decode(Model.InstanceRenewed::fromJson)),
                 renewed -> {
                     Moment due;
                     synchronized (this) {

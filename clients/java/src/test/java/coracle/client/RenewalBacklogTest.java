@@ -14,13 +14,17 @@ import org.junit.jupiter.api.extension.ExtendWith;
 @ExtendWith(CoracleExtension.class)
 class RenewalBacklogTest {
     @Test
-    void aBacklogWaitsInTheClientUntilTheNodeRecovers(TestServer server) throws Exception {
+    void aBacklogOfRetriesWaitsInTheClientUntilTheNodeRecovers(TestServer server) throws Exception {
         var attempts = new ConcurrentHashMap<String, Integer>();
+        var failed = ConcurrentHashMap.<String>newKeySet();
         var stalled = new CompletableFuture<Integer>();
         try (var relay = new Relay(server.url());
                 var coracle = relay.newClient()) {
             relay.rewrite(target -> {
                 if (target.contains("/renew")) {
+                    if (failed.add(target.split("/renew")[0])) {
+                        return target + "&invalid=true";
+                    }
                     // By the last hedge of the first renewal, the others have run out of patience.
                     if (attempts.merge(target.split("/renew")[0], 1, Integer::sum) == 4) {
                         stalled.complete(attempts.size());

@@ -44,20 +44,25 @@ final class HedgedRenewal<T> {
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
     }
 
-    CompletableFuture<T> run(Cancellation cancellation) {
+    CompletableFuture<T> run(boolean isRetry, Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.usualSlots().acquire(losers, this::startFirst);
+        transport.usualSlots().acquire(losers, () -> startFirst(isRetry));
         if (!hasStarted.get()) {
-            Runnable cancelTimer = scheduler.after(patience, this::startFirst);
+            Runnable cancelTimer = scheduler.after(patience, () -> startFirst(isRetry));
             losers.onCancel(reason -> cancelTimer.run());
         }
         return ended;
     }
 
-    private void startFirst() {
-        if (hasStarted.compareAndSet(false, true)) {
-            transport.renewalSlots().acquire(losers, () -> start(1));
+    private void startFirst(boolean isRetry) {
+        if (hasStarted.getAndSet(true)) {
+            return;
+        }
+        if (isRetry) {
+            transport.retrySlots().acquire(losers, () -> start(1));
+        } else {
+            start(1);
         }
     }
 

@@ -26,8 +26,8 @@ public final class Transport {
     /** How many connections the renewals share while the cluster keeps up. */
     private static final int USUAL_RENEWALS = 8;
 
-    /** Also applies to late renewals. At a starved node, a longer backlog would only time out. */
-    private static final int MAX_RENEWALS = 128;
+    /** Limits renewals that follow a failed one. At a starved node, more would only time out. */
+    private static final int MAX_RETRIES = 128;
 
     /** Keeps a client with many sessions from multiplying the load on a slow cluster. */
     private static final int MAX_HEDGED_RENEWALS = 64;
@@ -43,7 +43,7 @@ public final class Transport {
     private final Routes routes;
     private final Cancellation background;
     private final RenewalSlots usualSlots;
-    private final RenewalSlots renewalSlots;
+    private final RenewalSlots retrySlots;
     private final RenewalSlots hedgeSlots;
     private final AccessTokens tokens;
     private final IdempotencyKeys keys = new IdempotencyKeys();
@@ -75,7 +75,7 @@ public final class Transport {
                 () -> new ConnectionPool(scheduler, this.tls.context()),
                 trust -> new Liveness(scheduler, trust, this::probe));
         usualSlots = new RenewalSlots(scheduler, USUAL_RENEWALS);
-        renewalSlots = new RenewalSlots(scheduler, MAX_RENEWALS);
+        retrySlots = new RenewalSlots(scheduler, MAX_RETRIES);
         hedgeSlots = new RenewalSlots(scheduler, MAX_HEDGED_RENEWALS);
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, background));
     }
@@ -106,8 +106,8 @@ public final class Transport {
         return usualSlots;
     }
 
-    RenewalSlots renewalSlots() {
-        return renewalSlots;
+    RenewalSlots retrySlots() {
+        return retrySlots;
     }
 
     RenewalSlots hedgeSlots() {
@@ -147,8 +147,8 @@ public final class Transport {
      * AttemptFailure}, and leaves the pause before the next round to the caller.
      */
     public <T> CompletableFuture<T> renew(
-            Call call, Duration ttl, Cancellation cancellation, Function<Response, T> reader) {
-        return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, reader).run(cancellation);
+            Call call, Duration ttl, boolean isRetry, Cancellation cancellation, Function<Response, T> reader) {
+        return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, reader).run(isRetry, cancellation);
     }
 
     /** Makes one attempt. After a 401, it makes a second with a new token if {@code mayReauthenticate} allows it. */
