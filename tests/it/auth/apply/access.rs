@@ -149,8 +149,8 @@ async fn a_rejected_object_prevents_every_change_of_access() {
 #[tokio::test]
 async fn best_effort_fails_at_a_rejected_role_if_the_access_does_not_fit_into_one_request() {
     let fixture = example().await;
-    let rules: Vec<String> = (0..100).map(|number| format!("read kv/{number:0400}")).collect();
-    let roles: Vec<String> = (0..110).map(|number| format!("[roles.r{number}]\nallow={rules:?}\n")).collect();
+    let allow: Vec<String> = (0..100).map(|number| format!("read kv/{number:0400}")).collect();
+    let roles: Vec<String> = (0..110).map(|number| format!("[roles.r{number}]\nallow={allow:?}\n")).collect();
     std::fs::write(fixture.path("d/g"), format!("[roles.admin]\n{}", roles.concat())).unwrap();
     let before = revision(&fixture);
     let output = run(&fixture, "fails admin apply -f d/g --best-effort");
