@@ -32,8 +32,7 @@ type transport struct {
 	hedges chan struct{}
 	// usualRenewals has one element per renewal in flight, apart from those that could not wait.
 	usualRenewals chan struct{}
-	// retries has one element per renewal in flight that follows a failed one.
-	retries chan struct{}
+	retries       retrySlots
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
@@ -43,7 +42,6 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		rotation:      rotation{isFromFile: isFromFile},
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
-		retries:       make(chan struct{}, maxRetries),
 		usualRenewals: make(chan struct{}, usualRenewals),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,

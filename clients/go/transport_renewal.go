@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"coracle.invalid/client/internal/wire"
@@ -15,44 +16,45 @@ const maxHedges = 16
 // usualRenewals is how many connections the renewals share while the cluster keeps up.
 const usualRenewals = 8
 
-// maxRetries limits the renewals in flight that follow a failed one. If a backlog waited at a starved node instead of
-// here, each request would time out before its turn, and the retries would keep it that way.
-const maxRetries = 128
-
 // awaitRenewalSlot keeps renewals that are due together from opening a connection each. After patience it admits the
-// renewal anyway, because a claim matters more than a connection. A retry also needs one of maxRetries slots.
-func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration, isRetry bool) (release func()) {
-	releaseUsual := takeSlot(ctx, t.usualRenewals, time.After(patience))
-	if !isRetry {
-		return releaseUsual
-	}
-	releaseRetry := takeSlot(ctx, t.retries, nil)
-	return func() {
-		releaseRetry()
-		releaseUsual()
-	}
-}
-
-// takeSlot returns without a slot after the timeout, or when ctx is done.
-func takeSlot(ctx context.Context, slots chan struct{}, timeout <-chan time.Time) (release func()) {
+// renewal anyway, because a claim matters more than a connection.
+func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration) (release func()) {
 	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }
-	case <-timeout:
+	case t.usualRenewals <- struct{}{}:
+		return func() { <-t.usualRenewals }
+	case <-time.After(patience):
 	case <-ctx.Done():
 	}
 	return func() {}
 }
 
-// renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
-// asks the following ones, and stays with the one that responds.
+// renew renews a session or registration once it has a slot. Attempts that follow a failure also need a retry slot.
 func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, isRetry bool) (*response, error) {
+	deadline := time.Now().Add(ttl)
+	defer t.awaitRenewalSlot(ctx, ttl/12)()
+	releaseRetry := func() {}
+	defer func() { releaseRetry() }()
+	awaitRetrySlot := sync.OnceFunc(func() { releaseRetry = t.retries.take(ctx, deadline) })
+	if isRetry {
+		awaitRetrySlot()
+	}
+	return t.sendHedged(ctx, request, ttl, awaitRetrySlot)
+}
+
+// renewBatch renews deliveries. Batches are few, so they need no retry slot.
+func (t *transport) renewBatch(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
+	defer t.awaitRenewalSlot(ctx, ttl/12)()
+	return t.sendHedged(ctx, request, ttl, func() {})
+}
+
+// sendHedged sends a renewal of something with the given TTL. If the current node is slow or fails, it also asks the
+// following ones, and stays with the one that responds. It calls beforeRetry whenever all attempts so far have failed.
+func (t *transport) sendHedged(ctx context.Context, request *wire.Request, ttl time.Duration, beforeRetry func()) (*response, error) {
 	type result struct {
 		route    *route
 		response *response
 		failed   *failure
 	}
-	defer t.awaitRenewalSlot(ctx, ttl/12, isRetry)()
 	// A single URL may be a load balancer, where a new connection can reach another node.
 	limit := max(len(t.routes.endpoints), 2)
 	results := make(chan result, 2*limit)
@@ -60,7 +62,6 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 	first := t.routes.current()
 	var tried []*route
 	running, isHedging := 0, false
-	releaseRetry := func() {}
 	start := func(route *route) {
 		tried = append(tried, route)
 		running++
@@ -80,7 +81,6 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 		if isHedging {
 			<-t.hedges
 		}
-		releaseRetry()
 	}()
 
 	start(first)
@@ -104,9 +104,8 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 				t.routes.failOver(first)
 				return nil, r.failed.err
 			}
-			if running == 0 && !isRetry {
-				// The next attempt is no longer a hedge.
-				isRetry, releaseRetry = true, takeSlot(ctx, t.retries, nil)
+			if running == 0 {
+				beforeRetry()
 			}
 		}
 		if len(tried) == limit {

@@ -63,3 +63,66 @@ func TestABacklogOfRenewalsDoesNotOverwhelmAStarvedCluster(t *testing.T) {
 		t.Errorf("want %d renewals, with at most %d connections", renewals, 2*renewals)
 	}
 }
+
+func TestRetriesWithShortTTLsOvertakeABacklog(t *testing.T) {
+	arrived := make(chan string, 4)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			arrived <- r.URL.Path
+		}
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer server.Close()
+	client, err := New(Config{URLs: []string{server.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	slots := &client.transport.retries
+	var release func()
+	for range maxRetries {
+		release = slots.take(t.Context(), time.Now())
+	}
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	slots.take(canceled, time.Now())()
+
+	for i, ttl := range []time.Duration{2 * time.Hour, 3 * time.Hour, time.Hour} {
+		go client.transport.renew(t.Context(), wire.New("POST", "/"+ttl.String()), ttl, true)
+		for isWaiting := false; !isWaiting; time.Sleep(time.Millisecond) {
+			slots.mu.Lock()
+			isWaiting = len(slots.waiting) == i+2
+			slots.mu.Unlock()
+		}
+	}
+	release()
+	for _, want := range []string{"/1h0m0s", "/2h0m0s", "/3h0m0s"} {
+		if got := <-arrived; got != want {
+			t.Errorf("got the renewal of %s, want %s", got, want)
+		}
+	}
+}
+
+func TestABatchOfDeliveriesFailsOverWithoutARetrySlot(t *testing.T) {
+	var attempts atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost && attempts.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer server.Close()
+	client, err := New(Config{URLs: []string{server.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for range maxRetries {
+		client.transport.retries.take(ctx, time.Now())
+	}
+	if _, err := client.transport.renewBatch(ctx, wire.New("POST", "/renew"), time.Hour); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -71,7 +71,7 @@ func (l *leases) keepAlive(ctx context.Context) {
 		l.mu.Unlock()
 		var failed error
 		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).needsNoRenewal), maxBatch) {
-			response, err := l.client.transport.renew(ctx, l.renewal(batch), l.visibility, false)
+			response, err := l.client.transport.renewBatch(ctx, l.renewal(batch), l.visibility)
 			if err := l.apply(batch, response, err); err != nil {
 				failed = err
 			}

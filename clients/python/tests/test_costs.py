@@ -170,7 +170,7 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
         admitted = asyncio.Event()
 
         async def renew(name, patience):
-            async with slots.turn(patience, never):
+            async with slots.turn(patience, never, deadline=0):
                 running.append(name)
                 if name == "urgent":
                     admitted.set()
@@ -184,6 +184,21 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
         release.set()
         await asyncio.gather(*renewals)
         assert (len(running), slots._free) == (20, 8)
+
+    asyncio.run(run())
+
+
+def test_a_freed_slot_goes_to_the_renewal_with_the_earliest_deadline():
+    async def run():
+        slots, started = RenewalSlots(1), []
+
+        async def renew(deadline):
+            async with slots.turn(DEADLINE, (), deadline=deadline):
+                started.append(deadline)
+                await asyncio.sleep(0)
+
+        await asyncio.gather(*map(renew, (90, 60, 70, 15)))
+        assert started == [90, 15, 60, 70]
 
     asyncio.run(run())
 

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 
 use super::{ApiResponse, AttemptError, Transport};
@@ -19,34 +18,6 @@ const MAX_ATTEMPTS: u32 = 4;
 
 /// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(250);
-
-/// The most renewals in flight while the cluster keeps up.
-const USUAL_RENEWALS: usize = 8;
-
-/// The most renewals in flight that follow a failed one. At a starved node, a longer backlog would only time out.
-const MAX_RETRIES: usize = 128;
-
-/// Lets many sessions and registrations share a few connections.
-#[derive(Debug)]
-pub(crate) struct RenewalTurns {
-    usual: Semaphore,
-    retries: Semaphore,
-}
-
-impl Default for RenewalTurns {
-    fn default() -> Self {
-        Self { usual: Semaphore::new(USUAL_RENEWALS), retries: Semaphore::new(MAX_RETRIES) }
-    }
-}
-
-impl RenewalTurns {
-    /// Waits for a turn. After a twelfth of the TTL, only a retry keeps waiting.
-    pub(crate) async fn take(&self, ttl: Duration, is_retry: bool) -> [Option<SemaphorePermit<'_>>; 2] {
-        let usual = tokio::time::timeout(ttl / 12, self.usual.acquire()).await.ok().and_then(Result::ok);
-        let retry = if is_retry { self.retries.acquire().await.ok() } else { None };
-        [usual, retry]
-    }
-}
 
 impl Transport {
     /// Sends a renewal for an object that lasts for `ttl`. Fails once all started attempts have failed, at most after
@@ -78,27 +49,5 @@ impl Transport {
                 }
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn late_renewals_wait_only_if_they_are_retries() {
-        let turns = RenewalTurns::default();
-        let mut taken =
-            futures::future::join_all((0..MAX_RETRIES).map(|_| turns.take(Duration::ZERO, true))).await;
-        assert!(
-            tokio::time::timeout(Duration::from_millis(20), turns.take(Duration::ZERO, true)).await.is_err()
-        );
-        assert!(
-            tokio::time::timeout(Duration::from_secs(50), turns.take(Duration::ZERO, false)).await.is_ok()
-        );
-        taken.truncate(taken.len() - 1);
-        assert!(
-            tokio::time::timeout(Duration::from_secs(50), turns.take(Duration::ZERO, true)).await.is_ok()
-        );
     }
 }

@@ -7,8 +7,16 @@ export const USUAL_RENEWALS = 8;
 /** Limits renewals that follow a failed one. At a starved node, more would only time out. */
 export const MAX_RETRIES = 128;
 
+interface Waiter {
+  readonly deadline: number;
+  /** It is `undefined` once the renewal has stopped waiting. */
+  admit: (() => void) | undefined;
+}
+
+/** Serves the earliest deadline first, so that a short TTL does not run out behind long ones. */
 export class RenewalSlots {
-  readonly #waiting = new Set<() => void>();
+  /** The earliest deadline is last. */
+  readonly #waiting: Waiter[] = [];
   readonly #count: number;
   #used = 0;
 
@@ -20,12 +28,12 @@ export class RenewalSlots {
    * Calls `start` when a slot is free, or after `patience` milliseconds, which may be `Infinity`.
    * Returns a function that gives up the slot or the wait for it.
    */
-  take(patience: number, start: () => void): () => void {
+  take({ deadline, patience }: { deadline: number; patience: number }, start: () => void): () => void {
     let hasSlot = false;
     let timer: ReturnType<typeof setTimeout> | undefined;
     const leaveQueue = (): void => {
       clearTimeout(timer);
-      this.#waiting.delete(admit);
+      waiter.admit = undefined;
     };
     const admit = (): void => {
       leaveQueue();
@@ -33,10 +41,11 @@ export class RenewalSlots {
       if (hasSlot) this.#used++;
       start();
     };
+    const waiter: Waiter = { deadline, admit };
     if (this.#used < this.#count) {
       admit();
     } else {
-      this.#waiting.add(admit);
+      this.#enqueue(waiter);
       if (patience < Infinity) {
         timer = setTimeout(admit, patience);
         platform.unref(timer);
@@ -47,8 +56,19 @@ export class RenewalSlots {
       if (!hasSlot) return;
       hasSlot = false;
       this.#used--;
-      const [next] = this.#waiting;
-      next?.();
+      while (this.#used < this.#count && this.#waiting.length > 0) this.#waiting.pop()?.admit?.();
     };
+  }
+
+  #enqueue(waiter: Waiter): void {
+    let low = 0;
+    let high = this.#waiting.length;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      const other = this.#waiting[middle];
+      if (other && other.deadline > waiter.deadline) low = middle + 1;
+      else high = middle;
+    }
+    this.#waiting.splice(low, 0, waiter);
   }
 }

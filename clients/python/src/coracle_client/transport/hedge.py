@@ -33,11 +33,13 @@ async def send_hedged(
     is_retry: bool = False,
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
-    end = now() + limit
+    end, deadline = now() + limit, now() + ttl
     async with (
         # A late renewal does without this slot, because a claim matters more than a socket.
-        transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts),
-        transport.retries.turn(end - now(), aborts) if is_retry else nullcontext(True) as may_send,
+        transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts, deadline=deadline),
+        transport.retries.turn(end - now(), aborts, deadline=deadline)
+        if is_retry
+        else nullcontext(True) as may_send,
     ):
         if not (may_send or any_set(aborts)):
             raise UnreachableError("a renewal was not sent, because earlier ones have no response")

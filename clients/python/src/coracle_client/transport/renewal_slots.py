@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections import OrderedDict
+import heapq
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass, field
 
 from ..runtime.signal import Signal, wait_async
 
@@ -14,30 +15,42 @@ MAX_RETRIES = 128
 """Limits renewals that follow a failed one. At a starved node, more would only time out."""
 
 
+@dataclass(order=True)
+class _Waiter:
+    deadline: float
+    granted: Signal = field(default_factory=Signal, compare=False)
+    has_left: bool = field(default=False, compare=False)
+
+
 class RenewalSlots:
-    """Only the keep-alive thread may use it."""
+    """Serves the earliest deadline first. Only the keep-alive thread may use it."""
 
     def __init__(self, count: int) -> None:
         self._free = count
-        self._waiting: OrderedDict[Signal, None] = OrderedDict()
+        self._waiting: list[_Waiter] = []
 
     @contextlib.asynccontextmanager
-    async def turn(self, patience: float, aborts: Sequence[Signal]) -> AsyncIterator[bool]:
+    async def turn(
+        self, patience: float, aborts: Sequence[Signal], *, deadline: float
+    ) -> AsyncIterator[bool]:
         """Runs the block after `patience` at the latest, and yields whether it has a slot."""
-        granted = Signal()
+        waiter = _Waiter(deadline)
+        heapq.heappush(self._waiting, waiter)
+        self._admit()
         try:
-            if self._free:
-                self._free -= 1
-                granted.set()
-            else:
-                self._waiting[granted] = None
-                await wait_async((granted, *aborts), patience)
-                self._waiting.pop(granted, None)
-            yield granted.is_set
+            if not waiter.granted.is_set:
+                await wait_async((waiter.granted, *aborts), patience)
+            waiter.has_left = True
+            yield waiter.granted.is_set
         finally:
-            if not granted.is_set:
-                self._waiting.pop(granted, None)
-            elif self._waiting:
-                self._waiting.popitem(last=False)[0].set()
-            else:
+            waiter.has_left = True
+            if waiter.granted.is_set:
                 self._free += 1
+                self._admit()
+
+    def _admit(self) -> None:
+        while self._free and self._waiting:
+            waiter = heapq.heappop(self._waiting)
+            if not waiter.has_left:
+                self._free -= 1
+                waiter.granted.set()

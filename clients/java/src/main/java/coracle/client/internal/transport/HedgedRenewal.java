@@ -25,6 +25,7 @@ final class HedgedRenewal<T> {
     private final Scheduler scheduler;
     private final Call call;
     private final Function<Response, T> reader;
+    private final Duration ttl;
     private final Duration patience;
     private final Duration delay;
     private final Duration timeout;
@@ -39,6 +40,7 @@ final class HedgedRenewal<T> {
         this.scheduler = scheduler;
         this.call = call;
         this.reader = reader;
+        this.ttl = ttl;
         patience = ttl.dividedBy(12);
         delay = Durations.max(patience, MIN_DELAY);
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
@@ -47,7 +49,7 @@ final class HedgedRenewal<T> {
     CompletableFuture<T> run(boolean isRetry, Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.usualSlots().acquire(losers, () -> startFirst(isRetry));
+        transport.usualSlots().acquire(ttl, losers, () -> startFirst(isRetry));
         if (!hasStarted.get()) {
             Runnable cancelTimer = scheduler.after(patience, () -> startFirst(isRetry));
             losers.onCancel(reason -> cancelTimer.run());
@@ -60,7 +62,7 @@ final class HedgedRenewal<T> {
             return;
         }
         if (isRetry) {
-            transport.retrySlots().acquire(losers, () -> start(1));
+            transport.retrySlots().acquire(ttl, losers, () -> start(1));
         } else {
             start(1);
         }
@@ -77,7 +79,7 @@ final class HedgedRenewal<T> {
                 if (!result.isDone()) {
                     transport.routes().failOver(route);
                     if (number == 1) {
-                        transport.hedgeSlots().acquire(losers, () -> start(2));
+                        transport.hedgeSlots().acquire(ttl, losers, () -> start(2));
                     } else {
                         start(number + 1);
                     }
