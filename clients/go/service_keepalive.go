@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"maps"
+	"time"
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/clock"
@@ -140,7 +141,7 @@ func (r *Registration) renew(isRetry bool) error {
 	if reported.note != "" {
 		request.Param("note", reported.note)
 	}
-	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl, isRetry))
+	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl, time.Now().Add(r.ttl), isRetry))
 	if err != nil {
 		return err
 	}

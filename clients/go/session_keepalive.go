@@ -47,7 +47,7 @@ func (s *Session) keepAlive(due clock.Instant) {
 // renew makes one renewal, and returns when it was sent.
 func (s *Session) renew(isRetry bool) (clock.Instant, error) {
 	request := wire.New("POST", "/v1/sessions/{id}/renew", s.id).Param("after", s.seenRevision())
-	response, err := s.client.transport.renew(s.alive, request, s.ttl, isRetry)
+	response, err := s.client.transport.renew(s.alive, request, s.ttl, time.Now().Add(s.ValidFor()), isRetry)
 	renewed, err := decoded[api.SessionRenewed](response, err)
 
 	s.mu.Lock()

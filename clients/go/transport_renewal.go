@@ -28,9 +28,9 @@ func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration
 	return func() {}
 }
 
-// renew renews a session or registration once it has a slot. Attempts that follow a failure also need a retry slot.
-func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, isRetry bool) (*response, error) {
-	deadline := time.Now().Add(ttl)
+// renew renews a session or registration once it has a slot. Attempts that follow a failure also need a retry slot,
+// which goes to the earliest deadline.
+func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, deadline time.Time, isRetry bool) (*response, error) {
 	defer t.awaitRenewalSlot(ctx, ttl/12)()
 	releaseRetry := func() {}
 	defer func() { releaseRetry() }()

@@ -45,7 +45,7 @@ func TestABacklogOfRenewalsDoesNotOverwhelmAStarvedCluster(t *testing.T) {
 	for range renewals {
 		go func() {
 			for delay := time.Duration(0); sleep(ctx, delay); delay = ttl / 6 {
-				if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), ttl, delay > 0); err == nil {
+				if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), ttl, time.Now().Add(ttl), delay > 0); err == nil {
 					renewed.Add(1)
 					return
 				}
@@ -64,7 +64,7 @@ func TestABacklogOfRenewalsDoesNotOverwhelmAStarvedCluster(t *testing.T) {
 	}
 }
 
-func TestRetriesWithShortTTLsOvertakeABacklog(t *testing.T) {
+func TestTheRetryWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 	arrived := make(chan string, 4)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -87,8 +87,8 @@ func TestRetriesWithShortTTLsOvertakeABacklog(t *testing.T) {
 	cancel()
 	slots.take(canceled, time.Now())()
 
-	for i, ttl := range []time.Duration{2 * time.Hour, 3 * time.Hour, time.Hour} {
-		go client.transport.renew(t.Context(), wire.New("POST", "/"+ttl.String()), ttl, true)
+	for i, left := range []time.Duration{2 * time.Hour, 3 * time.Hour, time.Hour} {
+		go client.transport.renew(t.Context(), wire.New("POST", "/"+left.String()), 3*time.Hour, time.Now().Add(left), true)
 		for isWaiting := false; !isWaiting; time.Sleep(time.Millisecond) {
 			slots.mu.Lock()
 			isWaiting = len(slots.waiting) == i+2

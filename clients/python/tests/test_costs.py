@@ -6,6 +6,7 @@ import random
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 from conftest import DEADLINE, open_sockets, until
@@ -15,6 +16,7 @@ from coracle_client.generated.models import Instance
 from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
 from coracle_client.transport import socket_wire
+from coracle_client.transport import hedge
 from coracle_client.transport.renewal_slots import RenewalSlots
 from coracle_client.transport.routes import Routes
 
@@ -188,17 +190,23 @@ def test_renewals_take_turns_unless_one_has_waited_too_long():
     asyncio.run(run())
 
 
-def test_a_freed_slot_goes_to_the_renewal_with_the_earliest_deadline():
+def test_the_retry_with_the_least_time_left_goes_first(monkeypatch):
+    started = []
+
+    async def send(transport, request, *_):
+        started.append(request)
+        await asyncio.sleep(0)
+
     async def run():
-        slots, started = RenewalSlots(1), []
-
-        async def renew(deadline):
-            async with slots.turn(DEADLINE, (), deadline=deadline):
-                started.append(deadline)
-                await asyncio.sleep(0)
-
-        await asyncio.gather(*map(renew, (90, 60, 70, 15)))
-        assert started == [90, 15, 60, 70]
+        monkeypatch.setattr(hedge, "_send", send)
+        transport = SimpleNamespace(usual_renewals=RenewalSlots(8), retries=RenewalSlots(1))
+        await asyncio.gather(
+            hedge.send_hedged(transport, "first", 6000, 4000, (), is_retry=True),
+            hedge.send_hedged(transport, "long", 6000, 4000, (), is_retry=True),
+            hedge.send_hedged(transport, "short", 1500, 1000, (), is_retry=True),
+            hedge.send_hedged(transport, "long but late", 6000, 500, (), is_retry=True),
+        )
+        assert started == ["first", "long but late", "short", "long"]
 
     asyncio.run(run())
 

@@ -43,6 +43,8 @@ class RenewalLoop implements Renewal {
   readonly #alarm = new Alarm(() => void this.#renew());
   #call: Call;
   #due: number;
+  /** An estimate, which only orders the waiting renewals. */
+  #expiry: number;
   /** The end of a `Retry-After` period. */
   #notBefore = 0;
   #inFlight: Hedged | undefined;
@@ -55,6 +57,7 @@ class RenewalLoop implements Renewal {
     this.#ttl = ttl;
     this.#listener = listener;
     this.#due = now() + delay;
+    this.#expiry = this.#due + (ttl * 2) / 3;
     this.#alarm.set(this.#due);
   }
 
@@ -80,7 +83,9 @@ class RenewalLoop implements Renewal {
     const third = this.#ttl / 3;
     this.#due = Infinity;
     const renewal: Call = { ...call, kind: 'renewal', background: true };
-    this.#inFlight = sendHedged(this.#transport, renewal, this.#ttl, this.#hasFailed);
+    // What has already expired must not delay what can still be saved.
+    const deadline = this.#expiry > now() ? this.#expiry : now() + this.#ttl;
+    this.#inFlight = sendHedged(this.#transport, renewal, { ttl: this.#ttl, deadline, isRetry: this.#hasFailed });
     const outcome = await this.#inFlight.outcome;
     if (!outcome || this.#isStopped) return;
     const received = now();
@@ -89,6 +94,7 @@ class RenewalLoop implements Renewal {
     this.#hasFailed = !outcome.ok;
     if (outcome.ok) {
       this.#backoff.reset();
+      this.#expiry = outcome.sent + this.#ttl;
       this.#schedule(outcome.sent + third);
     } else if (isRejection(outcome)) {
       this.#schedule(Infinity);

@@ -1,7 +1,6 @@
 /** Sends a renewal to a second node if the first is slow, because a failover after a timeout could be too late. */
 
 import { platform } from '#platform';
-import { now } from '../clock.js';
 import { ClosedError } from '../errors.js';
 import type { Call, Failure, Reply } from './call.js';
 import type { Route } from './endpoints.js';
@@ -18,7 +17,14 @@ export interface Hedged {
   cancel(): void;
 }
 
-export function sendHedged(transport: Transport, call: Call, ttl: number, isRetry: boolean): Hedged {
+interface Urgency {
+  readonly ttl: number;
+  /** Of the waiting renewals, the earliest deadline goes first. */
+  readonly deadline: number;
+  readonly isRetry: boolean;
+}
+
+export function sendHedged(transport: Transport, call: Call, { ttl, deadline, isRetry }: Urgency): Hedged {
   const { endpoints } = transport;
   const controller = new AbortController();
   const signals = [controller.signal, transport.closed];
@@ -66,7 +72,6 @@ export function sendHedged(transport: Transport, call: Call, ttl: number, isRetr
       leaveUsualSlot();
     };
   });
-  const deadline = now() + ttl;
   // A late renewal does without this slot, because a claim matters more than a connection.
   const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience: ttl / 12 }, () => {
     if (isRetry) leaveSlot = transport.retries.take({ deadline, patience: Infinity }, startFirst);

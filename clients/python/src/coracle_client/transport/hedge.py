@@ -33,7 +33,7 @@ async def send_hedged(
     is_retry: bool = False,
 ) -> Response:
     """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
-    end, deadline = now() + limit, now() + ttl
+    end, deadline = now() + limit, now() + min(ttl, limit)
     async with (
         # A late renewal does without this slot, because a claim matters more than a socket.
         transport.usual_renewals.turn(min(ttl / 12, limit / 2), aborts, deadline=deadline),

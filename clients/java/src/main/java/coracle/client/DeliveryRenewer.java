@@ -16,6 +16,7 @@ import coracle.client.internal.concurrent.Recurring;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import coracle.client.internal.transport.Urgency;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -116,7 +117,13 @@ final class DeliveryRenewer {
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
         return Futures.then(
-                context.transport().renew(call, timeout, false, stop, response -> validity(response, timeout)),
+                context.transport()
+                        .renew(
+                                call,
+                                timeout,
+                                new Urgency(timeout, false),
+                                stop,
+                                response -> validity(response, timeout)),
                 valid -> {
                     for (Delivery delivery : deliveries) {
                         Moment until = valid.get(delivery.receipt());

@@ -17,6 +17,7 @@ import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Urgency;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Map;
@@ -165,7 +166,7 @@ final class KeepAlive {
         new Recurring(scheduler, stop, () -> {
                     Moment next = scheduler.now().plus(ttl.dividedBy(6));
                     return context.transport()
-                            .renew(Call.post(path + "/renew"), ttl, false, stop, response -> response)
+                            .renew(Call.post(path + "/renew"), ttl, new Urgency(ttl, false), stop, response -> response)
                             .handle((response, error) -> next);
                 })
                 .runBy(scheduler.now());
@@ -202,7 +203,7 @@ final class KeepAlive {
                 .renew(
                         call,
                         ttl,
-                        backoff.hasFailed(),
+                        new Urgency(validFor(), backoff.hasFailed()),
                         ended,
                         response -> new Report(
                                 response.decode(Model.SessionRenewed::fromJson),

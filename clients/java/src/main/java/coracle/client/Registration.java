@@ -23,6 +23,7 @@ import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import coracle.client.internal.transport.Urgency;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashMap;
@@ -334,7 +335,7 @@ public final class Registration implements AutoCloseable {
                         .renew(
                                 call,
                                 ttl,
-                                backoff.hasFailed(),
+                                new Urgency(ttl, backoff.hasFailed()),
                                 stop,
                                 response -> response.decode(Model.InstanceRenewed::fromJson)),
                 renewed -> {

@@ -25,7 +25,7 @@ final class HedgedRenewal<T> {
     private final Scheduler scheduler;
     private final Call call;
     private final Function<Response, T> reader;
-    private final Duration ttl;
+    private final Urgency urgency;
     private final Duration patience;
     private final Duration delay;
     private final Duration timeout;
@@ -35,34 +35,40 @@ final class HedgedRenewal<T> {
     private final AtomicBoolean hasStarted = new AtomicBoolean();
     private final AtomicInteger running = new AtomicInteger();
 
-    HedgedRenewal(Transport transport, Scheduler scheduler, Call call, Duration ttl, Function<Response, T> reader) {
+    HedgedRenewal(
+            Transport transport,
+            Scheduler scheduler,
+            Call call,
+            Duration ttl,
+            Urgency urgency,
+            Function<Response, T> reader) {
         this.transport = transport;
         this.scheduler = scheduler;
         this.call = call;
         this.reader = reader;
-        this.ttl = ttl;
+        this.urgency = urgency;
         patience = ttl.dividedBy(12);
         delay = Durations.max(patience, MIN_DELAY);
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
     }
 
-    CompletableFuture<T> run(boolean isRetry, Cancellation cancellation) {
+    CompletableFuture<T> run(Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.usualSlots().acquire(ttl, losers, () -> startFirst(isRetry));
+        transport.usualSlots().acquire(urgency.timeLeft(), losers, this::startFirst);
         if (!hasStarted.get()) {
-            Runnable cancelTimer = scheduler.after(patience, () -> startFirst(isRetry));
+            Runnable cancelTimer = scheduler.after(patience, this::startFirst);
             losers.onCancel(reason -> cancelTimer.run());
         }
         return ended;
     }
 
-    private void startFirst(boolean isRetry) {
+    private void startFirst() {
         if (hasStarted.getAndSet(true)) {
             return;
         }
-        if (isRetry) {
-            transport.retrySlots().acquire(ttl, losers, () -> start(1));
+        if (urgency.isRetry()) {
+            transport.retrySlots().acquire(urgency.timeLeft(), losers, () -> start(1));
         } else {
             start(1);
         }
@@ -79,7 +85,7 @@ final class HedgedRenewal<T> {
                 if (!result.isDone()) {
                     transport.routes().failOver(route);
                     if (number == 1) {
-                        transport.hedgeSlots().acquire(ttl, losers, () -> start(2));
+                        transport.hedgeSlots().acquire(urgency.timeLeft(), losers, () -> start(2));
                     } else {
                         start(number + 1);
                     }

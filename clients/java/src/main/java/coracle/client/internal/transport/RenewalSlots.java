@@ -29,11 +29,11 @@ final class RenewalSlots {
     }
 
     /** Runs {@code task} once it has a slot. {@code roundEnded} frees the slot, or ends the wait for it. */
-    void acquire(Duration ttl, Cancellation roundEnded, Runnable task) {
+    void acquire(Duration timeLeft, Cancellation roundEnded, Runnable task) {
         Waiter waiter;
         boolean isGranted;
         synchronized (this) {
-            waiter = new Waiter(ttl.plusNanos(System.nanoTime() - originNanos), arrivals++, task);
+            waiter = new Waiter(timeLeft.plusNanos(System.nanoTime() - originNanos), arrivals++, task);
             isGranted = free > 0;
             if (isGranted) {
                 free--;

@@ -147,8 +147,8 @@ public final class Transport {
      * AttemptFailure}, and leaves the pause before the next round to the caller.
      */
     public <T> CompletableFuture<T> renew(
-            Call call, Duration ttl, boolean isRetry, Cancellation cancellation, Function<Response, T> reader) {
-        return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, reader).run(isRetry, cancellation);
+            Call call, Duration ttl, Urgency urgency, Cancellation cancellation, Function<Response, T> reader) {
+        return new HedgedRenewal<>(this, scheduler, call.unkeyed(), ttl, urgency, reader).run(cancellation);
     }
 
     /** Makes one attempt. After a 401, it makes a second with a new token if {@code mayReauthenticate} allows it. */
