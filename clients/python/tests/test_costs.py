@@ -15,8 +15,7 @@ from coracle_client import AsyncCoracle, UnreachableError
 from coracle_client.generated.models import Instance
 from coracle_client.runtime.signal import Signal, wait_async
 from coracle_client.service.picker import Picker
-from coracle_client.transport import socket_wire
-from coracle_client.transport import hedge
+from coracle_client.transport import hedge, socket_wire
 from coracle_client.transport.renewal_slots import RenewalSlots
 from coracle_client.transport.routes import Routes
 
