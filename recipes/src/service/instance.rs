@@ -121,6 +121,17 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// Estimates the memory of the instance's strings, in bytes. Many short ones take far more than their stored size.
+    pub(super) fn heap_bytes(&self) -> usize {
+        /// The allocator's overhead, and a slot in a half-full map.
+        const STRING_OVERHEAD: usize = 56;
+
+        let InstanceDescription { address, ports, scheme, version, zone, tags, meta, .. } = &self.description;
+        let fields = [address, scheme, version, zone].into_iter().chain(&self.note);
+        let strings = fields.chain(ports.keys()).chain(tags).chain(meta.keys()).chain(meta.values());
+        strings.map(|string| STRING_OVERHEAD + string.len()).sum()
+    }
+
     /// Returns the effective status, which takes a lost session and draining into account.
     #[must_use]
     pub fn status(&self) -> Status {

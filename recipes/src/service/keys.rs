@@ -88,12 +88,6 @@ impl StoredInstance {
         }
     }
 
-    /// Returns the size of the instance's key and value, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.record.value.len()
-    }
-
     /// Decodes the instance, and returns it with its ID.
     #[must_use]
     pub fn read(&self) -> (String, Instance) {

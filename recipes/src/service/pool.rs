@@ -21,6 +21,8 @@ const UNKNOWN_LOAD: u16 = 500;
 const SMALL_POOL: usize = 100;
 /// The number of attempts, per requested instance, to find one that is neither excluded nor held back by slow start.
 const TRIES_PER_PICK: usize = 16;
+/// The memory of an instance's ID, index entries and fixed-size fields, in bytes.
+const INSTANCE_OVERHEAD: usize = 1024;
 
 /// An instance to call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,12 +108,13 @@ pub struct Pool {
     counts: PoolCounts,
 }
 
-/// The numbers of instances in a pool, regardless of their weights.
+/// The numbers of instances in a pool, regardless of their weights, and their estimated memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct PoolCounts {
     healthy: usize,
     up: usize,
     expected_up: usize,
+    bytes: usize,
 }
 
 impl PoolCounts {
@@ -120,6 +123,7 @@ impl PoolCounts {
             healthy: instance.is_healthy().into(),
             up: instance.is_up().into(),
             expected_up: instance.is_expected_up().into(),
+            bytes: INSTANCE_OVERHEAD + instance.heap_bytes(),
         }
     }
 
@@ -127,12 +131,14 @@ impl PoolCounts {
         self.healthy += other.healthy;
         self.up += other.up;
         self.expected_up += other.expected_up;
+        self.bytes += other.bytes;
     }
 
     fn subtract(&mut self, other: Self) {
         self.healthy -= other.healthy;
         self.up -= other.up;
         self.expected_up -= other.expected_up;
+        self.bytes -= other.bytes;
     }
 }
 
@@ -197,6 +203,12 @@ impl Pool {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.instances.is_empty()
+    }
+
+    /// Estimates the memory of the instances, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.counts.bytes
     }
 
     /// Returns the number of healthy instances that match the filter, regardless of their weights.
@@ -304,7 +316,7 @@ impl Pool {
     }
 
     fn scope(&self) -> PickScope {
-        let PoolCounts { healthy, up, expected_up: wanted } = self.counts;
+        let PoolCounts { healthy, up, expected_up: wanted, .. } = self.counts;
         if is_protection_active(&self.settings, healthy, wanted) {
             PickScope::ExpectedUp
         } else if healthy == 0 && up > 0 {

@@ -61,6 +61,29 @@ fn owner(pool: &mut Pool, key: u64) -> Box<str> {
 }
 
 #[test]
+fn memory_estimate_follows_instances_that_grow_and_shrink() {
+    let mut pool = empty();
+    pool.put("a", instance("", 100));
+    let small = pool.bytes();
+
+    let names = || (0..400).map(|number| Box::<str>::from(number.to_string()));
+    let mut large = [(); 4].map(|()| instance("", 100));
+    large[0].description.meta = names().map(|name| (name, "".into())).collect();
+    large[1].description.ports = names().map(|name| (name, 80)).collect();
+    large[2].description.tags = names().collect();
+    large[3].description.meta = [("long".into(), "x".repeat(4_000).into())].into();
+    for instance in large {
+        pool.put("a", instance);
+        assert!(pool.bytes() >= small + 4_000, "{} bytes", pool.bytes());
+    }
+
+    pool.put("a", instance("", 100));
+    assert_eq!(pool.bytes(), small);
+    pool.remove("a");
+    assert_eq!(pool.bytes(), 0);
+}
+
+#[test]
 fn shares_follow_weights_within_one_round() {
     let mut pool = empty();
     for (id, weight) in [("a", 100), ("b", 200), ("c", 700)] {

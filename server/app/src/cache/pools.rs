@@ -20,9 +20,8 @@ use super::lru::Lru;
 
 /// The estimated memory of all cached pools, in bytes. Above it, the least recently used ones are evicted.
 const MAX_BYTES: usize = 128 * 1024 * 1024;
-/// The memory of an empty pool with its watch, and of an instance's indexes and decoded fields, in bytes.
+/// The memory of an empty pool with its watch, in bytes.
 const POOL_OVERHEAD: usize = 4096;
-const INSTANCE_OVERHEAD: usize = 1024;
 /// Reading an instance costs as much as reading this many changes.
 const CHANGES_PER_INSTANCE: u64 = 16;
 /// A pool that is at most this many changes behind is always updated instead of rebuilt.
@@ -41,8 +40,6 @@ struct TrackedPool {
     service: String,
     filter: Filter,
     pool: Pool,
-    /// The average stored size of an instance when the pool was created.
-    instance_bytes: usize,
     prefix: Vec<u8>,
     watch: Watch,
     revision: Revision,
@@ -147,23 +144,11 @@ impl TrackedPool {
         // Start at a random instance, so that nodes do not all pick the same one first.
         let cursor = runtime::random();
         let revision = instances.revision;
-        let instance_bytes = instances.average_bytes;
-        Self {
-            service,
-            filter,
-            pool,
-            instance_bytes,
-            prefix,
-            watch,
-            revision,
-            target_revision: revision,
-            cursor,
-            clock,
-        }
+        Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursor, clock }
     }
 
     fn bytes(&self) -> usize {
-        POOL_OVERHEAD + self.pool.len() * (INSTANCE_OVERHEAD + self.instance_bytes)
+        POOL_OVERHEAD + self.pool.bytes()
     }
 
     /// Brings the pool up to this node's revision.
@@ -229,8 +214,6 @@ pub struct InstanceRows {
     pub revision: Revision,
     /// The log time at that revision.
     log_time: Timestamp,
-    /// The average size of the rows.
-    average_bytes: usize,
 }
 
 /// Reads all instances of a service, in batches.
@@ -256,7 +239,6 @@ async fn read_rows_in_batches(
         settings: service::settings(store.view(), service),
         revision: store.revision(),
         log_time: store.now(),
-        average_bytes: 0,
     });
     let mut whole = instances.rows.len() == slice;
     let mut reader = node.pinned_reader(Some(instances.revision));
@@ -269,8 +251,7 @@ async fn read_rows_in_batches(
         whole = more.len() == slice;
         instances.rows.extend(more);
     }
-    let bytes: usize = instances.rows.iter().map(StoredInstance::bytes).sum();
-    Ok(InstanceRows { average_bytes: bytes / instances.rows.len().max(1), ..instances })
+    Ok(instances)
 }
 
 /// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.
