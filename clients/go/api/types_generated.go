@@ -3811,7 +3811,7 @@ type Subscription struct {
 	Consumer string `json:"consumer,omitzero"`
 	// If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns.
 	Filter string `json:"filter,omitzero"`
-	// True if the actual lag is greater than lag.
+	// True if the actual lag may be greater than lag.
 	LagIsMore bool `json:"lag_is_more,omitzero"`
 	// When a client last received from the subscription, to the minute. Absent if none has.
 	LastRead time.Time `json:"last_read,omitzero"`

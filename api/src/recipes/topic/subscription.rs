@@ -68,7 +68,7 @@ pub struct Subscription {
     pub after: u64,
     /// The number of messages not yet delivered, or a lower bound of it.
     pub lag: u64,
-    /// True if the actual lag is greater than `lag`.
+    /// True if the actual lag may be greater than `lag`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_is_more: bool,
     /// When the oldest undelivered message was published. Absent if there is none.

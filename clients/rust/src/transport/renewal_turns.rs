@@ -42,7 +42,8 @@ impl Default for RenewalTurns {
 }
 
 impl RenewalTurns {
-    /// Waits for a turn. After a twelfth of the TTL, only a retry keeps waiting. Retries with short TTLs overtake others.
+    /// Waits for a turn. `ttl` is the remaining time to live. After a twelfth of it, only a retry keeps waiting.
+    /// The retry with the least time left goes first.
     pub(crate) async fn take(
         &self,
         ttl: Duration,

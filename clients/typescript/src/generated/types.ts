@@ -3365,7 +3365,7 @@ export interface Subscription {
   consumer?: string;
   /** If set, only messages whose key matches this pattern are delivered. The syntax is that of topic patterns. */
   filter?: string;
-  /** True if the actual lag is greater than `lag`. */
+  /** True if the actual lag may be greater than `lag`. */
   lag_is_more?: boolean;
   /** When a client last received from the subscription, to the minute. Absent if none has. */
   last_read?: string;

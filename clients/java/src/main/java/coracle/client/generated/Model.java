@@ -4780,7 +4780,7 @@ public final class Model {
      * @param consumer The session that currently receives from an exclusive subscription, if any.
      * @param filter If set, only messages whose key matches this pattern are delivered. The syntax is that of
      * topic patterns.
-     * @param lagIsMore True if the actual lag is greater than <code>lag</code>.
+     * @param lagIsMore True if the actual lag may be greater than <code>lag</code>.
      * @param lastRead When a client last received from the subscription, to the minute. Absent if none has.
      * @param oldest When the oldest undelivered message was published. Absent if there is none.
      */
