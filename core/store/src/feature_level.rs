@@ -40,7 +40,7 @@ impl FeatureLevel {
     /// Level 9: compaction leaves no old value readable, the quota has a reserve, and clocks can be
     /// corrected. `CHANGELOG.md` marks its changes with (9).
     pub const STRICT_COMPACTION: Self = Self(9);
-    /// Level 10, unreleased: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
+    /// Level 10: sessions run out across leader changes, and keys can have deadlines. `CHANGELOG.md` marks
     /// its changes with (10).
     pub const SESSION_COUNTDOWN: Self = Self(10);
     /// The highest level that this build supports.
