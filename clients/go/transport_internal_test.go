@@ -39,7 +39,7 @@ func TestASlowNodeDoesNotGetEveryRenewalTwice(t *testing.T) {
 		go func() {
 			defer renewing.Done()
 			for ctx.Err() == nil {
-				client.transport.renew(ctx, wire.New("POST", "/renew"), 9*time.Second, time.Now(), false)
+				client.transport.renew(ctx, wire.New("POST", "/renew"), 9*time.Second, time.Now().Add(9*time.Second), false)
 			}
 		}()
 	}

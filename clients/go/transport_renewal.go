@@ -31,7 +31,7 @@ func (t *transport) awaitRenewalSlot(ctx context.Context, patience time.Duration
 // renew renews a session or registration once it has a slot. Attempts that follow a failure also need a retry slot,
 // which goes to the earliest deadline.
 func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration, deadline time.Time, isRetry bool) (*response, error) {
-	defer t.awaitRenewalSlot(ctx, ttl/12)()
+	defer t.awaitRenewalSlot(ctx, min(ttl, time.Until(deadline))/12)()
 	releaseRetry := func() {}
 	defer func() { releaseRetry() }()
 	awaitRetrySlot := sync.OnceFunc(func() { releaseRetry = t.retries.take(ctx, deadline) })

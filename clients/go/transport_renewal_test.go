@@ -103,6 +103,28 @@ func TestTheRetryWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 	}
 }
 
+func TestARenewalCloseToExpiryDoesNotWaitLongForAUsualSlot(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer server.Close()
+	client, err := New(Config{URLs: []string{server.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for range usualRenewals {
+		client.transport.awaitRenewalSlot(ctx, time.Hour)
+	}
+	for _, isRetry := range []bool{false, true} {
+		if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), time.Hour, time.Now().Add(time.Second), isRetry); err != nil {
+			t.Errorf("with isRetry %v: %v", isRetry, err)
+		}
+	}
+}
+
 func TestABatchOfDeliveriesFailsOverWithoutARetrySlot(t *testing.T) {
 	var attempts atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

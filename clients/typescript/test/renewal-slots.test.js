@@ -2,6 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { now } from '../dist/clock.js';
+import { sendHedged } from '../dist/transport/hedge.js';
 import { RenewalSlots } from '../dist/transport/renewal-slots.js';
 
 test('a freed slot goes to the earliest deadline that still waits', () => {
@@ -20,3 +23,14 @@ test('a freed slot goes to the earliest deadline that still waits', () => {
   leave.long();
   assert.deepEqual(started, ['first', 'short', 'long', 'alsoLong']);
 });
+
+for (const isRetry of [false, true]) {
+  test(`a ${isRetry ? 'retry' : 'renewal'} close to expiry does not wait long for a usual slot`, async (t) => {
+    const attempt = t.mock.fn(async () => ({ ok: true }));
+    const transport = { endpoints: {}, usualRenewals: new RenewalSlots(0), retries: new RenewalSlots(1), attempt };
+    sendHedged(transport, {}, { ttl: 3_600_000, deadline: now() + 120, isRetry });
+    // Timers fire in order, however busy the machine is.
+    await sleep(120);
+    assert.equal(attempt.mock.callCount(), 1);
+  });
+}

@@ -43,7 +43,7 @@ class RenewalLoop implements Renewal {
   readonly #alarm = new Alarm(() => void this.#renew());
   #call: Call;
   #due: number;
-  /** An estimate, which only orders the waiting renewals. */
+  /** An estimate, which only decides how a renewal waits for its turn. */
   #expiry: number;
   /** The end of a `Retry-After` period. */
   #notBefore = 0;

@@ -1,6 +1,7 @@
 /** Sends a renewal to a second node if the first is slow, because a failover after a timeout could be too late. */
 
 import { platform } from '#platform';
+import { now } from '../clock.js';
 import { ClosedError } from '../errors.js';
 import type { Call, Failure, Reply } from './call.js';
 import type { Route } from './endpoints.js';
@@ -73,7 +74,8 @@ export function sendHedged(transport: Transport, call: Call, { ttl, deadline, is
     };
   });
   // A late renewal does without this slot, because a claim matters more than a connection.
-  const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience: ttl / 12 }, () => {
+  const patience = Math.max(0, Math.min(ttl, deadline - now())) / 12;
+  const leaveUsualSlot = transport.usualRenewals.take({ deadline, patience }, () => {
     if (isRetry) leaveSlot = transport.retries.take({ deadline, patience: Infinity }, startFirst);
     else startFirst();
   });

@@ -4,6 +4,7 @@ import coracle.client.errors.ProtocolException;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
@@ -25,7 +26,8 @@ final class HedgedRenewal<T> {
     private final Scheduler scheduler;
     private final Call call;
     private final Function<Response, T> reader;
-    private final Urgency urgency;
+    private final boolean isRetry;
+    private final Moment deadline;
     private final Duration patience;
     private final Duration delay;
     private final Duration timeout;
@@ -46,16 +48,17 @@ final class HedgedRenewal<T> {
         this.scheduler = scheduler;
         this.call = call;
         this.reader = reader;
-        this.urgency = urgency;
-        patience = ttl.dividedBy(12);
-        delay = Durations.max(patience, MIN_DELAY);
+        isRetry = urgency.isRetry();
+        deadline = scheduler.now().plus(urgency.timeLeft());
+        patience = Durations.min(ttl, urgency.timeLeft()).dividedBy(12);
+        delay = Durations.max(ttl.dividedBy(12), MIN_DELAY);
         timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
     }
 
     CompletableFuture<T> run(Cancellation cancellation) {
         var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
         // Renewals that are due together share connections, but a claim matters more than a connection.
-        transport.usualSlots().acquire(urgency.timeLeft(), losers, this::startFirst);
+        transport.usualSlots().acquire(deadline, losers, this::startFirst);
         if (!hasStarted.get()) {
             Runnable cancelTimer = scheduler.after(patience, this::startFirst);
             losers.onCancel(reason -> cancelTimer.run());
@@ -67,8 +70,8 @@ final class HedgedRenewal<T> {
         if (hasStarted.getAndSet(true)) {
             return;
         }
-        if (urgency.isRetry()) {
-            transport.retrySlots().acquire(urgency.timeLeft(), losers, () -> start(1));
+        if (isRetry) {
+            transport.retrySlots().acquire(deadline, losers, () -> start(1));
         } else {
             start(1);
         }
@@ -85,7 +88,7 @@ final class HedgedRenewal<T> {
                 if (!result.isDone()) {
                     transport.routes().failOver(route);
                     if (number == 1) {
-                        transport.hedgeSlots().acquire(urgency.timeLeft(), losers, () -> start(2));
+                        transport.hedgeSlots().acquire(deadline, losers, () -> start(2));
                     } else {
                         start(number + 1);
                     }

@@ -1,6 +1,7 @@
 package coracle.client.internal.transport;
 
 import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.Comparator;
@@ -29,11 +30,11 @@ final class RenewalSlots {
     }
 
     /** Runs {@code task} once it has a slot. {@code roundEnded} frees the slot, or ends the wait for it. */
-    void acquire(Duration timeLeft, Cancellation roundEnded, Runnable task) {
+    void acquire(Moment deadline, Cancellation roundEnded, Runnable task) {
         Waiter waiter;
         boolean isGranted;
         synchronized (this) {
-            waiter = new Waiter(timeLeft.plusNanos(System.nanoTime() - originNanos), arrivals++, task);
+            waiter = new Waiter(Duration.ofNanos(deadline.nanos() - originNanos), arrivals++, task);
             isGranted = free > 0;
             if (isGranted) {
                 free--;

@@ -18,10 +18,10 @@ class RenewalSlotsTest {
         var scheduler = new Scheduler(InstantSource.system());
         var slots = new RenewalSlots(scheduler, 1);
         var first = new Cancellation();
-        slots.acquire(Duration.ofHours(1), first, () -> {});
+        slots.acquire(scheduler.now().plus(Duration.ofHours(1)), first, () -> {});
         var started = new LinkedBlockingQueue<Integer>();
         for (int hours : List.of(2, 1, 3)) {
-            slots.acquire(Duration.ofHours(hours), new Cancellation(), () -> started.add(hours));
+            slots.acquire(scheduler.now().plus(Duration.ofHours(hours)), new Cancellation(), () -> started.add(hours));
         }
         first.cancel(new IllegalStateException("the round has ended"));
         assertEquals(1, started.poll(60, TimeUnit.SECONDS));
@@ -34,7 +34,8 @@ class RenewalSlotsTest {
         var slots = new RenewalSlots(scheduler, 1);
         var started = new LinkedBlockingQueue<Cancellation>();
         var rounds = Stream.generate(Cancellation::new).limit(4).toList();
-        rounds.forEach(round -> slots.acquire(Duration.ofHours(1), round, () -> started.add(round)));
+        rounds.forEach(
+                round -> slots.acquire(scheduler.now().plus(Duration.ofHours(1)), round, () -> started.add(round)));
         assertEquals(List.of(rounds.get(0)), List.copyOf(started));
         started.clear();
 
@@ -46,7 +47,8 @@ class RenewalSlotsTest {
         rounds.get(2).cancel(ended);
 
         var later = Stream.generate(Cancellation::new).limit(2).toList();
-        later.forEach(round -> slots.acquire(Duration.ofHours(1), round, () -> started.add(round)));
+        later.forEach(
+                round -> slots.acquire(scheduler.now().plus(Duration.ofHours(1)), round, () -> started.add(round)));
         assertEquals(List.of(later.get(0)), List.copyOf(started));
         scheduler.shutdown();
     }
