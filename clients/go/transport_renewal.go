@@ -42,8 +42,8 @@ func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.D
 }
 
 // renewBatch renews deliveries. Batches are few, so they need no retry slot.
-func (t *transport) renewBatch(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
-	defer t.awaitRenewalSlot(ctx, ttl/12)()
+func (t *transport) renewBatch(ctx context.Context, request *wire.Request, ttl, left time.Duration) (*response, error) {
+	defer t.awaitRenewalSlot(ctx, left/12)()
 	return t.sendHedged(ctx, request, ttl, func() {})
 }
 

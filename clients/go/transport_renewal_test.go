@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"coracle.invalid/client/internal/clock"
 	"coracle.invalid/client/internal/wire"
 )
 
@@ -105,7 +106,7 @@ func TestTheRetryWithTheLeastTimeLeftGoesFirst(t *testing.T) {
 
 func TestARenewalCloseToExpiryDoesNotWaitLongForAUsualSlot(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusNoContent)
+		w.Write([]byte(`{"items":[]}`))
 	}))
 	defer server.Close()
 	client, err := New(Config{URLs: []string{server.URL}})
@@ -122,6 +123,11 @@ func TestARenewalCloseToExpiryDoesNotWaitLongForAUsualSlot(t *testing.T) {
 		if _, err := client.transport.renew(ctx, wire.New("POST", "/renew"), time.Hour, time.Now().Add(time.Second), isRetry); err != nil {
 			t.Errorf("with isRetry %v: %v", isRetry, err)
 		}
+	}
+	deliveries := leases{client: client, request: wire.New("POST", "/renew"), visibility: time.Hour}
+	batch := []*lease{{validUntil: clock.Now().Add(time.Hour)}, {validUntil: clock.Now().Add(time.Second)}}
+	if err := deliveries.renew(ctx, batch); err != nil {
+		t.Errorf("for deliveries: %v", err)
 	}
 }
 
@@ -144,7 +150,7 @@ func TestABatchOfDeliveriesFailsOverWithoutARetrySlot(t *testing.T) {
 	for range maxRetries {
 		client.transport.retries.take(ctx, time.Now())
 	}
-	if _, err := client.transport.renewBatch(ctx, wire.New("POST", "/renew"), time.Hour); err != nil {
+	if _, err := client.transport.renewBatch(ctx, wire.New("POST", "/renew"), time.Hour, time.Hour); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -71,8 +71,7 @@ func (l *leases) keepAlive(ctx context.Context) {
 		l.mu.Unlock()
 		var failed error
 		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).needsNoRenewal), maxBatch) {
-			response, err := l.client.transport.renewBatch(ctx, l.renewal(batch), l.visibility)
-			if err := l.apply(batch, response, err); err != nil {
+			if err := l.renew(ctx, batch); err != nil {
 				failed = err
 			}
 		}
@@ -85,6 +84,18 @@ func (l *leases) keepAlive(ctx context.Context) {
 		}
 		due = clock.Now().Add(max(min(delays.after(failed), l.visibility/12), retryAfter(failed)))
 	}
+}
+
+// renew makes one renewal, which is as urgent as the batch's earliest expiry.
+func (l *leases) renew(ctx context.Context, batch []*lease) error {
+	left := l.visibility
+	l.mu.Lock()
+	for _, lease := range batch {
+		left = min(left, lease.validUntil.Remaining())
+	}
+	l.mu.Unlock()
+	response, err := l.client.transport.renewBatch(ctx, l.renewal(batch), l.visibility, left)
+	return l.apply(batch, response, err)
 }
 
 func (l *lease) needsNoRenewal() bool { return l.valid.Err() != nil || l.isAbandoned.Load() }

@@ -116,14 +116,10 @@ final class DeliveryRenewer {
         Call call = source.settle(
                         "renew", deliveries.stream().map(Delivery::receipt).toList())
                 .query("visibility", timeout);
+        Duration left = deliveries.stream().map(Delivery::validFor).reduce(timeout, Durations::min);
         return Futures.then(
                 context.transport()
-                        .renew(
-                                call,
-                                timeout,
-                                new Urgency(timeout, false),
-                                stop,
-                                response -> validity(response, timeout)),
+                        .renew(call, timeout, new Urgency(left, false), stop, response -> validity(response, timeout)),
                 valid -> {
                     for (Delivery delivery : deliveries) {
                         Moment until = valid.get(delivery.receipt());

@@ -3,8 +3,10 @@ package coracle.client;
 import static coracle.client.Conditions.eventually;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import coracle.client.internal.transport.UsualSlots;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
@@ -13,6 +15,21 @@ import org.junit.jupiter.api.extension.ExtendWith;
 
 @ExtendWith(CoracleExtension.class)
 class RenewalBacklogTest {
+    @Test
+    void aDeliveryCloseToExpiryIsRenewedWhileAllUsualSlotsAreTaken(Coracle coracle) throws Exception {
+        var queue = coracle.queue("q");
+        var context = queue.source.context();
+        var hour = Duration.ofHours(1);
+        UsualSlots.takeAll(context);
+        queue.send("job");
+        String receipt = queue.receive(1, hour).get(0).message().receipt();
+        var left = Duration.ofSeconds(12);
+        var delivery = new Delivery(
+                context.scheduler(), receipt, context.scheduler().now().plus(left));
+        new DeliveryRenewer(queue.source).add(delivery, hour);
+        eventually("the delivery is renewed", () -> delivery.validFor().compareTo(left) > 0);
+    }
+
     @Test
     void aBacklogOfRetriesWaitsInTheClientUntilTheNodeRecovers(TestServer server) throws Exception {
         var attempts = new ConcurrentHashMap<String, Integer>();
