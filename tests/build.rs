@@ -6,7 +6,9 @@ use std::path::Path;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     const TABLE: &str = "releases/table.txt";
     println!("cargo::rerun-if-changed={TABLE}");
-    let (mut constants, mut all, mut calls) = (String::new(), String::new(), String::new());
+    let mut constants = String::new();
+    let mut all = String::new();
+    let mut calls = String::new();
     let table = std::fs::read_to_string(TABLE)?;
     let rows: Vec<_> = table.lines().filter(|line| !line.starts_with('#')).collect();
     for (index, row) in rows.iter().enumerate() {

@@ -44,7 +44,8 @@ impl<'a> Decimal<'a> {
         }
         let mut places = digit_values(self.fraction);
         let fraction = (0..DECIMAL_PLACES).fold(0, |n, _| n * 10 + places.next().unwrap_or(0));
-        let (scaled, scale) = (u128::from(fraction) * u128::from(unit), 10u128.pow(DECIMAL_PLACES));
+        let scaled = u128::from(fraction) * u128::from(unit);
+        let scale = 10u128.pow(DECIMAL_PLACES);
         Some(ScaledDecimal {
             rounded_down: whole.checked_add(u64::try_from(scaled / scale).ok()?)?,
             is_exact: scaled.is_multiple_of(scale) && places.all(|digit| digit == 0),

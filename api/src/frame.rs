@@ -143,16 +143,26 @@ impl<I: Serialize + Clone> Serialize for WatchFrame<I> {
         };
         match self.clone() {
             Self::Snapshot { revision, items, more } => {
-                (wire.revision, wire.items, wire.more) = (Some(revision), Some(items), more.then_some(true));
+                wire.revision = Some(revision);
+                wire.items = Some(items);
+                wire.more = more.then_some(true);
             }
             Self::Change { revision, time, events } => {
-                (wire.revision, wire.time, wire.events) = (Some(revision), Some(time), Some(events));
+                wire.revision = Some(revision);
+                wire.time = Some(time);
+                wire.events = Some(events);
             }
             Self::Synced { revision } | Self::Progress { revision } | Self::Lagged { revision } => {
                 wire.revision = Some(revision);
             }
-            Self::Gap { from, to } => (wire.from, wire.to) = (Some(from), Some(to)),
-            Self::Bye { reason, revision } => (wire.reason, wire.revision) = (Some(reason), Some(revision)),
+            Self::Gap { from, to } => {
+                wire.from = Some(from);
+                wire.to = Some(to);
+            }
+            Self::Bye { reason, revision } => {
+                wire.reason = Some(reason);
+                wire.revision = Some(revision);
+            }
             Self::Error { problem } => wire.problem = Some(problem),
             Self::Other { .. } => {}
         }

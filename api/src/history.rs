@@ -42,7 +42,8 @@ pub struct HistoryEvent {
 impl From<HistoryEvent> for EventWire {
     fn from(HistoryEvent { revision, time, event }: HistoryEvent) -> Self {
         let mut wire = Self::from(event);
-        (wire.revision, wire.time) = (Some(revision), Some(time));
+        wire.revision = Some(revision);
+        wire.time = Some(time);
         wire
     }
 }

@@ -103,7 +103,9 @@ impl FromStr for Span {
     fn from_str(text: &str) -> Result<Self, InvalidSpan> {
         let too_long = || InvalidSpan::TooLong(text.to_owned());
         let malformed = || InvalidSpan::Malformed(text.to_owned());
-        let (mut rest, mut ms, mut before) = (text.trim(), 0u64, None);
+        let mut rest = text.trim();
+        let mut ms = 0u64;
+        let mut before = None;
         while !rest.is_empty() || before.is_none() {
             let (amount, after) = Decimal::split(rest).ok_or_else(malformed)?;
             let (name, after) = after.split_at(after.bytes().take_while(u8::is_ascii_alphabetic).count());
@@ -134,8 +136,10 @@ fn unit(name: &str) -> Option<u64> {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (hours, rest) = (self.ms / 3_600_000, self.ms % 3_600_000);
-        let (minutes, ms) = (rest / 60_000, rest % 60_000);
+        let hours = self.ms / 3_600_000;
+        let rest = self.ms % 3_600_000;
+        let minutes = rest / 60_000;
+        let ms = rest % 60_000;
         // Every lock grant formats a `valid_for`, so this avoids nested formatting calls.
         let mut text = String::with_capacity(24);
         if hours > 0 {

@@ -15,7 +15,8 @@ use crate::{END, PREFIX, tree};
 
 /// Checks that two trees have the same files with the same content.
 pub fn equal_trees(left: &Path, right: &Path) -> Result<()> {
-    let (here, there) = (tree::files(left)?, tree::files(right)?);
+    let here = tree::files(left)?;
+    let there = tree::files(right)?;
     if let Some(path) = here.symmetric_difference(&there).next() {
         bail!("only on one side: {}", path.display());
     }
@@ -43,7 +44,8 @@ pub async fn events(
     for entry in &now.items {
         let key = entry.key.as_bytes().escape_ascii().to_string();
         let event = last.get(key.as_str()).with_context(|| format!("missing in the record: {key}"))?;
-        let (revision, version) = (entry.mod_revision, entry.version);
+        let revision = entry.mod_revision;
+        let version = entry.version;
         ensure!((event.revision, event.version) == (revision, version), "the last change differs: {key}");
     }
     for node in &cluster.nodes {

@@ -14,7 +14,8 @@ use crate::record::{RecordedEvent, SYNCED};
 
 pub async fn run() -> Result<()> {
     let urls = std::env::var("CORACLE_URL").context("CORACLE_URL is missing")?;
-    let (prefix, end) = (option("--prefix")?, option("--end")?);
+    let prefix = option("--prefix")?;
+    let end = option("--end")?;
     let folder = PathBuf::from(option("--into")?);
     fs::create_dir_all(&folder)?;
     let mut mirror = Mirror { folder, files: option("--files")?, log: File::create(option("--log")?)? };

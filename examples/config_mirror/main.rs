@@ -73,7 +73,8 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
     println!("cluster   {}", cluster.urls());
     let before = client.cluster().info().await?.revision;
 
-    let (target, log) = (folder.join("target"), folder.join("events.log"));
+    let target = folder.join("target");
+    let log = folder.join("events.log");
     let follower = start_follower(&cluster, &target, &log).await?;
     println!("follower  pid {} mirrors the changes to another directory", follower.0.id());
 

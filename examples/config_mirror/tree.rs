@@ -41,7 +41,8 @@ pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<TreeS
             found.push((tree.join(&path), Path::new(&format!("{number}")).join(&name).join(path)));
         }
     }
-    let (all, wanted) = (found.len(), files_max.min(found.len()));
+    let all = found.len();
+    let wanted = files_max.min(found.len());
     let chosen = |number: &usize| number * wanted / all != (number + 1) * wanted / all;
     let mut taken = TreeStats::default();
     for (from, path) in (0..all).filter(chosen).map(|number| &found[number]) {
@@ -68,7 +69,8 @@ pub fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
     while let Some(below) = open.pop() {
         for entry in fs::read_dir(folder.join(&below))? {
             let entry = entry?;
-            let (kind, path) = (entry.file_type()?, below.join(entry.file_name()));
+            let kind = entry.file_type()?;
+            let path = below.join(entry.file_name());
             let left_out = path == Path::new(".git") || path == Path::new("target");
             if kind.is_dir() && !left_out {
                 open.push(path);

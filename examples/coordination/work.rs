@@ -62,7 +62,8 @@ async fn work(
 async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Duration>> {
     let (pace_sender, pace) = watch::channel(Duration::from_millis(100));
     let mut messages = client.topic(SETTINGS).subscribe().from_first();
-    let (client, name) = (client.clone(), name.to_owned());
+    let client = client.clone();
+    let name = name.to_owned();
     let (first, came) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         let mut first = Some(first);

@@ -18,7 +18,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 pub async fn run() -> Result<()> {
     let urls = std::env::var("CORACLE_URL").context("CORACLE_URL is missing")?;
-    let (name, file) = (option("--name")?, option("--file")?);
+    let name = option("--name")?;
+    let file = option("--file")?;
     let client = Coracle::connect([urls]).await?;
     let mut file = Appender::connect(&file)?;
     loop {

@@ -20,7 +20,8 @@ async fn main() -> ExitCode {
 }
 
 async fn play(folder: &Path, sample: usize) -> Result<()> {
-    let (started, dns_ports) = (Instant::now(), [ports::reserve(), ports::reserve(), ports::reserve()]);
+    let started = Instant::now();
+    let dns_ports = [ports::reserve(), ports::reserve(), ports::reserve()];
     let mut cluster =
         Cluster::start_each(folder, |node| vec![format!("--dns-listen={}", dns_ports[node])]).await?;
     println!("cluster   {}, DNS on the ports {dns_ports:?}", cluster.urls());
@@ -97,9 +98,11 @@ impl Site {
 
     /// Sends requests until HAProxy uses exactly the live backends, and returns each one's share of a sample.
     async fn until_settled(&self) -> Result<BTreeMap<String, usize>> {
-        let (began, live) = (Instant::now(), self.backends.values().map(|(port, _)| *port).collect());
+        let began = Instant::now();
+        let live = self.backends.values().map(|(port, _)| *port).collect();
         loop {
-            let (listed, mut shares) = (self.ports_in_rotation().await?, BTreeMap::new());
+            let listed = self.ports_in_rotation().await?;
+            let mut shares = BTreeMap::new();
             for _ in 0..if listed == live { self.sample } else { 5 } {
                 let (status, body) = get(self.port, "/").await?;
                 ensure!(status == 200, "a request was lost: HAProxy returned {status}");

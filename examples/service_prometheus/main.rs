@@ -34,7 +34,8 @@ async fn main() -> ExitCode {
 
 /// Runs an exporter, which serves metrics and stays registered while it runs.
 async fn exporter() -> Result<()> {
-    let (id, port) = (option("--id")?, option("--port")?.parse()?);
+    let id = option("--id")?;
+    let port = option("--port")?.parse()?;
     let client = Coracle::connect([option("--url")?]).await?;
     let metrics = format!("# TYPE example_up gauge\nexample_up{{id=\"{id}\"}} 1\n");
     let serving = tokio::spawn(serve(port, move || metrics.clone()));

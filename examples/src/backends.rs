@@ -27,7 +27,8 @@ pub async fn run_with_backends(
 
 /// Runs an HTTP server that returns its ID. It is unaware of Coracle: `coracle service register` runs it.
 async fn backend() -> Result<()> {
-    let (id, port) = (std::env::var("CORACLE_SERVICE_ID")?, option("--port")?.parse()?);
+    let id = std::env::var("CORACLE_SERVICE_ID")?;
+    let port = option("--port")?.parse()?;
     serve(port, move || id.clone()).await
 }
 

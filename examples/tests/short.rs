@@ -11,7 +11,8 @@ fn passes(program: &str, arguments: &[&str]) {
     let coracle = coracle_binary().expect("the program under test is built");
     let output =
         Command::new(program).args(arguments).env("CORACLE_BIN", coracle).output().expect("it starts");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{out}\n{err}");
     assert!(out.lines().any(|line| line.starts_with("PASS")), "{out}\n{err}");
 }

@@ -91,7 +91,8 @@ pub const MAX_TIMEOUT_MS: u64 = 86_400_000;
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
     let handle = BarrierHandle::new(name);
-    let (config, state) = (handle.config(view)?, handle.state(view));
+    let config = handle.config(view)?;
+    let state = handle.state(view);
     let State { generation, open, waiting, inside, leaving, due, .. } = state;
     Some(Barrier { config, generation, open, waiting, inside, leaving, due })
 }
@@ -189,7 +190,8 @@ pub(crate) fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
 /// If `key` is a party that still waits, returns the name of its barrier.
 pub(crate) fn awaited_name(view: View<'_>, key: &Key) -> Option<String> {
     let (name, [lifecycle::MEMBER, ..]) = names::split(key.name())? else { return None };
-    let (record, state) = (view.get(key)?, BarrierHandle::new(&name).state(view));
+    let record = view.get(key)?;
+    let state = BarrierHandle::new(&name).state(view);
     let party: state::PartyRecord = lifecycle::decoded(record);
     (!is_logically_deleted(view, key) && party.inside.is_none() && !state.is_entering(&party)).then_some(name)
 }
@@ -291,7 +293,8 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let description =
         |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
     let (part, rest) = rest.split_first()?;
-    let (after, before) = (event.record.as_deref(), event.previous.as_deref());
+    let after = event.record.as_deref();
+    let before = event.previous.as_deref();
     match *part {
         lifecycle::CONFIG => {
             let op = match (after, before) {

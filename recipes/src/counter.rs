@@ -149,7 +149,8 @@ pub(crate) fn apply(
     match operation {
         Operation::Add(Add { counter, delta, min, max }) => {
             let previous = read(txn.view(), &counter).value;
-            let (min, max) = (min.unwrap_or(MIN).max(MIN), max.unwrap_or(MAX).min(MAX));
+            let min = min.unwrap_or(MIN).max(MIN);
+            let max = max.unwrap_or(MAX).min(MAX);
             let sum = previous.checked_add(delta).filter(|sum| (min..=max).contains(sum));
             let sum = sum.ok_or(Rejection::OutOfRange { value: previous, min, max })?;
             if delta != 0 {

@@ -183,7 +183,8 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
                 (_, Some(_)) => "elected",
                 (_, None) => "vacant",
             };
-            let (session, token) = (is.as_ref().map(|is| is.session), is.as_ref().map(|is| is.token));
+            let session = is.as_ref().map(|is| is.session);
+            let token = is.as_ref().map(|is| is.token);
             Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
         }
         (ClaimKeyKind::Other(_), ..) => None,
@@ -218,7 +219,8 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
         Attach::Private(open) => open.id,
         Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
-    let (election, view) = (Election::new(&name), txn.view());
+    let election = Election::new(&name);
+    let view = txn.view();
     // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
     match election.claim(view, session) {
         Some(claimed) if claimed.terms().priority != candidacy.priority => {
@@ -246,7 +248,8 @@ fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreR
     // Reserve space for the claim, and for either the leader key or the counts.
     txn.check_quota(Purpose::Claim, 2 * size)?;
     let rank = rank(&candidacy);
-    let (since, meta) = (txn.now(), "".into());
+    let since = txn.now();
+    let meta = "".into();
     let waiter =
         WaitingClaim { session, owner, terms: candidacy, since, meta, together: Vec::new(), within: None };
     if leader.is_none() {
@@ -326,7 +329,8 @@ fn proclaim(
     let election = Election::new(&claim.election);
     let mut hold = current_term(txn.view(), &election, claim)?;
     txn.check_quota(Purpose::Claim, 2 * value.len().saturating_sub(hold.terms.value.len()))?;
-    (hold.terms.value, hold.terms.content_type) = (value, content_type);
+    hold.terms.value = value;
+    hold.terms.content_type = content_type;
     election.set_hold(txn, &hold);
     let leader = leader_from_hold(hold);
     txn.put(leader_key(&election), encode_value(&leader), ContentType::Binary, None);
@@ -376,10 +380,13 @@ fn withdraw(txn: &mut Txn<'_>, claim: &CandidateRef) -> Outcome {
 
 /// A candidate keeps its own value. Any other session inherits the leader's value, with its session name as the owner.
 fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Outcome, StoreRejection> {
-    let (election, view) = (Election::new(&claim.election), txn.view());
+    let election = Election::new(&claim.election);
+    let view = txn.view();
     let hold = current_term(view, &election, claim)?;
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
-    let (terms, meta, since) = (hold.terms.clone(), hold.meta.clone(), txn.now());
+    let terms = hold.terms.clone();
+    let meta = hold.meta.clone();
+    let since = txn.now();
     let waiter = match election.claim(view, to) {
         None => WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new(), within: None },
         Some(SessionClaim::Hold(own)) => {

@@ -72,7 +72,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// a deleted directory have no events of their own.
 pub(crate) fn describe(event: &coracle_store::Event) -> Option<EventDescription> {
     let header = history::event_header(event)?;
-    let (op, name) = (header.action.as_str(), header.path.to_owned());
+    let op = header.action.as_str();
+    let name = header.path.to_owned();
     Some(EventDescription { family: NAME, op, name, item: None, session: None, token: None })
 }
 

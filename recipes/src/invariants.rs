@@ -57,7 +57,8 @@ impl Object<'_> {
     pub fn check_timer(&self, what: &str, deadline: Option<Timestamp>, payload: &[u8]) -> Checked {
         match deadline {
             Some(at) if !timer::is_set(self.view, at, self.resource_type, payload) => {
-                let (resource_type, name) = (resource_type_name(self.resource_type), self.name);
+                let resource_type = resource_type_name(self.resource_type);
+                let name = self.name;
                 Err(BrokenInvariant(format!("`{what}` of {resource_type}/{name} has no timer at={}ms", at.0)))
             }
             _ => Ok(()),
@@ -76,7 +77,8 @@ pub(crate) fn check(view: View<'_>) -> Checked {
 }
 
 fn check_claims<T: ClaimTerms>(object: &Object<'_>) -> Checked {
-    let (view, claims) = (object.view, WaitQueue::<T>::new(object.name));
+    let view = object.view;
+    let claims = WaitQueue::<T>::new(object.name);
     let counts = claims.counts(view);
     object.check_count("waiting", counts.waiting, claims.waiters(view))?;
     object.check_equal("used", &counts.used, &claims.holds(view).map(|(_, hold)| hold.terms.units()).sum())

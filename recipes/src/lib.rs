@@ -300,9 +300,11 @@ impl PositionScanner {
         let start = passed.as_ref().unwrap_or(&line);
         let others =
             view.seek(start).map(|(other, _)| other).skip_while(|other| passed.as_ref() == Some(*other));
-        let (mut last, most) = (None, *rows);
+        let mut last = None;
+        let most = *rows;
         for other in others.take_while(|other| *other < key).take(most) {
-            (last, *rows) = (Some(other), *rows - 1);
+            last = Some(other);
+            *rows = *rows - 1;
         }
         self.ahead += (most - *rows) as u64;
         self.last_key = last.cloned().or(passed);

@@ -154,7 +154,8 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<LockDetails> {
     let waiters: Vec<LockPosition> =
         places.map(|(position, (_, waiter))| waiter.into_position(position, Vec::new())).collect();
     let waiting = usize::try_from(lock.counts(view).waiting).unwrap_or(usize::MAX);
-    let (config, closed_until) = (config::get(&lock, view), config::closed_until(&lock, view));
+    let config = config::get(&lock, view);
+    let closed_until = config::closed_until(&lock, view);
     let is_there = !holders.is_empty() || waiting > 0 || config.is_some() || closed_until.is_some();
     is_there.then_some(LockDetails { holders, more_holders, waiters, waiting, config, closed_until })
 }
@@ -313,14 +314,17 @@ fn withdraw(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Outcome {
 /// Transfers a hold to the session `to`. If that session was waiting, it keeps the owner and note of its own claim.
 /// Otherwise it inherits the hold's note, and its session name becomes the owner.
 fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Outcome, StoreRejection> {
-    let (lock, view) = (Lock::new(&claim.lock), txn.view());
+    let lock = Lock::new(&claim.lock);
+    let view = txn.view();
     let hold = match lock.claim(view, claim.session) {
         Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
         _ => return Err(Rejection::NotHolder.into()),
     };
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = lock.counts(view);
-    let (terms, meta, since) = (hold.terms, hold.meta.clone(), txn.now());
+    let terms = hold.terms;
+    let meta = hold.meta.clone();
+    let since = txn.now();
     let mut claimant = wait_queue::WaitingClaim {
         session: to,
         owner,

@@ -128,7 +128,9 @@ pub(crate) fn apply(
 }
 
 fn take(txn: &mut Txn<'_>, Take { name, rate, tokens, wait }: &Take) -> Result<Taken, StoreRejection> {
-    let (rate, tokens, now) = (*rate, *tokens, txn.now());
+    let rate = *rate;
+    let tokens = *tokens;
+    let now = txn.now();
     check_bounds("name", name.len(), 1, NAME_BYTES)?;
     rate.check()?;
     if !(1..=rate.burst).contains(&tokens) {

@@ -227,7 +227,8 @@ fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejectio
         Attach::Private(open) => open.id,
         Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
-    let (semaphore, view) = (Semaphore::new(&name), txn.view());
+    let semaphore = Semaphore::new(&name);
+    let view = txn.view();
     // A repeated request refers to the same claim, even if the limit has changed since.
     match semaphore.claim(view, session) {
         Some(claimed) if claimed.terms().0 != permits => {
@@ -315,7 +316,8 @@ fn grant_waiters(txn: &mut Txn<'_>, semaphore: &Semaphore) -> Vec<Hold> {
 fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Vec<Hold>) {
     let Some(limit) = limit_of(semaphore, txn.view()) else { return };
     let mut counts = semaphore.counts(txn.view());
-    let (before, mut left) = (granted.len(), 0);
+    let before = granted.len();
+    let mut left = 0;
     while let Some((key, waiter)) = semaphore.first_waiter(txn.view()) {
         // The first waiter is granted by the entry that frees the permits, however many semaphores it affects.
         let done = granted.len() + left;
@@ -391,14 +393,16 @@ fn withdraw(txn: &mut Txn<'_>, claim: &PermitClaimRef) -> Outcome {
 }
 
 fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<Outcome, StoreRejection> {
-    let (semaphore, view) = (Semaphore::new(&claim.semaphore), txn.view());
+    let semaphore = Semaphore::new(&claim.semaphore);
+    let view = txn.view();
     let hold = match semaphore.claim(view, claim.session) {
         Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
         _ => return Err(Rejection::NotHolder.into()),
     };
     let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = semaphore.counts(view);
-    let (meta, since) = (hold.meta.clone(), txn.now());
+    let meta = hold.meta.clone();
+    let since = txn.now();
     let mut claimant = WaitingClaim {
         session: to,
         owner,

@@ -65,7 +65,8 @@ impl SurveyedObject<'_> {
     /// Returns whether a list of the recipe's objects includes this one.
     #[must_use]
     pub fn exists(&self) -> bool {
-        let (view, name) = (self.view, self.name.as_str());
+        let view = self.view;
+        let name = self.name.as_str();
         match self.resource_type {
             lock::RESOURCE_TYPE => self.has_tag(|tag| !matches!(tag, BROKEN | COUNT)).unwrap_or_else(|| {
                 !WaitQueue::<lock::Mode>::new(name).is_idle(view) || lock::read(view, name, 0).is_some()

@@ -257,9 +257,12 @@ fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejectio
     if !retention.admits(messages.len(), messages.iter().map(NewTopicMessage::size).sum()) {
         return Err(Rejection::TooLarge.into());
     }
-    let (before, count, published) = (log.bytes, messages.len() as u64, PublishSummary::of(&messages));
+    let before = log.bytes;
+    let count = messages.len() as u64;
+    let published = PublishSummary::of(&messages);
     topic.append(txn, &mut log, messages);
-    let (first, last) = (log.last_seq + 1 - count, log.last_seq);
+    let first = log.last_seq + 1 - count;
+    let last = log.last_seq;
     retention::enforce(txn, &topic, &mut log, &retention, &published)?;
     if log.bytes > before {
         // The new messages, and any that retention removed for them, are already counted in the quota.

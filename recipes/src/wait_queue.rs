@@ -301,7 +301,9 @@ impl<T: ClaimTerms> WaitQueue<T> {
         waiter: WaitingClaim<T>,
         token: Revision,
     ) -> Hold<T> {
-        let (since, ordinal, count) = (txn.now(), counts.granted, 1);
+        let since = txn.now();
+        let ordinal = counts.granted;
+        let count = 1;
         let lock_delay = txn.view().session(waiter.session).and_then(|session| session.lock_delay);
         let hold = Hold { token, since, ordinal, count, lock_delay, ..waiter.into_blocker() };
         counts.granted += 1;
@@ -355,8 +357,8 @@ impl<T: ClaimTerms> WaitQueue<T> {
     pub fn enqueue(&self, txn: &mut Txn<'_>, counts: &mut ClaimCounts, waiter: &WaitingClaim<T>, rank: u8) {
         counts.waiting += 1;
         // Arrivals in the same entry share a revision, so a number distinguishes them.
-        let (arrival, number) =
-            (txn.revision().0.to_be_bytes(), u64::from(txn.next_sequence()).to_be_bytes());
+        let arrival = txn.revision().0.to_be_bytes();
+        let number = u64::from(txn.next_sequence()).to_be_bytes();
         let key = self.part(WAIT).extended(&[&[rank], &arrival, &number]);
         txn.put(key.clone(), encode_value(waiter), ContentType::Binary, Some(waiter.session));
         txn.record_waiter(&key);

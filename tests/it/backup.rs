@@ -82,14 +82,17 @@ async fn live_with_every_family(url: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_backup_has_every_resource_type_at_one_revision() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (folder, url) = (cluster.folder(), cluster.nodes[follower].url());
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let folder = cluster.folder();
+    let url = cluster.nodes[follower].url();
     live_with_every_family(&cluster.nodes[leader].url()).await;
     printed(folder, &url, "cluster set --history-count 4321").await;
     fs::write(folder.join("all.snap"), "the one of yesterday").unwrap();
 
     let saved = json(folder, &url, "snapshot save all.snap").await;
-    let (found, status) = (verified(folder, "all.snap").await, json(folder, &url, "cluster status").await);
+    let found = verified(folder, "all.snap").await;
+    let status = json(folder, &url, "cluster status").await;
     for field in ["cluster_id", "revision", "epoch", "feature_level", "state_hash", "settings"] {
         assert!(!found[field].is_null() && found[field] == status[field], "{field}: {found} {status}");
         assert_eq!(found[field], saved[field], "{field}");
@@ -126,9 +129,13 @@ async fn follower_backup_has_every_resource_type_at_one_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_under_load_has_all_acknowledged_writes_and_no_partial_ones() {
     let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (folder, url, http) = (cluster.folder(), cluster.nodes[follower].url(), cluster.nodes[leader].http());
-    let (acknowledged, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let folder = cluster.folder();
+    let url = cluster.nodes[follower].url();
+    let http = cluster.nodes[leader].http();
+    let acknowledged = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let write = async {
         for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
             let put =
@@ -164,7 +171,8 @@ async fn backup_under_load_has_all_acknowledged_writes_and_no_partial_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_destination_is_reported_and_left_unchanged() {
     let cluster = Cluster::start(1).await;
-    let (folder, url) = (&cluster.folder().join("here"), &cluster.nodes[0].url());
+    let folder = &cluster.folder().join("here");
+    let url = &cluster.nodes[0].url();
     fs::create_dir(folder).unwrap();
     fs::write(folder.join("real"), "old").unwrap();
     std::os::unix::fs::symlink("real", folder.join("link")).unwrap();

@@ -61,7 +61,8 @@ pub struct ClientLatencies {
 impl std::fmt::Display for BackupResults {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { file_bytes, saved, verified, restored, before, during, grown } = self;
-        let (file, grown) = (file_bytes >> 20, grown >> 20);
+        let file = file_bytes >> 20;
+        let grown = grown >> 20;
         writeln!(
             f,
             "a file of {file} MiB saved in {saved:.2?}, verified in {verified:.2?}; the node grew by {grown} MiB"
@@ -112,25 +113,29 @@ impl BackupBenchmark {
     pub async fn measure(self) -> Result<BackupResults> {
         let quota = (self.bytes + 256 * self.keys() + (64 << 20)).to_string();
         let mut cluster = Cluster::start_with(1, &["--quota", &quota, "--request-timeout", "1m"]).await;
-        let (node, file) = (&cluster.nodes[0], cluster.folder().join("backup.snap"));
+        let node = &cluster.nodes[0];
+        let file = cluster.folder().join("backup.snap");
         self.load(node.http()).await.context("load")?;
         wait_for_checkpoint(node.http()).await?;
         let ((), before) =
             with_background_clients(node.http(), tokio::time::sleep(BASELINE_DURATION)).await?;
-        let (resident, url) = (node.resident_bytes(), node.url());
+        let resident = node.resident_bytes();
+        let url = node.url();
         let (saved, during) =
             with_background_clients(node.http(), time_snapshot_command(&["save", "-u", &url], &file)).await?;
         let grown = node.resident_bytes().saturating_sub(resident);
-        let ((saved, _), (verified, found)) = (saved?, time_snapshot_command(&["verify"], &file).await?);
+        let (saved, _) = saved?;
+        let (verified, found) = time_snapshot_command(&["verify"], &file).await?;
         ensure!(found["families"]["kv"]["records"] == self.keys() + BACKGROUND_CLIENTS, "{found}");
         let file_bytes = file.metadata()?.len();
         cluster.nodes[0].kill9();
-        let (mut new, start) = (Node::new("n2", cluster.folder()), Instant::now());
+        let mut new = Node::new("n2", cluster.folder());
+        let start = Instant::now();
         time_snapshot_command(&["restore", "--name", "n2", "--data", &new.data().to_string_lossy()], &file)
             .await?;
         new.restart().await;
-        let (restored, count) =
-            (start.elapsed(), new.http().get("/v1/kv?prefix=bulk/&count_only=true").send().await?);
+        let restored = start.elapsed();
+        let count = new.http().get("/v1/kv?prefix=bulk/&count_only=true").send().await?;
         ensure!(count.json()["count"] == self.keys(), "{count:?}");
         Ok(BackupResults { file_bytes, saved, verified, restored, before, during, grown })
     }
@@ -169,7 +174,8 @@ async fn with_background_clients<T>(
         (0..BACKGROUND_CLIENTS).map(|n| tokio::spawn(call(http.clone(), n, stop.clone()))).collect();
     let done = work.await;
     stop.store(true, Ordering::Relaxed);
-    let (mut puts, mut gets) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut gets = Vec::new();
     for caller in callers {
         for (put, get) in caller.await?? {
             puts.push(put);
@@ -185,7 +191,8 @@ async fn with_background_clients<T>(
 
 /// Times puts and gets until `stop` is set, and at least once.
 async fn call(http: HttpClient, number: usize, stop: Arc<AtomicBool>) -> Result<Vec<(Duration, Duration)>> {
-    let (path, mut times) = (format!("/v1/kv/other/{number}"), Vec::new());
+    let path = format!("/v1/kv/other/{number}");
+    let mut times = Vec::new();
     while times.is_empty() || !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
         let put = http.put(&path, "x").timeout(wait::TIMEOUT).send().await?;

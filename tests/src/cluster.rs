@@ -159,7 +159,8 @@ pub async fn leader_of(nodes: &mut [Node]) -> usize {
     let running: Vec<usize> = (0..nodes.len()).filter(|&index| nodes[index].is_running()).collect();
     let nodes = &*nodes;
     wait::until("all agree on a leader", START_TIMEOUT, || async {
-        let (mut leaders, mut found) = (BTreeSet::new(), None);
+        let mut leaders = BTreeSet::new();
+        let mut found = None;
         for &index in &running {
             let status = nodes[index].status().await?;
             leaders.insert((status["leader"].to_string(), status["term"].as_u64()));

@@ -89,7 +89,8 @@ async fn forward(mut near: TcpStream, state: watch::Sender<State>) -> io::Result
     far.set_nodelay(true)?;
     let connection = Arc::new((first, SockRef::from(&far).try_clone()?));
     state.send_modify(|state| state.connections.push(Arc::downgrade(&connection)));
-    let (first, mut changes) = (&connection.0, state.subscribe());
+    let first = &connection.0;
+    let mut changes = state.subscribe();
     let mut copying = std::pin::pin!(async {
         far.write_all(first).await?;
         tokio::io::copy_bidirectional(&mut near, &mut far).await.map(drop)

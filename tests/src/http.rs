@@ -163,7 +163,8 @@ impl TestRequest {
         }
         let answer = async {
             let response = self.request.send().await?;
-            let (status, headers) = (response.status().as_u16(), response.headers().clone());
+            let status = response.status().as_u16();
+            let headers = response.headers().clone();
             anyhow::Ok(TestResponse {
                 status,
                 headers,

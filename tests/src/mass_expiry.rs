@@ -84,7 +84,8 @@ impl MassExpiry {
         let stop = Arc::new(AtomicBool::new(false));
         let others: Vec<_> = (0..BACKGROUND_CLIENTS)
             .flat_map(|other| {
-                let (keeper, locker) = (nodes[other % 3].clone(), nodes[(other + 1) % 3].clone());
+                let keeper = nodes[other % 3].clone();
+                let locker = nodes[(other + 1) % 3].clone();
                 let (stop, again) = (stop.clone(), stop.clone());
                 [tokio::spawn(keep(keeper, stop)), tokio::spawn(lock(locker, other, again))]
             })
@@ -127,7 +128,8 @@ impl MassExpiry {
 
     /// Waits until all sessions have expired. Returns the number of entries and the time of the last expiry.
     async fn expiries(self, mut events: FrameReader) -> Result<(usize, Instant)> {
-        let (mut seen, mut entries) = (0, 0);
+        let mut seen = 0;
+        let mut entries = 0;
         while seen < self.sessions {
             let frame = events.next_within(Duration::from_secs(30)).await;
             let frame = frame.with_context(|| format!("{seen} of {} have expired", self.sessions))?;

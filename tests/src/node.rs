@@ -43,7 +43,8 @@ impl Node {
     /// Creates a node with its own ports and with files under `folder`, without starting it.
     #[must_use]
     pub fn new(name: &str, folder: &Path) -> Self {
-        let (listen, peer) = (ports::reserve(), ports::reserve());
+        let listen = ports::reserve();
+        let peer = ports::reserve();
         Self {
             name: name.to_owned(),
             host: "127.0.0.1".to_owned(),
@@ -115,7 +116,8 @@ impl Node {
 
     /// Moves the node to new ports on another local address, such as `127.0.0.2`, from the next start.
     pub fn move_to(&mut self, host: &str) {
-        (self.listen, self.peer) = (ports::reserve(), ports::reserve());
+        self.listen = ports::reserve();
+        self.peer = ports::reserve();
         self.set_host(host);
     }
 

@@ -12,7 +12,8 @@ pub struct PeerLinks(Vec<Forwarder>);
 impl PeerLinks {
     /// Sets up the forwarders for a cluster that is not started yet. This replaces the nodes' extra arguments.
     pub async fn install(cluster: &mut Cluster) -> Self {
-        let (mut cables, mut initial_members) = (Vec::new(), Vec::new());
+        let mut cables = Vec::new();
+        let mut initial_members = Vec::new();
         for node in &cluster.nodes {
             let cable = Forwarder::to(node.peer_address()).await;
             initial_members.push(format!("{}={}", node.name, cable.address));

@@ -25,7 +25,8 @@ impl Replay {
     /// Replays the log. Also returns its own inconsistencies in order, uniqueness, versions and previous revisions.
     #[must_use]
     pub fn of(log: &EventLog) -> (Self, Vec<String>) {
-        let (mut replay, mut wrong) = (Self::default(), Vec::new());
+        let mut replay = Self::default();
+        let mut wrong = Vec::new();
         for change in &log.changes {
             if change.revision <= replay.revision {
                 wrong.push(format!("log: revision {} after {}", change.revision, replay.revision));

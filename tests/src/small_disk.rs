@@ -71,7 +71,8 @@ impl SmallDisk {
 
     /// Writes files until not even 4 KiB fit.
     pub fn fill(&self) {
-        let (mut size, mut count) = (16 << 20, 0);
+        let mut size = 16 << 20;
+        let mut count = 0;
         while size >= 4096 {
             let part = self.0.join(format!("fill-{count}"));
             let written = fs::File::create(&part).and_then(|mut file| {

@@ -100,17 +100,22 @@ impl From<Compare> for CompareWire {
     fn from(compare: Compare) -> Self {
         let mut wire = Self::default();
         match compare {
-            Compare::Held { claim, token } => (wire.held, wire.token) = (Some(claim), Some(token)),
+            Compare::Held { claim, token } => {
+                wire.held = Some(claim);
+                wire.token = Some(token);
+            }
             Compare::Session { session } => wire.session = Some(session),
             Compare::Counter { counter, is, value } => {
-                (wire.counter, wire.is) = (Some(counter), (is != Comparison::Equal).then_some(is));
+                wire.counter = Some(counter);
+                wire.is = (is != Comparison::Equal).then_some(is);
                 wire.value = RawValue::from_string(value.to_string()).ok();
             }
             Compare::Key { key, condition } => {
                 (wire.key, wire.key_base64) = key.to_fields();
                 let mut condition = condition;
                 while let Condition::Is(is, of) = condition {
-                    (wire.is, condition) = (Some(is), *of);
+                    wire.is = Some(is);
+                    condition = *of;
                 }
                 match condition {
                     Condition::Is(..) => {}

@@ -228,11 +228,13 @@ impl From<Operation> for OperationWire {
             Operation::Put { key, value, session, keep_session } => {
                 (wire.key, wire.key_base64) = key.to_fields();
                 wire.set_value(&value);
-                (wire.session, wire.keep_session) = (session, keep_session.then_some(true));
+                wire.session = session;
+                wire.keep_session = keep_session.then_some(true);
             }
             Operation::DeletePrefix { prefix } => (wire.prefix, wire.prefix_base64) = prefix.to_fields(),
             Operation::Release { holding, session, token } => {
-                (wire.session, wire.token) = (Some(session), token);
+                wire.session = Some(session);
+                wire.token = token;
                 match holding {
                     Holding::Lock(name) => wire.lock = Some(name),
                     Holding::Semaphore(name) => wire.semaphore = Some(name),
@@ -240,30 +242,39 @@ impl From<Operation> for OperationWire {
                 }
             }
             Operation::Add { counter, delta, min, max } => {
-                (wire.counter, wire.delta) = (Some(counter), Some(delta));
-                (wire.min, wire.max) = (min, max);
+                wire.counter = Some(counter);
+                wire.delta = Some(delta);
+                wire.min = min;
+                wire.max = max;
             }
             Operation::Send { queue, message } => {
                 wire.queue = Some(queue);
                 wire.set_value(&message.value);
                 let Outgoing { group, priority, delay, ttl, dedup_id, .. } = message;
-                (wire.group, wire.priority, wire.delay) = (group, priority, delay);
-                (wire.ttl, wire.dedup_id) = (ttl, dedup_id);
+                wire.group = group;
+                wire.priority = priority;
+                wire.delay = delay;
+                wire.ttl = ttl;
+                wire.dedup_id = dedup_id;
             }
             Operation::Publish { topic, value, message_key, ttl } => {
                 wire.set_value(&value);
-                (wire.topic, wire.message_key, wire.ttl) = (Some(topic), message_key, ttl);
+                wire.topic = Some(topic);
+                wire.message_key = message_key;
+                wire.ttl = ttl;
             }
             Operation::WithHeaders { operation, headers } => {
                 wire = Self::from(*operation);
                 wire.headers.get_or_insert_default().extend(headers);
             }
             Operation::AckSubscription { topic, subscription, receipt } => {
-                (wire.topic, wire.subscription, wire.receipt) =
-                    (Some(topic), Some(subscription), Some(receipt));
+                wire.topic = Some(topic);
+                wire.subscription = Some(subscription);
+                wire.receipt = Some(receipt);
             }
             Operation::Ack { queue, receipt } => {
-                (wire.queue, wire.receipt) = (Some(queue), Some(receipt));
+                wire.queue = Some(queue);
+                wire.receipt = Some(receipt);
             }
         }
         wire

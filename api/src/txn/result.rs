@@ -78,7 +78,8 @@ impl From<OperationResult> for ResultWire {
             }
             OperationResult::Release => "release".to_owned(),
             OperationResult::Add { value, previous } => {
-                (wire.value, wire.previous) = (Some(value), Some(previous));
+                wire.value = Some(value);
+                wire.previous = Some(previous);
                 "add".to_owned()
             }
             OperationResult::Send { id } => {

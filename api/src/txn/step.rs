@@ -54,7 +54,8 @@ impl From<Operation> for TxnStep {
 impl From<TxnStep> for OperationWire {
     fn from(step: TxnStep) -> Self {
         let mut wire = Self::from(step.operation);
-        (wire.expires_in, wire.expires_at) = (step.expires_in, step.expires_at);
+        wire.expires_in = step.expires_in;
+        wire.expires_at = step.expires_at;
         wire
     }
 }

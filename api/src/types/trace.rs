@@ -43,16 +43,17 @@ impl TraceParent {
 
     #[must_use]
     pub fn from_bytes(bytes: [u8; 25]) -> Self {
-        let (trace_id, parent_id) =
-            (std::array::from_fn(|n| bytes[n]), std::array::from_fn(|n| bytes[16 + n]));
+        let trace_id = std::array::from_fn(|n| bytes[n]);
+        let parent_id = std::array::from_fn(|n| bytes[16 + n]);
         Self { trace_id, parent_id, flags: bytes[24] }
     }
 
     fn parse_header(text: &str) -> Option<Self> {
         let mut fields = text.trim_matches(SPACE).split('-');
         let [version] = hex(fields.next()?)?;
-        let (trace_id, parent_id, [flags]) =
-            (hex(fields.next()?)?, hex(fields.next()?)?, hex(fields.next()?)?);
+        let trace_id = hex(fields.next()?)?;
+        let parent_id = hex(fields.next()?)?;
+        let [flags] = hex(fields.next()?)?;
         let is_whole = version != 0xff && (version > 0 || fields.next().is_none());
         let flags = flags & Self::KNOWN_FLAGS;
         (is_whole && trace_id != [0; 16] && parent_id != [0; 8]).then_some(Self {
@@ -89,7 +90,8 @@ impl FromStr for TraceParent {
 
 impl fmt::Display for TraceParent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (trace, parent) = (u128::from_be_bytes(self.trace_id), u64::from_be_bytes(self.parent_id));
+        let trace = u128::from_be_bytes(self.trace_id);
+        let parent = u64::from_be_bytes(self.parent_id);
         write!(f, "00-{trace:032x}-{parent:016x}-{:02x}", self.flags)
     }
 }

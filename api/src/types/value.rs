@@ -194,7 +194,8 @@ pub(crate) fn exact_fields(fields: ValueFields, exact_base64: Option<String>) ->
 
 /// Returns an upper bound of the nesting depth. Brackets inside strings are counted too.
 fn depth(json: &str) -> usize {
-    let (mut depth, mut deepest) = (0usize, 0);
+    let mut depth = 0usize;
+    let mut deepest = 0;
     for byte in json.bytes() {
         match byte {
             b'[' | b'{' => depth += 1,

@@ -44,7 +44,8 @@ impl ValueEncoding {
 /// Escapes U+0085, U+2028 and U+2029 in JSON. They are valid inside strings, but many line readers split there.
 #[must_use]
 pub fn escape_line_separators(json: &[u8]) -> Cow<'_, [u8]> {
-    let (mut escaped, mut copied) = (Vec::new(), 0);
+    let mut escaped = Vec::new();
+    let mut copied = 0;
     if !json.is_ascii() {
         for (at, _) in json.iter().enumerate().filter(|(_, byte)| matches!(byte, 0xc2 | 0xe2)) {
             let (length, escape) = match json[at..] {

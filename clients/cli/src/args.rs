@@ -27,7 +27,8 @@ use crate::support::dash_values;
 
 /// What `--version` prints after the program's name. Packaging scripts take the first word as the version.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = env!("BUILD_COMMIT");
     format!("{version} (commit {commit}, feature level {})", coracle_server::FEATURE_LEVEL)
 });
 

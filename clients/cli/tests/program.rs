@@ -25,7 +25,8 @@ fn code(output: &Output) -> Option<i32> {
 /// `deploy/debian/build` takes the second word as the version of the package.
 #[test]
 fn version_shows_the_commit_and_the_feature_level() {
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = env!("BUILD_COMMIT");
     let level = coracle_server::FEATURE_LEVEL;
     let printed = String::from_utf8(coracle(&["--version"]).stdout).unwrap();
     assert_eq!(printed, format!("coracle {version} (commit {commit}, feature level {level})\n"));
@@ -224,8 +225,8 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
             let arguments: Vec<&str> =
                 ["--curl"].into_iter().chain(example.iter().skip(1).map(String::as_str)).collect();
             let output = coracle(&arguments);
-            let (out, err) =
-                (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+            let out = String::from_utf8_lossy(&output.stdout);
+            let err = String::from_utf8_lossy(&output.stderr);
             // A body with a secret is piped in, from a variable.
             let curl = out.split_once(r#":?}" | "#).map_or(&*out, |(_, curl)| curl);
             let printed =

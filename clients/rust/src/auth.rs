@@ -142,8 +142,8 @@ impl Auth {
 
     /// Changes a user's password, given the current one. This ends all of that user's logins.
     pub async fn change_password(&self, user: &str, old: &Secret, new: &Secret) -> Result<User, Error> {
-        let (password, new_password) =
-            (self.secret_or_placeholder(old, "PASSWORD"), self.secret_or_placeholder(new, "NEW_PASSWORD"));
+        let password = self.secret_or_placeholder(old, "PASSWORD");
+        let new_password = self.secret_or_placeholder(new, "NEW_PASSWORD");
         let change = PasswordChange { user: user.to_owned(), password, new_password };
         self.client.request_json(ApiCall::new(Method::PUT, "/v1/auth/password").json(&change)?).await
     }

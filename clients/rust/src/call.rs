@@ -217,7 +217,8 @@ impl ApiCall {
     pub(crate) fn with_key_after(mut self, time: u64) -> Self {
         for (name, key) in &mut self.headers {
             if *name == "idempotency-key" {
-                let (seconds, ms) = ((time + 1) / 1000, (time + 1) % 1000);
+                let seconds = (time + 1) / 1000;
+                let ms = (time + 1) % 1000;
                 let nanos = u32::try_from(ms * 1_000_000).unwrap_or_default();
                 let made = uuid::Timestamp::from_unix(uuid::NoContext, seconds, nanos);
                 *key = uuid::Uuid::new_v7(made).to_string();

@@ -103,7 +103,8 @@ impl CleanupTask {
 impl Drop for CleanupTask {
     fn drop(&mut self) {
         let Some(order) = self.0.take() else { return };
-        let (runtime, mark) = (order.runtime.clone(), order.client.pending_cleanups.register(&order.call));
+        let runtime = order.runtime.clone();
+        let mark = order.client.pending_cleanups.register(&order.call);
         let mut running = RunningCleanup { order, is_done: false };
         if let Some(runtime) = runtime {
             runtime.spawn(async move {
@@ -123,7 +124,8 @@ struct RunningCleanup {
 impl RunningCleanup {
     async fn retry_until_done(&mut self) {
         let CleanupRequest { client, call, retry_limit, .. } = &*self.order;
-        let (client, start) = (client.with_deadline(ROUND_DEADLINE), BootInstant::now());
+        let client = client.with_deadline(ROUND_DEADLINE);
+        let start = BootInstant::now();
         let matters = || match retry_limit {
             RetryLimit::For(time) => !(start + *time).has_passed(),
             RetryLimit::WhileAlive(life) => life.is_alive(),

@@ -103,8 +103,9 @@ impl IntoFuture for HistorySearch {
                 let older = self.page(Some(cursor), left).await?;
                 all.items.extend(older.items);
                 all.scanned += older.scanned;
-                (all.next_cursor, all.compact_revision, all.since) =
-                    (older.next_cursor, older.compact_revision, older.since);
+                all.next_cursor = older.next_cursor;
+                all.compact_revision = older.compact_revision;
+                all.since = older.since;
             }
             Ok(all)
         })

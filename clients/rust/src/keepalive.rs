@@ -77,7 +77,8 @@ impl Session {
         });
         // If the open request was retried, less than the full TTL remains.
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
-        let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
+        let runtime = Handle::current();
+        let kept = Arc::clone(&shared);
         let guard = shared.client.lifecycle.guard();
         let keeper = runtime.spawn(async move {
             tokio::select! {

@@ -257,8 +257,9 @@ impl Get {
                 .number_header(name)
                 .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
         };
-        let (mod_revision, create_revision, version) =
-            (number("etag")?, number("coracle-create-revision")?, number("coracle-version")?);
+        let mod_revision = number("etag")?;
+        let create_revision = number("coracle-create-revision")?;
+        let version = number("coracle-version")?;
         let session = response.text_header("coracle-session").and_then(|text| text.parse().ok());
         let content_type =
             response.text_header("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();

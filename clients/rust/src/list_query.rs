@@ -83,7 +83,9 @@ impl ListQuery<Session> {
 
 /// Adds up the partial counts of a list. Also returns the revision at which they were counted.
 pub(crate) async fn count_all_pages(client: &Coracle, list: ApiCall) -> Result<(u64, u64), Error> {
-    let (call, mut count, mut cursor) = (list.flag("count_only", true), 0, None);
+    let call = list.flag("count_only", true);
+    let mut count = 0;
+    let mut cursor = None;
     loop {
         let page: ResultPage<()> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
         count += page.count.ok_or_else(|| Error::Protocol("the field count is missing".to_owned()))?;

@@ -189,7 +189,8 @@ impl<F: FrameHandler> ResumableReader<F> {
                 {
                     return self.frames.start_over();
                 }
-                (self.node, self.generation) = (transport.routes.liveness(route), generation);
+                self.node = transport.routes.liveness(route);
+                self.generation = generation;
                 self.connect_deadline = None;
                 self.buffer.clear();
                 self.scanned = 0;

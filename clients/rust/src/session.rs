@@ -81,7 +81,8 @@ impl OpenSession {
             response => response,
         }?;
         let created: SessionCreated = response.json()?;
-        let (ttl, valid_for) = (created.ttl.as_duration(), created.valid_for.as_duration());
+        let ttl = created.ttl.as_duration();
+        let valid_for = created.valid_for.as_duration();
         Ok(Session::start_keepalive(self.client, created.id, ttl, valid_for, response.sent))
     }
 }

@@ -112,7 +112,8 @@ impl LocalSessionStatus {
         if self.loss(None).is_some() {
             return;
         }
-        (self.state, self.rejection) = (SessionState::Active, None);
+        self.state = SessionState::Active;
+        self.rejection = None;
         // A renewal never shortens the validity.
         self.valid_until = self.valid_until.max(sent + renewed.valid_for.as_duration());
         self.stalled = renewed.stalled;

@@ -244,7 +244,8 @@ impl Transport {
             }
             Err(error) => error,
         };
-        let (url, was_reached) = (self.routes.endpoint(route), self.contact.is_made());
+        let url = self.routes.endpoint(route);
+        let was_reached = self.contact.is_made();
         // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
         if (!was_reached || self.routes.has_client_certificate())
             && is_unsent(&error)
@@ -340,7 +341,8 @@ fn has_dot_segment(path: &str) -> bool {
 
 /// Reads the whole response. An error status becomes a failure with its problem.
 async fn read_response(response: reqwest::Response) -> Result<(StatusCode, HeaderMap, Bytes), AttemptError> {
-    let (status, headers) = (response.status(), response.headers().clone());
+    let status = response.status();
+    let headers = response.headers().clone();
     if !status.is_success() && status != StatusCode::NOT_MODIFIED {
         return Err(read_error_response(response).await);
     }
@@ -350,9 +352,10 @@ async fn read_response(response: reqwest::Response) -> Result<(StatusCode, Heade
 async fn read_error_response(response: reqwest::Response) -> AttemptError {
     let seconds =
         response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
-    let (status, retry_after) =
-        (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(MAX_DURATION)));
-    let (url, is_of_checks) = (response.url().origin(), response.url().path().ends_with("/readyz"));
+    let status = response.status().as_u16();
+    let retry_after = seconds.map(|seconds| Duration::from_secs(seconds).min(MAX_DURATION));
+    let url = response.url().origin();
+    let is_of_checks = response.url().path().ends_with("/readyz");
     let has_escaped_slash = response.url().path().contains("%2F");
     let problem = |body: Bytes| {
         let failed = (is_of_checks && status == 503).then(|| failed_checks(&body)).flatten();

@@ -80,7 +80,8 @@ impl TxnBuilder {
     }
 
     pub fn put(self, key: impl AsRef<[u8]>, value: impl Into<Value>) -> Self {
-        let (key, value) = (Key::from(key.as_ref()), value.into());
+        let key = Key::from(key.as_ref());
+        let value = value.into();
         self.operation(Operation::Put { key, value, session: None, keep_session: false })
     }
 
@@ -91,13 +92,15 @@ impl TxnBuilder {
         value: impl Into<Value>,
         session: SessionId,
     ) -> Self {
-        let (key, value) = (Key::from(key.as_ref()), value.into());
+        let key = Key::from(key.as_ref());
+        let value = value.into();
         self.operation(Operation::Put { key, value, session: Some(session), keep_session: false })
     }
 
     /// Puts a key that is deleted after `time`, from a second to 100 years. Requires feature level 10.
     pub fn put_expiring(self, key: impl AsRef<[u8]>, value: impl Into<Value>, time: Duration) -> Self {
-        let (key, value) = (Key::from(key.as_ref()), value.into());
+        let key = Key::from(key.as_ref());
+        let value = value.into();
         let mut step = TxnStep::from(Operation::Put { key, value, session: None, keep_session: false });
         step.expires_in = Some(time.into());
         self.step(step)
@@ -128,7 +131,8 @@ impl TxnBuilder {
 
     /// Publishes a message to a topic.
     pub fn publish(self, topic: impl Into<String>, value: impl Into<Value>) -> Self {
-        let (topic, value) = (topic.into(), value.into());
+        let topic = topic.into();
+        let value = value.into();
         self.operation(Operation::Publish { topic, value, message_key: None, ttl: None })
     }
 
@@ -144,7 +148,9 @@ impl TxnBuilder {
         subscription: impl Into<String>,
         receipt: impl Into<String>,
     ) -> Self {
-        let (topic, subscription, receipt) = (topic.into(), subscription.into(), receipt.into());
+        let topic = topic.into();
+        let subscription = subscription.into();
+        let receipt = receipt.into();
         self.operation(Operation::AckSubscription { topic, subscription, receipt })
     }
 

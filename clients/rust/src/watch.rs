@@ -131,7 +131,8 @@ pub(crate) struct WatchFrameHandler<I> {
 
 impl<I> WatchFrameHandler<I> {
     pub(crate) fn from_snapshot() -> Self {
-        let (position, restore) = (ResumePosition::Snapshot, RestoreHandling::NotDetected);
+        let position = ResumePosition::Snapshot;
+        let restore = RestoreHandling::NotDetected;
         Self { position, restore, new_snapshot: true, items: PhantomData }
     }
 }

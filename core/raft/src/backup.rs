@@ -96,10 +96,12 @@ impl Node {
             }
         }
         let raw_bytes = node.disk.checkpoint().bytes();
-        let ((sender, pieces), taken) =
-            (mpsc::channel(BUFFERED_PIECES), Arc::<runtime::WakeSignal>::default());
-        let ((revision_sender, revision), (end, ended)) = (oneshot::channel(), oneshot::channel());
-        let (began, shortage) = (Instant::now(), disk_pressure(&node));
+        let (sender, pieces) = mpsc::channel(BUFFERED_PIECES);
+        let taken = Arc::<runtime::WakeSignal>::default();
+        let (revision_sender, revision) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
+        let began = Instant::now();
+        let shortage = disk_pressure(&node);
         let producer = BackupProducer {
             node,
             pieces: sender,
@@ -154,7 +156,8 @@ impl BackupProducer {
         };
         // Both closures borrow it mutably, but never at the same time.
         let spooler = std::cell::RefCell::new(SnapshotWriter::new(put, PIECE_BYTES));
-        let (mut begin, mut filter) = (Some(begin), BackupFilter::default());
+        let mut begin = Some(begin);
+        let mut filter = BackupFilter::default();
         let unsent = |source| checkpoint::Error::Io { action: "send", file: "backup".into(), source };
         let read = self.node.disk.checkpoint().read_at(
             |position| spooler.borrow_mut().header(position).map_err(unsent),

@@ -133,7 +133,8 @@ async fn write_restored_member(
     options: RestoreOptions,
     amend: &mut impl RestoreAmendment,
 ) -> Result<RestoreReport, StartError> {
-    let (revision, time) = (store.revision(), store.view().calendar_time());
+    let revision = store.revision();
+    let time = store.view().calendar_time();
     let now = runtime::wall_clock();
     let nominal = epoch::choose(options.epoch, now, time, store.next_epoch()).map_err(StartError::Refused)?;
     let epoch = nominal.min(epoch::next_second(now)).max(store.next_epoch());
@@ -147,7 +148,9 @@ async fn write_restored_member(
     let arguments =
         minicbor::to_vec((nominal, &predecessors, &operations)).expect("writing to memory cannot fail");
     store.prepare_restore(epoch::earliest(nominal, options.epoch.is_some()), predecessors, operations);
-    let (hash, whole, delta) = (store.hash(), store.live_bytes(), store.take_delta());
+    let hash = store.hash();
+    let whole = store.live_bytes();
+    let delta = store.take_delta();
     // A dry run of what the first leader will do.
     let (ended, replies) = store.begin_epoch(epoch);
     amend.check(replies).map_err(StartError::Refused)?;

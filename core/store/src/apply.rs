@@ -195,7 +195,9 @@ pub(crate) fn apply_atomically(
     act: impl FnOnce(&mut EntryContext<'_>) -> Result<Outcome, Rejection>,
 ) -> Result<Outcome, Rejection> {
     let message_types = program.message_types();
-    let (before, kept, usage) = (state.revision, state.history.bytes(), state.usage(message_types));
+    let before = state.revision;
+    let kept = state.history.bytes();
+    let usage = state.usage(message_types);
     let mut entry =
         EntryContext { txn: Txn::begin(state, principal), program, principal, delete_budget: None };
     let result = act(&mut entry).and_then(|outcome| {

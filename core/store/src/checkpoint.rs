@@ -260,7 +260,8 @@ impl State {
         let dirty = head != self.unsaved.head;
         self.unsaved.head.clone_from(&head);
         let earlier = Vec::new();
-        let (history, tombstones) = (self.unsaved.take(&self.history), self.tombstones.take_unsaved());
+        let history = self.unsaved.take(&self.history);
+        let tombstones = self.tombstones.take_unsaved();
         let delta = Delta { earlier, head, history, leases, tombstones, legacy_replies, replies, dirty };
         Delta { dirty: dirty || delta.has_rows(), ..delta }
     }

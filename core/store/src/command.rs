@@ -207,7 +207,9 @@ impl Settings {
         if !level.archives_history() {
             return Self::default();
         }
-        let (history_age, history_count, history_bytes) = (Millis(86_400_000), u64::MAX, 2 << 30);
+        let history_age = Millis(86_400_000);
+        let history_count = u64::MAX;
+        let history_bytes = 2 << 30;
         Self { history_age, history_count, history_bytes, ..Self::default() }
     }
 
@@ -219,7 +221,8 @@ impl Settings {
 
     /// Replaces the history limits that have the default of level `from` by the default of level `to`.
     pub(crate) fn upgrade_defaults(&mut self, from: FeatureLevel, to: FeatureLevel) {
-        let (old, new) = (Self::default_at(from), Self::default_at(to));
+        let old = Self::default_at(from);
+        let new = Self::default_at(to);
         let upgrade = |value: &mut u64, old, new| *value = if *value == old { new } else { *value };
         upgrade(&mut self.history_age.0, old.history_age.0, new.history_age.0);
         upgrade(&mut self.history_count, old.history_count, new.history_count);

@@ -38,7 +38,8 @@ impl DeadlineIndex {
     /// Updates the index after one key has changed.
     #[inline]
     pub fn on_key_changed(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
-        let (before, after) = (previous.and_then(Record::deadline), record.and_then(Record::deadline));
+        let before = previous.and_then(Record::deadline);
+        let after = record.and_then(Record::deadline);
         if before == after {
             return;
         }
@@ -98,7 +99,8 @@ impl Txn<'_> {
             return;
         }
         let end = self.cost() + EXPIRY_COST;
-        let (due, now) = (&self.state.deadlines, self.now());
+        let due = &self.state.deadlines;
+        let now = self.now();
         let mut batch: Vec<Key> = due.due(now).take(EXPIRY_COST + 1).cloned().collect();
         if batch.len() > EXPIRY_COST {
             let pairs = batch.iter().zip(due.due(now).rev()).take(EXPIRY_COST / 2);

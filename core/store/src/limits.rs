@@ -61,7 +61,8 @@ pub const IDEMPOTENCY_LONG_BYTES: usize = 64 * 1024 * 1024;
 /// first.
 #[must_use]
 pub const fn idempotency_bytes(quota_bytes: u64) -> u64 {
-    let (quarter, least) = (quota_bytes / 4, 16 * 1024 * 1024);
+    let quarter = quota_bytes / 4;
+    let least = 16 * 1024 * 1024;
     if quarter > least { quarter } else { least }
 }
 /// The most that one write of keys may take from the reserve, in bytes.
@@ -69,7 +70,8 @@ pub const SMALL_WRITE_BYTES: u64 = 64 * 1024;
 /// Returns the size of the reserve beyond the quota: a sixteenth of it, but at least 1 MiB. See [`crate::Purpose`].
 #[must_use]
 pub const fn reserve_bytes(quota_bytes: u64) -> u64 {
-    let (share, least) = (quota_bytes / 16, 1024 * 1024);
+    let share = quota_bytes / 16;
+    let least = 1024 * 1024;
     if share > least { share } else { least }
 }
 /// Bytes counted per key in addition to its name and value.

@@ -121,7 +121,8 @@ impl Txn<'_> {
     /// Returns whether the quota is full, but would not be without these [types](crate::Program::message_types).
     #[must_use]
     pub fn is_full_of(&self, message_types: &[ResourceType]) -> bool {
-        let (usage, quota) = (self.state.usage(message_types), self.state.settings.quota_bytes);
+        let usage = self.state.usage(message_types);
+        let quota = self.state.settings.quota_bytes;
         usage.others() < quota && quota <= usage.total
     }
 
@@ -141,7 +142,8 @@ impl Txn<'_> {
     }
 
     fn ask(&mut self, purpose: Purpose, bytes: usize, allowance: u64) -> Result<(), Rejection> {
-        let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
+        let live = self.state.keys.live_bytes;
+        let quota = self.state.settings.quota_bytes;
         if live.saturating_add(bytes as u64) <= quota.saturating_add(allowance) {
             return Ok(());
         }
@@ -161,7 +163,8 @@ impl Txn<'_> {
             self.state.policy.check_growth(self.principal, self.events())?;
         }
         let quota = self.state.settings.quota_bytes;
-        let (excess, growth) = (after.total.saturating_sub(quota), after.total.saturating_sub(before.total));
+        let excess = after.total.saturating_sub(quota);
+        let growth = after.total.saturating_sub(before.total);
         let lowest = if self.shortage.has_acknowledged { Purpose::Messaging } else { Purpose::Send };
         let purpose = self.shortage.purpose.map(|purpose| purpose.max(lowest));
         // Deliveries and dead letters enlarge a backlog without asking, and that must not use up the reserve.
@@ -240,7 +243,8 @@ impl Store {
     /// Returns whether messages are what fills the quota, and the reserve still has space for small writes of keys.
     #[must_use]
     pub fn has_reserve(&self) -> bool {
-        let (state, bytes) = (&self.state, self.state.rejected_bytes.max(1));
+        let state = &self.state;
+        let bytes = self.state.rejected_bytes.max(1);
         let others = state.usage(self.program.message_types()).others();
         state.level.quota_by_net_growth()
             && state.reserve_covers(

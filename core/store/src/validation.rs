@@ -28,7 +28,8 @@ pub(crate) fn check_precondition(
 }
 
 pub(crate) fn check_resource_type(key: &Key) -> Result<(), Rejection> {
-    let (resource_type, kv) = (key.resource_type().0, ResourceType::KV.0);
+    let resource_type = key.resource_type().0;
+    let kv = ResourceType::KV.0;
     check_bounds("family", resource_type.into(), kv.into()..=kv.into())
 }
 

@@ -204,7 +204,9 @@ impl Watchers {
 /// session.
 fn sessions_of(event: &Event) -> impl Iterator<Item = SessionId> {
     let session = |record: &Option<Arc<Record>>| record.as_ref().and_then(|record| record.session());
-    let (about, from, to) = (session::id_of(&event.key), session(&event.previous), session(&event.record));
+    let about = session::id_of(&event.key);
+    let from = session(&event.previous);
+    let to = session(&event.record);
     let from = from.filter(|_| from != about);
     let to = to.filter(|_| to != from && to != about);
     [about, from, to].into_iter().flatten()

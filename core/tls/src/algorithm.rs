@@ -60,7 +60,8 @@ impl Facts<'_> {
     /// Describes the certificate's key if no signature by it can be verified, for example `ECDSA on secp256k1`.
     #[must_use]
     pub fn unsupported_key(&self) -> Option<String> {
-        let (identifier, key) = (self.key_algorithm, self.key?);
+        let identifier = self.key_algorithm;
+        let key = self.key?;
         if *alg_id::RSA_ENCRYPTION != *identifier {
             return (!is_supported_key(identifier)).then(|| name(identifier));
         }

@@ -125,7 +125,8 @@ impl<'a> Facts<'a> {
     /// Returns the IP addresses and the DNS names among the subject alternative names.
     #[must_use]
     pub fn hosts(&self) -> (Vec<IpAddr>, Vec<String>) {
-        let (mut addresses, mut names) = (Vec::new(), Vec::new());
+        let mut addresses = Vec::new();
+        let mut names = Vec::new();
         for name in elements(self.extensions.alternative_names.and_then(sequence).unwrap_or_default()) {
             match GeneralName::try_from(name) {
                 Ok(GeneralName::DNSName(name)) => names.push(name.to_owned()),

@@ -89,7 +89,8 @@ impl Revoked {
 impl Crl {
     fn read(bytes: &[u8], authorities: &[Facts<'_>]) -> Result<Self, &'static str> {
         let Ok(([], parsed)) = parse_x509_crl(bytes) else { return Err(DAMAGED) };
-        let (list, signed) = (&parsed.tbs_cert_list, Signature::of(bytes).ok_or(DAMAGED)?);
+        let list = &parsed.tbs_cert_list;
+        let signed = Signature::of(bytes).ok_or(DAMAGED)?;
         let issuer = authorities
             .iter()
             .find(|ca| ca.subject == signed.issuer && signed.verifies(list.as_ref(), ca))
@@ -149,7 +150,9 @@ struct Signature<'a> {
 impl<'a> Signature<'a> {
     fn of(crl: &'a [u8]) -> Option<Self> {
         let mut parts = elements(sequence(crl)?).map(|part| part.data);
-        let (list, algorithm, value) = (parts.next()?, parts.next()?, parts.next()?.strip_prefix(&[0])?);
+        let list = parts.next()?;
+        let algorithm = parts.next()?;
+        let value = parts.next()?.strip_prefix(&[0])?;
         // The issuer follows the optional version and the signature algorithm.
         let issuer = elements(list).skip_while(|field| der::has_type(field, Tag::Integer)).nth(1)?.data;
         Some(Self { issuer, algorithm, value })

@@ -143,7 +143,8 @@ impl Secret {
 /// Returns a sign that the secret was chosen by a person and is not random. `None` does not prove that it is random.
 fn weakness(secret: &str) -> Option<&'static str> {
     const WORDS: [&str; 6] = ["secret", "password", "changeme", "example", "coracle", "qwerty"];
-    let (bytes, lower) = (secret.as_bytes(), secret.to_ascii_lowercase());
+    let bytes = secret.as_bytes();
+    let lower = secret.to_ascii_lowercase();
     // Count the distinct trigrams, except for runs such as `abc`, `cba` and `aaa`.
     let is_run = |three: &&[u8]| {
         let step = three[1].wrapping_sub(three[0]);

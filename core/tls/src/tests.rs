@@ -88,7 +88,8 @@ struct Sample {
 
 impl Default for Sample {
     fn default() -> Self {
-        let (validity, subject) = ([year_2000(), year_2000()], name(UTF8, b"leaf"));
+        let validity = [year_2000(), year_2000()];
+        let subject = name(UTF8, b"leaf");
         Self { version: Some(2), serial: vec![1], validity, subject, extensions: Vec::new() }
     }
 }
@@ -290,10 +291,8 @@ fn partial_and_malformed_crls_are_rejected() {
 
 #[test]
 fn an_unparsable_certificate_does_not_escape_revocation() {
-    let (valid, unparsable) = (
-        Sample::default().encode(),
-        Sample { extensions: vec![sequence(&[])], ..Sample::default() }.encode(),
-    );
+    let valid = Sample::default().encode();
+    let unparsable = Sample { extensions: vec![sequence(&[])], ..Sample::default() }.encode();
     let revoked = read_crl(None, &[]).unwrap();
     assert!(check_not_revoked(&revoked, &valid, &[]).is_ok());
     assert!(check_not_revoked(&revoked, &unparsable, &[]).is_err());

@@ -27,7 +27,8 @@ impl Trust {
     /// # Errors
     /// If a file cannot be used.
     pub fn read(files: impl IntoIterator<Item = impl AsRef<Path>>, role: Role) -> Result<Self, TlsError> {
-        let (mut listed, mut roots) = (Vec::new(), RootCertStore::empty());
+        let mut listed = Vec::new();
+        let mut roots = RootCertStore::empty();
         for file in files {
             for certificate in pem::certificates(file.as_ref(), role)? {
                 // Add only CAs as roots, because webpki lets any root sign, even if its certificate forbids that.

@@ -56,7 +56,8 @@ impl Expectation {
 /// Fails if a block ends with an incomplete command, or has commands that are skipped without a stated reason.
 pub fn blocks(text: &str) -> Result<Vec<Block>, String> {
     let lines: Vec<&str> = text.lines().collect();
-    let (mut blocks, mut at) = (Vec::new(), 0);
+    let mut blocks = Vec::new();
+    let mut at = 0;
     while at < lines.len() {
         let Some(language) = lines[at].trim_start().strip_prefix("```") else {
             at += 1;
@@ -116,7 +117,9 @@ fn whole(text: &str) -> bool {
 
 /// The last comment of a command.
 fn comment(text: &str) -> &str {
-    let (mut quote, mut before, mut found) = (None, '\n', "");
+    let mut quote = None;
+    let mut before = '\n';
+    let mut found = "";
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
         match (quote, character) {

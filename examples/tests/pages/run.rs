@@ -79,7 +79,9 @@ impl PageRunner<'_> {
     /// Opens a terminal with `coracle`, and with a curl that reports the HTTP status.
     fn terminal(&mut self) -> Terminal {
         let folder = self.folder.path();
-        let (work_dir, home, programs) = (folder.join("desk"), folder.join("home"), folder.join("bin"));
+        let work_dir = folder.join("desk");
+        let home = folder.join("home");
+        let programs = folder.join("bin");
         if self.terminals == 0 {
             for new in [&work_dir, &home, &programs] {
                 std::fs::create_dir(new).expect("a folder");
@@ -196,7 +198,8 @@ fn wrong(note: &Expectation, running: &RunningCommand) -> Option<String> {
 
 /// Whether the output contains the expected response. `…` matches any text, and a number matches any number.
 fn shows(output: &str, answer: &str) -> bool {
-    let (output, answer) = (plain(output), plain(answer));
+    let output = plain(output);
+    let answer = plain(answer);
     let mut rest = output.as_str();
     answer.split('…').all(|part| {
         let found = rest.find(part);

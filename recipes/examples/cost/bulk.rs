@@ -13,8 +13,12 @@ pub fn crowds(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
     let readers = count.min(WAITERS_PER_QUEUE);
     let acquire = |id: usize, mode| {
-        let (attach, owner, meta) = (Attach::Session(SessionId(id as u64 + 1)), "".into(), "".into());
-        let (wait, reentrant, convert) = (true, false, false);
+        let attach = Attach::Session(SessionId(id as u64 + 1));
+        let owner = "".into();
+        let meta = "".into();
+        let wait = true;
+        let reentrant = false;
+        let convert = false;
         let wanted = lock::Acquire {
             lock: "db".into(),
             mode,
@@ -53,7 +57,9 @@ pub fn crowds(count: usize, meter: &mut Meter) {
     let create = barrier::Create { barrier: "b".into(), config, members: Vec::new(), ttl: None };
     fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
     let enter = |id: usize| {
-        let (barrier, id, attach) = ("b".into(), id.to_string().into(), Attach::None);
+        let barrier = "b".into();
+        let id = id.to_string().into();
+        let attach = Attach::None;
         let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };

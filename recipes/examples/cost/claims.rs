@@ -24,8 +24,12 @@ struct RecipeOperations {
 
 const LOCK: RecipeOperations = RecipeOperations {
     claim: |name, session, wait| {
-        let (attach, owner, meta) = (Attach::Session(SessionId(session)), "".into(), "".into());
-        let (mode, reentrant, convert) = (lock::Mode::Exclusive, false, false);
+        let attach = Attach::Session(SessionId(session));
+        let owner = "".into();
+        let meta = "".into();
+        let mode = lock::Mode::Exclusive;
+        let reentrant = false;
+        let convert = false;
         Operation::Lock(lock::Operation::Acquire(lock::Acquire {
             lock: name.into(),
             mode,
@@ -51,8 +55,11 @@ const LOCK: RecipeOperations = RecipeOperations {
 
 const SEMAPHORE: RecipeOperations = RecipeOperations {
     claim: |name, session, wait| {
-        let (attach, owner, meta) = (Attach::Session(SessionId(session)), "".into(), "".into());
-        let (permits, limit) = (1, Some(1));
+        let attach = Attach::Session(SessionId(session));
+        let owner = "".into();
+        let meta = "".into();
+        let permits = 1;
+        let limit = Some(1);
         let acquire =
             semaphore::Acquire { semaphore: name.into(), permits, limit, attach, owner, meta, wait };
         Operation::Semaphore(semaphore::Operation::Acquire(acquire))
@@ -71,9 +78,11 @@ const SEMAPHORE: RecipeOperations = RecipeOperations {
 
 const ELECTION: RecipeOperations = RecipeOperations {
     claim: |name, session, wait| {
-        let (value, content_type) = (Value::from(&b"10.0.0.1:80"[..]), ContentType::Text);
+        let value = Value::from(&b"10.0.0.1:80"[..]);
+        let content_type = ContentType::Text;
         let candidacy = election::Candidacy { priority: 0, value, content_type };
-        let (attach, owner) = (Attach::Session(SessionId(session)), "".into());
+        let attach = Attach::Session(SessionId(session));
+        let owner = "".into();
         let campaign = election::Campaign { election: name.into(), candidacy, attach, owner, wait };
         Operation::Election(election::Operation::Campaign(campaign))
     },
@@ -94,7 +103,9 @@ pub fn locks(count: usize, meter: &mut Meter) {
     // Somebody waits for what the session holds: so its own waiting might close a cycle.
     let few = meter.times(10);
     for number in 0..few {
-        let (name, holder, waiter) = (format!("own-{number}"), extra(2_000 + number), extra(3_000 + number));
+        let name = format!("own-{number}");
+        let holder = extra(2_000 + number);
+        let waiter = extra(3_000 + number);
         fixture.open(holder);
         fixture.open(waiter);
         fixture.run(&(LOCK.claim)(&name, holder, true));
@@ -105,7 +116,8 @@ pub fn locks(count: usize, meter: &mut Meter) {
     });
     // Both ways are long: whoever of the line holds what all the others want.
     let other = named(1_000);
-    let (holder, length) = (extra(4_000), count.min(WAITERS_PER_QUEUE));
+    let holder = extra(4_000);
+    let length = count.min(WAITERS_PER_QUEUE);
     fixture.open(holder);
     fixture.run(&(LOCK.claim)(&other, holder, true));
     for number in 0..length {
@@ -178,7 +190,8 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         2 * few
     );
     meter.measure("take and give back another", few, |number| {
-        let (other, who) = (format!("other-{number}"), extra(FEW + number));
+        let other = format!("other-{number}");
+        let who = extra(FEW + number);
         fixture.run(&(words.claim)(&other, who, true));
         fixture.run(&(words.give_up)(&other, who));
     });
@@ -216,7 +229,8 @@ pub fn held(count: usize, meter: &mut Meter) {
     meter.measure("take three together", few.min(100), |number| {
         let locks =
             (0..3).map(|part| (format!("{}-{part}", name(count + number)).into(), lock::Mode::Shared));
-        let (locks, attach) = (locks.collect(), Attach::Session(SessionId(extra(0))));
+        let locks = locks.collect();
+        let attach = Attach::Session(SessionId(extra(0)));
         let wanted = lock::AcquireMany { locks, attach, owner: "".into(), wait: false, within: None };
         fixture.run(&Operation::Lock(lock::Operation::AcquireMany(wanted)));
     });

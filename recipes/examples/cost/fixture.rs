@@ -25,7 +25,9 @@ impl Fixture {
     }
 
     pub fn try_act(&mut self, action: Action) -> Result<StoreOutcome, Rejection> {
-        let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
+        let principal = Principal("ann".into());
+        let idempotency = None;
+        let guards = Vec::new();
         let command = Command { principal, idempotency, guards, action };
         self.store.apply(Timestamp(self.now), &command.encode()).result
     }
@@ -48,7 +50,8 @@ impl Fixture {
     }
 
     pub fn put_as(&mut self, key: Key, attach: Attach, precondition: Precondition) {
-        let (value, content_type) = (Value::from(VALUE), ContentType::Text);
+        let value = Value::from(VALUE);
+        let content_type = ContentType::Text;
         let put = Put {
             key,
             value,

@@ -123,7 +123,8 @@ mod tests {
     fn assert_cost_does_not_grow_up_to(size: usize) {
         let mut wrong = Vec::new();
         for curve in CURVES {
-            let (few, many) = (measured(curve, 100, TRIES), measured(curve, size, TRIES));
+            let few = measured(curve, 100, TRIES);
+            let many = measured(curve, size, TRIES);
             assert!(!few.is_empty(), "{} measures nothing", curve.of);
             for (few, many) in few.iter().zip(&many) {
                 assert_eq!((few.what, few.times), (many.what, many.times), "{}", curve.of);

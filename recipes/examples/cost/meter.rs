@@ -43,7 +43,9 @@ impl Meter {
         let times = self.times(times);
         // Some tenths are disturbed by what else the machine does: by its caches if by nothing more.
         let tenth = times.div_ceil(10);
-        let (before, mut nanos, mut done) = (taken(), f64::INFINITY, 0);
+        let before = taken();
+        let mut nanos = f64::INFINITY;
+        let mut done = 0;
         while done < times {
             let upto = (done + tenth).min(times);
             let begin = cpu_nanos();

@@ -22,7 +22,8 @@ pub fn groups(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
     let session = |number: usize| number as u64 + 1;
     let join = |object: Box<str>, number: usize, attach| {
-        let (payload, content_type) = (Value::from(VALUE), ContentType::Text);
+        let payload = Value::from(VALUE);
+        let content_type = ContentType::Text;
         let join =
             group::Join { group: object, id: named(number), attach, payload, content_type, progress: None };
         Operation::Group(group::Operation::Join(join))
@@ -54,12 +55,15 @@ pub fn barriers(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
     let parties = count.min(WAITERS_PER_QUEUE);
     let enter = |number: usize| {
-        let (barrier, id, attach) = (object(number), named(number), Attach::None);
+        let barrier = object(number);
+        let id = named(number);
+        let attach = Attach::None;
         let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };
     let claim = |number: usize| {
-        let (session, generation) = (None, None);
+        let session = None;
+        let generation = None;
         barrier::PartyRef { barrier: object(0), id: named(number), session, generation, failed: None }
     };
     // Who has entered together is inside; who comes then waits for the next time.
@@ -98,7 +102,9 @@ pub fn barriers(count: usize, meter: &mut Meter) {
     let create = barrier::Create { barrier: "cyclic".into(), config, members: Vec::new(), ttl: None };
     fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
     let come = |number: usize| {
-        let (barrier, id, attach) = ("cyclic".into(), named(number), Attach::None);
+        let barrier = "cyclic".into();
+        let id = named(number);
+        let attach = Attach::None;
         let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
         Operation::Barrier(barrier::Operation::Enter(enter))
     };

@@ -65,7 +65,8 @@ impl Queue {
             at_most_once: false,
             node: None,
         };
-        let (attach, acks) = (Attach::None, Vec::new());
+        let attach = Attach::None;
+        let acks = Vec::new();
         let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks, owner: None };
         let Outcome::Delivered(delivered) = self.run(Operation::Receive(receive)) else { panic!("refused") };
         let receipt = |message: &queue::Delivery| Receipt { id: message.id, delivery: message.delivery };
@@ -122,7 +123,8 @@ pub fn fair(count: usize, meter: &mut Meter) {
     let group = |number: usize| format!("group-{number:07}");
     (0..count).for_each(|number| queue.send(2, Some(&group(number)), Millis(0)));
     queue.stage.discard_history();
-    let (times, mut receipts) = (1_000, Vec::new());
+    let times = 1_000;
+    let mut receipts = Vec::new();
     meter.measure("send", times, |number| queue.send(1, Some(&group(number)), Millis(0)));
     meter.measure("receive", times, |_| receipts.extend(queue.receive(1)));
     meter.measure("acknowledge", times, |_| queue.settle(receipts.pop().expect("received"), None));
@@ -139,7 +141,8 @@ pub fn waiters(count: usize, meter: &mut Meter) {
             at_most_once: false,
             node: None,
         };
-        let (attach, acks) = (Attach::Session(SessionId(session)), Vec::new());
+        let attach = Attach::Session(SessionId(session));
+        let acks = Vec::new();
         let queue = if line == 0 { "q".into() } else { format!("q{line}").into() };
         Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }))
     };

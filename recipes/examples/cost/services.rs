@@ -50,7 +50,8 @@ fn renew(number: usize, load: usize) -> Any {
 
 pub fn services(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
-    let (few, first) = (meter.times(FEW).min(count / 4), count.min(OF_ONE));
+    let few = meter.times(FEW).min(count / 4);
+    let first = count.min(OF_ONE);
     fixture.repeat(count, |fixture, number| {
         fixture.run(&register(named(number), number, Attach::None));
     });
@@ -85,7 +86,8 @@ pub fn services(count: usize, meter: &mut Meter) {
         ("pick the less loaded", Strategy::Least),
         ("pick by key", Strategy::Sticky),
     ] {
-        let (key, zone) = ("".into(), Some("zone-1".into()));
+        let key = "".into();
+        let zone = Some("zone-1".into());
         let mut pick_request =
             PickRequest { strategy: Some(strategy), key, zone, count: 1, exclude: BTreeSet::new() };
         // What is made at the first pick is not each pick's cost.

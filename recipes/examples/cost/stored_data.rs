@@ -44,7 +44,8 @@ pub fn keys(count: usize, meter: &mut Meter) {
         assert_eq!(fixture.store.range(&range).expect("now").items.len(), 50);
     });
     meter.measure("delete", FEW.min(count / 2), |number| {
-        let (key, precondition) = (key(2 * scattered_index(number, count) + 1), Precondition::Present);
+        let key = key(2 * scattered_index(number, count) + 1);
+        let precondition = Precondition::Present;
         fixture.one(StoreOperation::Delete(Delete { key, precondition, return_previous: false }));
     });
 }
@@ -70,7 +71,8 @@ pub fn sessions(count: usize, meter: &mut Meter) {
         fixture.put_as(key(count + number), Attach::Session(SessionId(new(number))), Precondition::None);
     });
     meter.measure("say progress", few, |number| {
-        let (id, progress) = (SessionId(id(count / 4 + number)), Some(50));
+        let id = SessionId(id(count / 4 + number));
+        let progress = Some(50);
         fixture.one(StoreOperation::UpdateSession(UpdateSession { id, progress, note: None, meta: None }));
     });
     meter.measure("close, with its key", few, |number| {

@@ -13,7 +13,8 @@ const HOUR: Millis = Millis(3_600_000);
 pub fn rates(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
     let take = |number: usize| {
-        let (name, rate) = (format!("rate-{number:07}").into(), Rate { count: 10, period: HOUR, burst: 10 });
+        let name = format!("rate-{number:07}").into();
+        let rate = Rate { count: 10, period: HOUR, burst: 10 };
         rate::Operation::Take(Take { name, rate, tokens: 1, wait: Millis(0) }).into()
     };
     fixture.repeat(count, |fixture, number| drop(fixture.run(&take(number))));

@@ -24,7 +24,8 @@ fn run(fixture: &mut Fixture, operation: Operation) -> Outcome {
 }
 
 fn publish(fixture: &mut Fixture, topic: &str, count: usize) {
-    let (content_type, body) = (ContentType::Text, VALUE.into());
+    let content_type = ContentType::Text;
+    let body = VALUE.into();
     let draft = NewTopicMessage { key: None, ttl: None, headers: Vec::new(), content_type, body, dead: None };
     let messages = vec![draft; count];
     run(fixture, Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }));
@@ -45,7 +46,9 @@ fn subscribe(fixture: &mut Fixture, subject: &str, name: &str) -> SubscriptionNa
 }
 
 fn receive(fixture: &mut Fixture, from: &SubscriptionName) -> Vec<Receipt> {
-    let (from, attach, acks) = (from.clone(), Attach::None, Vec::new());
+    let from = from.clone();
+    let attach = Attach::None;
+    let acks = Vec::new();
     let receive = Receive { from, attach, max: 1, visibility: None, acks, ack: false };
     let Outcome::Received(received) = run(fixture, Operation::Receive(receive)) else { panic!("nothing") };
     received.deliveries.iter().map(|delivery| delivery.receipt).collect()
@@ -53,7 +56,8 @@ fn receive(fixture: &mut Fixture, from: &SubscriptionName) -> Vec<Receipt> {
 
 pub fn topics(count: usize, meter: &mut Meter) {
     let mut fixture = Fixture::new();
-    let (half, few) = (count / 2, meter.times(FEW).min(count / 10));
+    let half = count / 2;
+    let few = meter.times(FEW).min(count / 10);
     keep(&mut fixture, None);
     // In batches of fifty, and so many batches a topic of the others.
     let batch = half.min(50);
@@ -68,7 +72,8 @@ pub fn topics(count: usize, meter: &mut Meter) {
     meter.measure("publish, and drop the oldest", few, |_| publish(&mut fixture, "orders.paid", 1));
     fixture.discard_history();
     let view = fixture.view();
-    let (last, newest) = (topic::newest(view, "orders.paid").seq, view.revision().0);
+    let last = topic::newest(view, "orders.paid").seq;
+    let newest = view.revision().0;
     meter.measure("read 20 messages", few / 5, |number| {
         let after =
             MessagePosition::after_seq(last - scattered_index(number, half - PAGE) as u64 - PAGE as u64);

@@ -25,7 +25,8 @@ fn set_policy(fixture: &mut Fixture, prefix: &str) {
 /// Writes a value that the key has not had before.
 fn change(fixture: &mut Fixture, key: Key) {
     let value = [VALUE, &fixture.store.revision().0.to_be_bytes()].concat().into();
-    let (attach, precondition) = (Attach::None, Precondition::None);
+    let attach = Attach::None;
+    let precondition = Precondition::None;
     let put = Put {
         key,
         value,

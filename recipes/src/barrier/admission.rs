@@ -23,7 +23,8 @@ impl BarrierHandle {
         let places = line.take(usize::try_from(most).unwrap_or(usize::MAX));
         let Some(last) = places.last().and_then(|(place, _)| self.arrival_of(place)) else { return };
         state.entering = Some(PendingAdmission { last, next: 0 });
-        (state.inside, state.waiting) = (most, state.waiting - most);
+        state.inside = most;
+        state.waiting = state.waiting - most;
         state.entered = txn.level().counts_entered_parties().then_some(most);
         if let Some(id) = comer.filter(|_| most > incremental::batch_size(txn) as u64) {
             self.admit_party(txn, id, most - 1);

@@ -104,7 +104,8 @@ fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRe
 fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRejection> {
     let Enter { barrier: name, id, attach, wait, generation } = enter;
     check_bounds("id", id.len(), 1, NAME_BYTES)?;
-    let (handle, view) = (BarrierHandle::new(&name), txn.view());
+    let handle = BarrierHandle::new(&name);
+    let view = txn.view();
     let config = handle.config(view).ok_or(Rejection::NotFound)?;
     if config.kind == Kind::Gate {
         return Err(Rejection::OtherKind(config.kind).into());
@@ -164,7 +165,8 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
 }
 
 fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection> {
-    let (handle, view) = (BarrierHandle::new(&claim.barrier), txn.view());
+    let handle = BarrierHandle::new(&claim.barrier);
+    let view = txn.view();
     let config = handle.config(view).ok_or(Rejection::NotFound)?;
     if config.kind == Kind::Gate {
         return Err(Rejection::OtherKind(config.kind).into());

@@ -5,7 +5,8 @@ use super::lifecycle::{BarrierHandle, OUT};
 use crate::invariants::{Checked, Object};
 
 pub(crate) fn check(barrier: &Object<'_>) -> Checked {
-    let (view, handle) = (barrier.view, BarrierHandle::new(barrier.name));
+    let view = barrier.view;
+    let handle = BarrierHandle::new(barrier.name);
     let state = handle.state(view);
     barrier.check_count("waiting", state.waiting, handle.members(view).filter(|it| it.inside.is_none()))?;
     barrier.check_count("inside", state.inside, handle.members(view).filter(|it| it.inside.is_some()))?;

@@ -77,7 +77,8 @@ impl BarrierHandle {
 
     /// Returns all parties that wait or are inside, sorted by ID.
     pub fn members<'a>(&self, view: View<'a>) -> impl Iterator<Item = Party> + use<'a> {
-        let (prefix, state) = (self.prefix_of(MEMBER), self.state(view));
+        let prefix = self.prefix_of(MEMBER);
+        let state = self.state(view);
         let skip = prefix.len();
         view.scan(RESOURCE_TYPE, &prefix[1..]).filter_map(move |(key, record)| {
             let (id, _) = names::split(&key.as_bytes()[skip..]).filter(|_| state.is_member_valid(record))?;
@@ -104,8 +105,8 @@ impl BarrierHandle {
         view: View<'a>,
         behind: (u64, u64),
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        let (first, end) =
-            (self.queue_key(behind).extended(&[&[0]]), Key::after_prefix(&self.prefix_of(WAIT_QUEUE)));
+        let first = self.queue_key(behind).extended(&[&[0]]);
+        let end = Key::after_prefix(&self.prefix_of(WAIT_QUEUE));
         view.span(&first, end.as_ref())
     }
 
@@ -136,7 +137,8 @@ impl BarrierHandle {
     ) -> Outcome {
         let state = self.state(view);
         if let Some(index) = party.inside {
-            let (id, generation) = (id.into(), state.generation);
+            let id = id.into();
+            let generation = state.generation;
             return Outcome::Passed(BarrierPassage { id, session, generation, index: Some(index) });
         }
         if state.is_entering(party) {
@@ -165,11 +167,13 @@ impl BarrierHandle {
         let mut state = self.state(txn.view());
         if state.generation == 0 {
             let now = txn.revision();
-            (state.generation, state.first) = (now.0, now.0);
+            state.generation = now.0;
+            state.first = now.0;
             // A barrier with the same name may have been deleted, with keys that still await cleanup.
             let is_left = |part| txn.view().forward_from_prefix(self.part(part)).next().is_some();
             if [MEMBER, WAIT_QUEUE, OUT].into_iter().any(is_left) {
-                (state.members_deleted_upto, state.exits_deleted_upto) = (Some(now), Some(now));
+                state.members_deleted_upto = Some(now);
+                state.exits_deleted_upto = Some(now);
             }
         }
         let keys = if ttl.is_some() { 4 } else { 2 };
@@ -214,7 +218,8 @@ impl BarrierHandle {
         }
         state.waiting += 1;
         if config.kind == Kind::Cyclic && state.waiting >= config.parties {
-            let (generation, index) = (state.generation, Some(state.waiting - 1));
+            let generation = state.generation;
+            let index = Some(state.waiting - 1);
             self.end_generation(txn, &mut state, Cause::Command);
             self.write_state(txn, &state);
             return Outcome::Passed(BarrierPassage { id: id.into(), session, generation, index });
@@ -269,10 +274,12 @@ impl BarrierHandle {
         if *failed == Some(true) && txn.level().records_removed_parties() {
             state.record_incomplete();
         }
-        let (generation, others) = (state.generation, state.inside - 1);
+        let generation = state.generation;
+        let others = state.inside - 1;
         txn.delete(&self.member_key(id), Cause::Command);
         txn.put(self.exit_key(id), encoded(party), ContentType::Binary, session);
-        (state.inside, state.leaving) = (others, state.leaving + 1);
+        state.inside = others;
+        state.leaving = state.leaving + 1;
         self.finish_if_empty(txn, config, &mut state);
         self.write_state(txn, &state);
         Outcome::Left { generation, inside: others }
@@ -325,7 +332,8 @@ impl BarrierHandle {
 
     /// Renumbers the current generation as if the barrier were new. Earlier generations are then reported as deleted.
     pub fn renumber_generation(&self, txn: &mut Txn<'_>) {
-        let (mut state, now) = (self.state(txn.view()), txn.revision().0);
+        let mut state = self.state(txn.view());
+        let now = txn.revision().0;
         // The barrier was deleted, and its keys await cleanup.
         if state.generation == 0 {
             return;
@@ -334,7 +342,9 @@ impl BarrierHandle {
             timer::clear(txn, due, RESOURCE_TYPE, &self.timer_payload(state.generation));
             timer::set(txn, due, RESOURCE_TYPE, &self.timer_payload(now));
         }
-        (state.generation, state.first, state.broken) = (now, now, Vec::new());
+        state.generation = now;
+        state.first = now;
+        state.broken = Vec::new();
         self.write_state(txn, &state);
     }
 
@@ -361,8 +371,10 @@ impl BarrierHandle {
             if !incremental::delete_part(txn, &self.object_prefix(), OUT, Cause::Command) {
                 state.exits_deleted_upto = Some(txn.revision());
             }
-            (state.generation, state.leaving) = (state.generation + 1, 0);
-            (state.entered, state.entering) = (None, None);
+            state.generation = state.generation + 1;
+            state.leaving = 0;
+            state.entered = None;
+            state.entering = None;
             self.admit_waiters(txn, config, state, None);
         }
     }
@@ -381,7 +393,8 @@ impl BarrierHandle {
         if !incremental::delete_part(txn, &self.object_prefix(), WAIT_QUEUE, Cause::Command) || !members {
             state.members_deleted_upto = Some(txn.revision());
         }
-        (state.generation, state.waiting) = (state.generation + 1, 0);
+        state.generation = state.generation + 1;
+        state.waiting = 0;
     }
 
     /// Returns the revision and number for a new arrival. The number separates arrivals in the same entry.

@@ -70,14 +70,16 @@ impl TreeChange<'_, '_> {
             (TreeOperation::Create(_) | TreeOperation::Append(_), Ok(_)) => Err(Reason::Exists(self.path)),
             (TreeOperation::Set(write), Ok(node)) => {
                 self.value(&node)?;
-                let (created, is_directory) = (self.index, write.is_directory);
+                let created = self.index;
+                let is_directory = write.is_directory;
                 Ok(self.replace(write, node, created, is_directory))
             }
             (TreeOperation::Update(write), Ok(node)) => {
                 if !write.value.is_empty() {
                     self.value(&node)?;
                 }
-                let (created, is_directory) = (node.created, node.value.is_none());
+                let created = node.created;
+                let is_directory = node.value.is_none();
                 Ok(self.replace(write, node, created, is_directory))
             }
             (TreeOperation::CompareAndSwap(write, compare), Ok(node)) => {

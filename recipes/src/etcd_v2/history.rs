@@ -182,7 +182,8 @@ impl V2WatchFilter {
         fn way_down<'a>(from: &str, to: &'a str) -> Option<&'a str> {
             to.strip_prefix(from).filter(|rest| rest.starts_with('/'))
         }
-        let (header, path) = (decoded::<EventHeader<'_>>(record), self.path.as_str());
+        let header = decoded::<EventHeader<'_>>(record);
+        let path = self.path.as_str();
         header.index >= self.from
             && (header.path == path
                 || (self.recursive && way_down(path, header.path).is_some_and(|way| !way.contains("/_")))

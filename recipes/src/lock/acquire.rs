@@ -19,7 +19,8 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     check_bounds("meta", meta.len(), 0, META_BYTES)?;
     let session = session(&attach)?;
-    let (lock, view) = (Lock::new(&name), txn.view());
+    let lock = Lock::new(&name);
+    let view = txn.view();
     // Most locks have no keys at all. One lookup detects that and saves the others.
     let idle = lock.has_at_most_keys(view, 0);
     // A repeated request refers to the same claim.
@@ -66,7 +67,8 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
     txn.check_quota(Purpose::Claim, KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
-    let (since, together) = (txn.now(), Vec::new());
+    let since = txn.now();
+    let together = Vec::new();
     let mut waiter = WaitingClaim { session, owner, terms: mode, since, meta, together, within: None };
     if free {
         return Ok(Outcome::Held(if idle {
@@ -89,7 +91,8 @@ pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
 pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
     let Acquire { lock: name, mode, attach, owner, wait, within, .. } = request;
     let session = session(&attach)?;
-    let (lock, view) = (Lock::new(&name), txn.view());
+    let lock = Lock::new(&name);
+    let view = txn.view();
     let Some(SessionClaim::Hold(hold)) = lock.claim(view, session) else {
         return Err(Rejection::NotHolder.into());
     };
@@ -114,7 +117,8 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     let others: Vec<Hold> =
         lock.blockers(view, &mode, None).into_iter().filter(|other| other.session != session).collect();
     let owner = if owner.is_empty() { hold.owner.clone() } else { owner };
-    let (since, meta) = (txn.now(), hold.meta.clone());
+    let since = txn.now();
+    let meta = hold.meta.clone();
     let mut waiter =
         WaitingClaim { session, owner, terms: mode, since, meta, together: Vec::new(), within: None };
     if others.is_empty() {
@@ -167,7 +171,9 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     }
     check_session_alive(view, &attach, session)?;
     let mut blockers = Vec::new();
-    let (mut free, mut waiting, mut closed) = (true, 0, None);
+    let mut free = true;
+    let mut waiting = 0;
+    let mut closed = None;
     for (name, mode) in &locks {
         let lock = Lock::new(name);
         let counts = lock.counts(view);
@@ -199,7 +205,8 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Ou
     txn.check_quota(Purpose::Claim, locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
-        let (owner, together) = (owner.clone(), together.to_vec());
+        let owner = owner.clone();
+        let together = together.to_vec();
         WaitingClaim { session, owner, terms, since, meta: "".into(), together, within: None }
     };
     if free {

@@ -128,7 +128,8 @@ impl<'a> GraphSearch<'a> {
         start: &GraphNode,
         edges: fn(View<'a>, &GraphNode, &mut ScannedRanges) -> Edges<'a>,
     ) -> Self {
-        let (open, present) = (VecDeque::from([start.clone()]), None);
+        let open = VecDeque::from([start.clone()]);
+        let present = None;
         Self {
             edges,
             view,
@@ -188,7 +189,9 @@ fn outgoing_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
     };
     let mut edges: Vec<Edges<'a>> = Vec::new();
     for (name, key, waiter) in queue_entries(view, session, first) {
-        let (lock, mode, of) = (Lock::new(&name), waiter.terms, name.clone());
+        let lock = Lock::new(&name);
+        let mode = waiter.terms;
+        let of = name.clone();
         let line = (name.clone(), mode == Mode::Shared);
         if !read.holders.contains(&line) {
             let holds = matches!(lock.claim(view, session), Some(SessionClaim::Hold(_)));
@@ -245,7 +248,8 @@ fn incoming_edges<'a>(view: View<'a>, node: &GraphNode, read: &mut ScannedRanges
         GraphNode::Claim(session, first) => (*session, first),
     };
     let enclosing = Lock::new(first).waiter(view, session).and_then(|(_, waiter)| waiter.within);
-    let (sessions, lock) = (std::iter::once(session).chain(enclosing.unwrap_or_default()), first.clone());
+    let sessions = std::iter::once(session).chain(enclosing.unwrap_or_default());
+    let lock = first.clone();
     edges.push(Box::new(sessions.map(move |session| Some((GraphNode::Session(session), lock.clone())))));
     for (name, key, waiter) in
         queue_entries(view, session, first).filter(|(.., waiter)| !waiter.together.is_empty())
@@ -302,7 +306,8 @@ fn waiters_behind<'a>(
 ) -> impl Iterator<Item = WaitingClaim<Mode>> + use<'a> {
     let lock = Lock::new(name);
     let next = |place: &Key| Key::new(RESOURCE_TYPE, &[place.name(), &[0]].concat());
-    let (start, line) = (place.map_or_else(|| lock.start_key(), next), (name.into(), mode == Mode::Shared));
+    let start = place.map_or_else(|| lock.start_key(), next);
+    let line = (name.into(), mode == Mode::Shared);
     let end = known.get(&line).cloned();
     let unread = lock.waiters_between(view, &start, end.as_ref()).rev();
     known.insert(line, end.map_or(start.clone(), |end| end.min(start)));

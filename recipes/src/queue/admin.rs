@@ -36,7 +36,8 @@ pub(super) fn purge(
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
     let mut ids = Vec::with_capacity(MAX_MESSAGES_PER_ENTRY);
-    let (keys, view) = (&queue_txn.keys, queue_txn.txn.view());
+    let keys = &queue_txn.keys;
+    let view = queue_txn.txn.view();
     let flights = in_flight.then(|| keys.all_in_flight());
     for part in [keys.all_ready(), keys.all_blocked(), keys.all_delayed()].into_iter().chain(flights) {
         let found = view.with_prefix(part).filter_map(|(key, _)| last_id(key));
@@ -123,7 +124,8 @@ pub(super) fn change_flow(
 ) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
-    let (before, fresh) = (queue_txn.config.flow(), !queue_txn.head.configured);
+    let before = queue_txn.config.flow();
+    let fresh = !queue_txn.head.configured;
     if fresh {
         let purpose = purpose_of_settings(&queue_txn);
         queue_txn.txn.check_quota(purpose, KEY_OVERHEAD + queue_txn.keys.config().as_bytes().len() + 512)?;

@@ -265,7 +265,8 @@ impl BarrierQueueConfig {
 
 /// Returns an item's ordinal: the number of earlier arrivals minus the holes. Costs one lookup per 1,024 arrivals.
 pub(super) fn ordinal(view: View<'_>, keys: &QueueKeys, slot: u64, arrival: u64) -> u64 {
-    let (block, bit) = (arrival / BLOCK, arrival % BLOCK);
+    let block = arrival / BLOCK;
+    let bit = arrival % BLOCK;
     let mut holes = 0;
     for (key, record) in view.with_prefix(keys.all_holes(slot)) {
         let bytes = key.as_bytes();

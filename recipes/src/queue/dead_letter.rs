@@ -118,8 +118,8 @@ impl QueueTxn<'_, '_> {
     fn oldest_waiting(&self, order: u8) -> Option<(MessageId, Key)> {
         let view = self.txn.view();
         view.forward_from_prefix(self.keys.bodies()).take(EXAMINED_FOR_EVICTION).find_map(|(key, record)| {
-            let (id, body) =
-                (MessageId::from_end(key.as_bytes())?, decoded::<MessageBody<'_>>(&record.value));
+            let id = MessageId::from_end(key.as_bytes())?;
+            let body = decoded::<MessageBody<'_>>(&record.value);
             let position = Some(groups::position_if_ready(view, &self.keys, id, &body))
                 .filter(|it| it.order >= order)?;
             let blocked = body.group.map(|group| self.keys.blocked(group, position));

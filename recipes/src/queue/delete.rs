@@ -42,7 +42,8 @@ impl QueueTxn<'_, '_> {
             // The number must exceed all earlier ones, including any from this same entry.
             let incarnation = self.txn.revision().0.max(old_incarnation.unwrap_or(0) + 1);
             self.head.incarnations_to_clean = Some(self.head.incarnations_to_clean.unwrap_or(0) + 1);
-            (self.keys.incarnation, self.head.incarnation) = (Some(incarnation), Some(incarnation));
+            self.keys.incarnation = Some(incarnation);
+            self.head.incarnation = Some(incarnation);
             timers::set_cleanup(self.txn, &self.keys, old_incarnation);
         }
         if let Some(at) = self.head.retention.take() {
@@ -99,7 +100,8 @@ impl QueueTxn<'_, '_> {
 
     /// Cancels the timers of a deleted key, and the run of a scheduled message.
     fn on_key_deleted(&mut self, part: QueueKeyKind, record: &Record) {
-        let (txn, keys) = (&mut *self.txn, &self.keys);
+        let txn = &mut *self.txn;
+        let keys = &self.keys;
         match part {
             QueueKeyKind::InFlight(id) => {
                 if let Some(until) = decoded::<InFlightMessage>(&record.value).until {

@@ -102,7 +102,8 @@ impl QueueTxn<'_, '_> {
     /// Assigns messages to a waiting receiver, which must then collect them. The whole assignment uses only one key
     /// that is attached to the session.
     pub fn assign_messages(&mut self, waiter: &ReceiverRecord, ticket: Ticket) -> Vec<MessageId> {
-        let (terms, owner) = (waiter.terms, waiter.owner.as_deref());
+        let terms = waiter.terms;
+        let owner = waiter.owner.as_deref();
         let mut messages = Vec::new();
         let mut bytes = 0;
         let bound = terms.bound.then_some(waiter.session);
@@ -149,7 +150,8 @@ impl QueueTxn<'_, '_> {
             self.release_dedup_id(position.id, &body);
             self.take_token();
             history.deliveries = history.deliveries.saturating_add(1);
-            let (delivery, since) = (self.txn.revision(), self.txn.now());
+            let delivery = self.txn.revision();
+            let since = self.txn.now();
             self.head.in_flight += 1;
             let owner = self.owner_within_quota(owner);
             let in_flight =
@@ -217,7 +219,8 @@ impl QueueTxn<'_, '_> {
     /// expired.
     pub fn fail_delivery(&mut self, in_flight: InFlightMessage, failure: &DeliveryFailure<'_>) {
         self.end_delivery(&in_flight, failure.revoked);
-        let (id, mut history) = (in_flight.position.id, in_flight.history);
+        let id = in_flight.position.id;
+        let mut history = in_flight.history;
         let Some(record) = self.record(id) else { return };
         let body: MessageBody<'_> = decoded(&record.value);
         if failure.counted || failure.fatal {

@@ -40,7 +40,8 @@ impl QueueTxn<'_, '_> {
         if !self.txn.level().counts_dropped_messages() {
             return;
         }
-        let (before, until) = (self.head.dropped, self.txn.now().after(DROPPED_COUNT_RETENTION));
+        let before = self.head.dropped;
+        let until = self.txn.now().after(DROPPED_COUNT_RETENTION);
         if before.is_none_or(|before| before.until != until) {
             self.reset_dropped();
             timers::set_dropped_expiry(self.txn, &self.keys, until);

@@ -88,7 +88,8 @@ pub fn state_transition(event: &Event) -> Option<(EventDescription, MessageState
         (Some(record), None) => ("left", record),
         _ => return None,
     };
-    let (item, session) = (Some(id.to_string()), record.session());
+    let item = Some(id.to_string());
+    let session = record.session();
     Some((EventDescription { family: NAME, op, name, item, session, token: None }, state))
 }
 

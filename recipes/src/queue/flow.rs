@@ -146,7 +146,8 @@ impl QueueTxn<'_, '_> {
 
     /// Adapts the queue's state after its flow control was changed from `before`.
     pub fn on_flow_changed(&mut self, before: Flow) {
-        let (after, now) = (self.config.flow(), self.txn.now());
+        let after = self.config.flow();
+        let now = self.txn.now();
         if before.rate != after.rate {
             // A lower rate must not make the queue pay for deliveries that the old one allowed.
             let convert =

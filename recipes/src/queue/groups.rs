@@ -128,7 +128,8 @@ impl QueueTxn<'_, '_> {
 
     /// Applies a new order or `group_concurrency` to one batch of groups, starting at the encoded name `from`. A timer continues.
     pub fn review_groups(&mut self, from: &[u8]) {
-        let (all, batch) = (self.keys.all_group_heads(), incremental::batch_size(self.txn));
+        let all = self.keys.all_group_heads();
+        let batch = incremental::batch_size(self.txn);
         let end = Key::after_prefix(all.as_bytes());
         let keys = self.txn.view().span(&all.extended(&[from]), end.as_ref()).take(batch + 1);
         let groups: Vec<String> = keys

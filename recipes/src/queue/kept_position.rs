@@ -29,7 +29,8 @@ pub fn kept_position(view: View<'_>, request: &Receive, session: SessionId) -> O
         let (ticket, record) = first(keys.waiters())?;
         (ticket, decoded::<ReceiverRecord>(&record.value))
     };
-    let (kept, wanted) = (receiver.terms, request.terms);
+    let kept = receiver.terms;
+    let wanted = request.terms;
     let is_suitable = kept.max <= wanted.max
         && QueueReceiveOptions { max: wanted.max, node: wanted.node, ..kept } == wanted
         && (receiver.owner.is_none() || receiver.owner == request.owner);

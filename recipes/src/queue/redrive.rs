@@ -88,7 +88,9 @@ pub(super) fn redrive_ids(
     check_bounds("id", ids.len(), 1, MAX_REDRIVE_IDS)?;
     let source = source_for(txn.view(), queue, to)?;
     let queue_txn = QueueTxn::open(txn, &source);
-    let (mut found, mut skipped, mut bytes) = (Vec::<RedrivenMessage>::new(), Vec::new(), 0);
+    let mut found = Vec::<RedrivenMessage>::new();
+    let mut skipped = Vec::new();
+    let mut bytes = 0;
     for &id in ids {
         if bytes >= MAX_MOVED_BYTES {
             break;
@@ -154,7 +156,9 @@ impl RedriveBatch<'_> {
     /// Finds the first ready messages that have a destination. Also returns the ID to continue after, if there may be
     /// more.
     fn find(&self, queue_txn: &QueueTxn<'_, '_>) -> (Vec<RedrivenMessage>, Option<MessageId>) {
-        let (mut found, mut last, mut bytes) = (Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut last = None;
+        let mut bytes = 0;
         let view = queue_txn.txn.view();
         let from = self
             .after

@@ -86,7 +86,8 @@ impl QueueTxn<'_, '_> {
         let Some(name) = body.schedule else { return };
         let worker =
             in_flight.owner.clone().or_else(|| read::session_name(self.txn.view(), in_flight.session?));
-        let (id, attempts) = (in_flight.position.id, in_flight.history.deliveries);
+        let id = in_flight.position.id;
+        let attempts = in_flight.history.deliveries;
         schedule::on_attempt_started(self.txn, name, id, attempts, &worker.unwrap_or_default());
     }
 

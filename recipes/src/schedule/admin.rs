@@ -30,7 +30,8 @@ pub(super) fn put(
     if before.as_ref().is_some_and(|before| before.definition == *definition) {
         return Ok(Outcome::Put(false));
     }
-    let (key, value) = (state::key(name, DEFINITION), encode_value(definition));
+    let key = state::key(name, DEFINITION);
+    let value = encode_value(definition);
     txn.check_quota(
         Purpose::Coordination,
         match txn.get(&key) {

@@ -154,9 +154,12 @@ pub fn run_id(name: &str, time: &str, trigger: Option<Revision>) -> String {
 
 /// Records that a worker has received a run's message.
 pub(crate) fn on_attempt_started(txn: &mut Txn<'_>, name: &str, id: MessageId, attempts: u32, worker: &str) {
-    let (now, worker) = (txn.view().calendar_time(), stored_text(txn, worker));
+    let now = txn.view().calendar_time();
+    let worker = stored_text(txn, worker);
     update_attempt(txn, name, id, |run| {
-        (run.attempts, run.started, run.worker) = (Some(attempts), Some(now), worker);
+        run.attempts = Some(attempts);
+        run.started = Some(now);
+        run.worker = worker;
         run.reason.take_if(|_| attempts == 1);
     });
 }
@@ -164,7 +167,10 @@ pub(crate) fn on_attempt_started(txn: &mut Txn<'_>, name: &str, id: MessageId, a
 /// Records that a delivery has ended without an ack. `attempts` includes it only if it counts.
 pub(crate) fn on_attempt_ended(txn: &mut Txn<'_>, name: &str, id: MessageId, attempts: u32, reason: &str) {
     let reason = stored_text(txn, reason);
-    update_attempt(txn, name, id, |run| (run.attempts, run.reason) = (Some(attempts), reason));
+    update_attempt(txn, name, id, |run| {
+        run.attempts = Some(attempts);
+        run.reason = reason;
+    });
 }
 
 /// Ends the run whose message has left its queue. `reason` is used unless an attempt has left one.
@@ -178,7 +184,8 @@ pub(crate) fn on_message_removed(
     let Some(mut state) = sender_state(txn, name, id) else { return };
     *state.totals.of(result) += 1;
     if let Some(run) = state.runs.iter_mut().find(|run| run.message == Some(id)) {
-        (run.state, run.ended) = (result, Some(txn.view().calendar_time()));
+        run.state = result;
+        run.ended = Some(txn.view().calendar_time());
         if run.reason.is_none() && txn.level().tracks_run_attempts() {
             run.reason = stored_text(txn, reason);
         }

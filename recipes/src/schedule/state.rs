@@ -130,7 +130,8 @@ pub(super) fn plan(txn: &mut Txn<'_>, name: &str, schedule: Schedule, mut times:
     let is_set_back = state.passed > txn.view().calendar_time();
     times.retain(|time| (is_set_back || *time > state.passed) && state.fired_until(*time).is_none());
     let acts_at = times.first().map(|due| definition.fires_at(name, *due));
-    (state.upcoming, state.blocked) = (times, None);
+    state.upcoming = times;
+    state.blocked = None;
     reindex(txn, name, &mut state, acts_at);
     write(txn, name, &state);
 }

@@ -11,7 +11,8 @@ const RETRY_MIN: u64 = 1_000;
 const RETRY_MAX: u64 = 30_000;
 
 pub(super) fn apply(txn: &mut Txn<'_>, principal: &Principal, step: Step) -> Result<Outcome, StoreRejection> {
-    let (Step { name, defined, due, action }, now) = (step, txn.view().calendar_time());
+    let Step { name, defined, due, action } = step;
+    let now = txn.view().calendar_time();
     let is_next = |it: &Schedule| {
         it.defined == defined && it.state.upcoming.first() == Some(&due) && it.state.acts_at <= Some(now)
     };
@@ -88,7 +89,8 @@ pub(super) fn trigger(
     time: &str,
 ) -> Result<Outcome, StoreRejection> {
     let mut schedule = state::read(txn.view(), name).ok_or(Rejection::NotFound)?;
-    let (id, now) = (run_id(name, time, Some(txn.revision())), txn.view().calendar_time());
+    let id = run_id(name, time, Some(txn.revision()));
+    let now = txn.view().calendar_time();
     let time_left = schedule.definition.starting_deadline;
     let run = send(txn, principal, name, &mut schedule, Labels { id: &id, time }, now, time_left)?;
     let run = Run { trigger: Some(txn.revision()), ..run };
@@ -124,7 +126,8 @@ fn send(
     start_within: Option<Millis>,
 ) -> Result<Run, StoreRejection> {
     let headers = [("schedule", name), ("schedule-run", labels.id), ("schedule-time", labels.time)];
-    let (value, content_type) = (definition.value.clone(), definition.content_type.clone());
+    let value = definition.value.clone();
+    let content_type = definition.content_type.clone();
     let run = match &definition.target {
         Target::Queue(target) => {
             let headers =

@@ -81,7 +81,8 @@ impl HashRing {
 fn ring_entries(
     candidate: &Arc<Candidate>,
 ) -> impl Iterator<Item = ((u64, Arc<str>), Arc<Candidate>)> + use<> {
-    let (id, candidate): (Arc<str>, _) = ((&*candidate.id).into(), candidate.clone());
+    let id: Arc<str> = (&*candidate.id).into();
+    let candidate = candidate.clone();
     points(&candidate).map(move |point| ((point, id.clone()), candidate.clone()))
 }
 

@@ -4,7 +4,8 @@ use super::keys::{REMOVE, RESTORED, ServiceKeys};
 use crate::invariants::{Checked, Object};
 
 pub(crate) fn check(service: &Object<'_>) -> Checked {
-    let (view, keys) = (service.view, ServiceKeys::new(service.name));
+    let view = service.view;
+    let keys = ServiceKeys::new(service.name);
     let stored: Vec<_> = keys.instances(view, None).map(|instance| instance.read()).collect();
     let instances = || stored.iter().map(|(_, instance)| instance);
     let counts = keys.counts(view);

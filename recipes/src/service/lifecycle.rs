@@ -280,7 +280,8 @@ fn update_up_since(instance: &mut Instance, now: Timestamp) {
 }
 
 fn check_duration(what: &str, length: Millis) -> Result<(), StoreRejection> {
-    let (length, most) = (usize::try_from(length.0), usize::try_from(MAX_DURATION_MS));
+    let length = usize::try_from(length.0);
+    let most = usize::try_from(MAX_DURATION_MS);
     check_bounds(what, length.unwrap_or(usize::MAX), 0, most.unwrap_or(usize::MAX))
 }
 

@@ -14,7 +14,8 @@ impl WeightTree {
 
     /// Returns the sum of the weights before this index.
     fn prefix_sum(&self, index: usize) -> u64 {
-        let (mut rest, mut sum) = (index, 0);
+        let mut rest = index;
+        let mut sum = 0;
         while rest > 0 {
             sum += self.sums[rest - 1];
             rest &= rest - 1;

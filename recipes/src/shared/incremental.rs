@@ -50,7 +50,8 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, recipe: ResourceType, what: &[u8]) -> 
     let cause = if *broken == 0 { Cause::Command } else { Cause::Broken };
     let task = &what[..what.len() - from.len()];
     let prefix = Key::new(recipe, &[&task[..task.len() - 11], &[*part]].concat());
-    let (first, end) = (prefix.extended(&[from]), Key::after_prefix(prefix.as_bytes()));
+    let first = prefix.extended(&[from]);
+    let end = Key::after_prefix(prefix.as_bytes());
     let some = txn.view().span(&first, end.as_ref()).take(batch_size(txn));
     let some: Vec<(Key, bool)> =
         some.map(|(key, record)| (key.clone(), record.mod_revision <= upto)).collect();
@@ -98,13 +99,17 @@ pub(crate) fn delete_by_prefix(
         return Err(StoreRejection::Malformed);
     }
     let next = names::list(txn.view(), resource_type, &named.prefix, named.after.as_deref(), BATCH_SIZE);
-    let (mut count, mut keys, mut last, are_all) = (0, 0, None, next.len() < BATCH_SIZE);
+    let mut count = 0;
+    let mut keys = 0;
+    let mut last = None;
+    let are_all = next.len() < BATCH_SIZE;
     for name in next {
         if keys >= BATCH_SIZE {
             return Ok(DeletedBatch { count, last });
         }
         if let Some(had) = forget(txn, &name) {
-            (count, keys) = (count + 1, keys + had);
+            count = count + 1;
+            keys = keys + had;
         }
         last = Some(name.into());
     }

@@ -55,7 +55,8 @@ impl DeadLetters {
         if self.letters == 0 || bytes > self.bytes {
             return false;
         }
-        (self.letters, self.bytes) = (self.letters - 1, self.bytes - bytes);
+        self.letters = self.letters - 1;
+        self.bytes = self.bytes - bytes;
         true
     }
 }

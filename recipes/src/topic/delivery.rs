@@ -347,8 +347,8 @@ pub(super) fn on_sessions_ended(
         for (_, _, key, record) in
             of_one.iter().filter(|(_, part, ..)| matches!(part, SubscriptionKeyKind::InFlight))
         {
-            let (position, mut delivery) =
-                (MessagePosition::from_key(key), decoded::<InFlight>(&record.value));
+            let position = MessagePosition::from_key(key);
+            let mut delivery = decoded::<InFlight>(&record.value);
             if *key != keys.in_flight(position) {
                 continue;
             }

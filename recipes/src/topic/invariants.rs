@@ -15,7 +15,8 @@ pub(crate) fn check(topic: &Object<'_>) -> Checked {
 }
 
 fn check_log(topic: &Object<'_>) -> Checked {
-    let (view, handle) = (topic.view, TopicHandle::new(topic.name));
+    let view = topic.view;
+    let handle = TopicHandle::new(topic.name);
     let state = handle.log(view).unwrap_or_default();
     let messages: Vec<(u64, Message)> =
         handle.messages_from(view, 0).map(|(seq, record)| (seq, decoded(&record.value))).collect();

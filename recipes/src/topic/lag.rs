@@ -124,7 +124,9 @@ impl LagCounter {
             .map(|it| (it.name, it.subscription, it.lag.unwrap_or_default()))
             .collect();
         next.sort_by_key(|number| std::cmp::Reverse(position(subject, of[*number].1.cursor)));
-        let (subject, counting, at) = (subject.into(), Vec::new(), MessagePosition::default());
+        let subject = subject.into();
+        let counting = Vec::new();
+        let at = MessagePosition::default();
         Self {
             subject,
             revision,
@@ -156,7 +158,8 @@ impl LagCounter {
         let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
             // Messages published after the starting revision are not counted.
             if place.revision <= self.revision {
-                let (key, dead) = (head.key.map(Into::into), head.dead.clone());
+                let key = head.key.map(Into::into);
+                let dead = head.dead.clone();
                 heads.push(LagEntry { position: position(&self.subject, place), time: head.time, key, dead });
             }
             Some(0)

@@ -25,7 +25,8 @@ pub(super) fn record_loss(txn: &mut Txn<'_>, log: &TopicState) {
 /// Raises the watermark when a topic is deleted.
 pub(super) fn record_deleted_topic(txn: &mut Txn<'_>, log: &TopicState) {
     let mark = watermark(txn.view());
-    let (seq, revision) = (mark.seq.max(log.last_seq), mark.revision.max(log.floor_revision));
+    let seq = mark.seq.max(log.last_seq);
+    let revision = mark.revision.max(log.floor_revision);
     let raised = TopicWatermark { seq, revision, lost: None };
     if raised != mark {
         put_watermark(txn, &raised);
@@ -43,7 +44,8 @@ pub(super) fn report_gap(
         return None;
     }
     let from = from.max(subscription.gap_reported_upto);
-    (subscription.gap_reported_upto, subscription.gaps) = (to, subscription.gaps + 1);
+    subscription.gap_reported_upto = to;
+    subscription.gaps = subscription.gaps + 1;
     Some((from, to))
 }
 
@@ -54,7 +56,8 @@ fn find_gap(view: View<'_>, subject: &str, subscription: &Subscription) -> Optio
         let floor = topic.log(view).unwrap_or_else(|| topic.initial_state(view)).floor;
         return (after.seq < floor).then_some((after.seq, floor));
     }
-    let (from, floor) = (after.revision, floor(view));
+    let from = after.revision;
+    let floor = floor(view);
     if from >= floor {
         return None;
     }

@@ -119,7 +119,8 @@ impl TopicState {
     pub(super) fn floor_position(&self) -> MessagePosition {
         // Before losses were numbered, only the revision was stored.
         let unknown = if self.floor_revision > Revision(0) { u64::MAX } else { 0 };
-        let (revision, number) = (self.floor_revision, self.floor_number.unwrap_or(unknown));
+        let revision = self.floor_revision;
+        let number = self.floor_number.unwrap_or(unknown);
         if revision > Revision(0) {
             MessagePosition { revision, number, seq: self.floor }
         } else {
@@ -239,7 +240,9 @@ impl<'n> TopicHandle<'n> {
 
     /// Appends messages as one publish.
     pub fn append(&self, txn: &mut Txn<'_>, log: &mut TopicState, drafts: Vec<NewTopicMessage>) {
-        let (revision, epoch, epoch_start) = (txn.revision(), txn.view().epoch(), txn.view().epoch_start());
+        let revision = txn.revision();
+        let epoch = txn.view().epoch();
+        let epoch_start = txn.view().epoch_start();
         // After a restore, skip ahead: the old cluster may already have assigned the next seqs.
         if log.last_seq < epoch_start.0 {
             log.epoch_jumps.get_or_insert_default().push((log.last_seq, epoch));
@@ -249,7 +252,9 @@ impl<'n> TopicHandle<'n> {
             txn.view().scan(RESOURCE_TYPE, global_key(ORDER, &revision.0.to_be_bytes()).name()).next_back();
         let number = newest.map_or(0, |(key, _)| last_number(key) + 1);
         let publish_id = PublishId { revision, number };
-        let (topic, first, count) = (self.name.into(), log.last_seq + 1, drafts.len() as u64);
+        let topic = self.name.into();
+        let first = log.last_seq + 1;
+        let count = drafts.len() as u64;
         put(txn, publish_id.key(), &Publication { topic, first, count, time: txn.now() });
         for draft in drafts {
             log.last_seq += 1;
@@ -315,9 +320,11 @@ impl<'n> TopicHandle<'n> {
         if txn.level().numbers_losses() {
             lost_keys::record_loss(txn, self, log, key.as_deref(), place);
             log.spare(seq);
-            (log.floor_number, log.lost) = (Some(place.number), Some(0));
+            log.floor_number = Some(place.number);
+            log.lost = Some(0);
         }
-        (log.floor, log.floor_revision) = (seq, place.revision);
+        log.floor = seq;
+        log.floor_revision = place.revision;
         true
     }
 

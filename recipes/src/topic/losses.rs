@@ -58,8 +58,8 @@ struct TopicTombstone {
 fn losses(view: View<'_>) -> LossCounters {
     let known = view.get(&global_key(LOSSES, &[])).map(|record| decoded(&record.value));
     known.unwrap_or_else(|| {
-        let (newest, newest_gone) =
-            (MessagePosition::after(floor(view)), MessagePosition::after(watermark(view).revision));
+        let newest = MessagePosition::after(floor(view));
+        let newest_gone = MessagePosition::after(watermark(view).revision);
         LossCounters { count: UNNUMBERED, newest, gone: UNNUMBERED, newest_gone }
     })
 }
@@ -96,9 +96,11 @@ pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &
         return;
     }
     let mut losses = losses(txn.view());
-    let (number, place) = (log.loss_number(), log.floor_position());
+    let number = log.loss_number();
+    let place = log.floor_position();
     if place > MessagePosition::default() && (number > losses.gone || place > losses.newest_gone) {
-        (losses.gone, losses.newest_gone) = (losses.gone.max(number), losses.newest_gone.max(place));
+        losses.gone = losses.gone.max(number);
+        losses.newest_gone = losses.newest_gone.max(place);
         put(txn, global_key(LOSSES, &[]), &losses);
     }
     if let Some(known) = known {
@@ -108,7 +110,8 @@ pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &
         // If the topic exists again, its own counters are newer than this tombstone.
         if TopicHandle::new(&name).log(txn.view()).is_none() {
             let TopicWatermark { seq, revision, lost } = watermark(txn.view());
-            let (seq, revision) = (seq.max(log.last_seq), revision.max(log.floor_revision));
+            let seq = seq.max(log.last_seq);
+            let revision = revision.max(log.floor_revision);
             put_watermark(txn, &TopicWatermark { seq, revision, lost: lost.max(Some(log.loss_number())) });
             lost_keys::forget(txn, &name);
         }
@@ -215,7 +218,8 @@ fn newest_loss_of_pattern(
         };
         covered.then(lost).flatten().map(|place| place.revision)
     };
-    let (mut newest, mut last) = (None, None::<String>);
+    let mut newest = None;
+    let mut last = None::<String>;
     for scanned in 0.. {
         let Some(name) = read::names(view, subject::literal_prefix(pattern), last.as_deref(), 1).pop() else {
             break;

@@ -56,7 +56,8 @@ pub struct UnknownKeyLoss {
 
 impl UnknownKeyLoss {
     fn add(&mut self, lost: &LostKey) {
-        (self.position, self.number) = (self.position.max(lost.position), self.number.max(lost.number));
+        self.position = self.position.max(lost.position);
+        self.number = self.number.max(lost.number);
     }
 }
 

@@ -112,7 +112,8 @@ fn gather(
             if !wanted(head) {
                 return None;
             }
-            let (message, content_type) = (decoded::<Message>(&record.value), record.content_type.clone());
+            let message = decoded::<Message>(&record.value);
+            let content_type = record.content_type.clone();
             let bytes = size(&message);
             found.push(LocatedMessage { topic: topic.clone(), position, content_type, message });
             Some(bytes)
@@ -200,11 +201,13 @@ impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Opti
         }
         let head: MessageMetadata<'_> = decoded(&record.value);
         let position = MessagePosition { revision: record.mod_revision, number: head.number, seq };
-        (self.progress.scanned, self.progress.upto) = (self.progress.scanned + 1, position);
+        self.progress.scanned = self.progress.scanned + 1;
+        self.progress.upto = position;
         if head.expires.is_none_or(|at| at > self.now)
             && let Some(bytes) = (self.take)(topic, position, record, &head)
         {
-            (self.taken, self.bytes) = (self.taken + 1, self.bytes + bytes);
+            self.taken = self.taken + 1;
+            self.bytes = self.bytes + bytes;
         }
         true
     }
@@ -213,7 +216,8 @@ impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Opti
         if !self.is_within_limits(end.revision) {
             return false;
         }
-        (self.progress.scanned, self.progress.upto) = (self.progress.scanned + 1, end);
+        self.progress.scanned = self.progress.scanned + 1;
+        self.progress.upto = end;
         true
     }
 }

@@ -133,7 +133,8 @@ fn save_subscription(
             return;
         }
         // This receive has just checked for losses after the cursor.
-        (now.last_loss_seen, now.last_read) = (Some(losses::latest_loss_number(txn.view())), Some(txn.now()));
+        now.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
+        now.last_read = Some(txn.now());
     }
     if now != *before {
         keys.store(txn, &now);
@@ -188,7 +189,8 @@ impl ReceiveContext<'_> {
         subscription: &mut Subscription,
         max: usize,
     ) -> Result<Vec<Delivery>, StoreRejection> {
-        let (mut deliveries, mut bytes) = (Vec::new(), 0);
+        let mut deliveries = Vec::new();
+        let mut bytes = 0;
         for _ in 0..MAX_SCANNED {
             let Some((position, returned)) = self.subscriber.first_returned(txn.view()) else { break };
             if deliveries.len() == max || bytes >= MAX_BODY_BYTES {
@@ -223,7 +225,8 @@ impl ReceiveContext<'_> {
         deliveries: u64,
     ) -> Result<Delivery, StoreRejection> {
         let LocatedMessage { topic, position, content_type, message } = found;
-        let (topic, delivered) = (Box::from(&*topic), txn.revision());
+        let topic = Box::from(&*topic);
+        let delivered = txn.revision();
         subscription.delivered += 1;
         if self.needs_ack {
             if let Some(session) = self.session {
@@ -239,7 +242,8 @@ impl ReceiveContext<'_> {
         } else {
             subscription.acked += 1;
         }
-        let (receipt, until) = (Receipt { position, delivered }, self.until);
+        let receipt = Receipt { position, delivered };
+        let until = self.until;
         Ok(Delivery { receipt, topic, deliveries, content_type, message, until })
     }
 }
@@ -249,16 +253,18 @@ fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscri
     if !txn.level().numbers_losses() {
         return legacy::report_gap(txn, name, subscription);
     }
-    let (last_loss_seen, filter) = (subscription.last_loss_seen, subscription.settings.filter.as_deref());
-    let (after, known) = (subscription.cursor, last_loss_seen.unwrap_or_default());
+    let last_loss_seen = subscription.last_loss_seen;
+    let filter = subscription.settings.filter.as_deref();
+    let after = subscription.cursor;
+    let known = last_loss_seen.unwrap_or_default();
     let ahead = losses::find_gap(txn.view(), &name.subject, filter, after, known);
     // A subscription that was notified before losses were numbered has only a position.
     let ahead = ahead.filter(|(_, to)| last_loss_seen.is_some() || *to > subscription.gap_reported_upto);
     let reported_upto = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
     let ahead = ahead.map(|(from, to)| (from.max(reported_upto), to));
     if let Some((_, to)) = ahead {
-        (subscription.last_loss_seen, subscription.gap_reported_upto) =
-            (Some(losses::latest_loss_number(txn.view())), to);
+        subscription.last_loss_seen = Some(losses::latest_loss_number(txn.view()));
+        subscription.gap_reported_upto = to;
     }
     let gap = losses::merge_gaps(subscription.missed.take(), ahead);
     subscription.gaps += u64::from(gap.is_some());

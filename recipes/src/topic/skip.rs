@@ -109,7 +109,8 @@ impl Search<'_> {
         let is_later = |(seq, record): (u64, &Record)| position_of(seq, record) > position;
         let (newest, _) = topic.newest(self.view).filter(|newest| is_later(*newest))?;
         let (oldest, _) = topic.messages_from(self.view, 0).next()?;
-        let (mut low, mut high) = (oldest, newest);
+        let mut low = oldest;
+        let mut high = newest;
         while low < high {
             let middle = low + (high - low) / 2;
             if topic.messages_from(self.view, middle).next().is_none_or(is_later) {

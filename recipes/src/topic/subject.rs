@@ -35,7 +35,8 @@ pub fn is_pattern(subject: &str) -> bool {
 /// Returns whether a subject, with or without wildcards, matches this topic.
 #[must_use]
 pub fn covers(subject: &str, topic: &str) -> bool {
-    let (mut wanted, mut actual) = (subject.split('.'), topic.split('.'));
+    let mut wanted = subject.split('.');
+    let mut actual = topic.split('.');
     loop {
         match (wanted.next(), actual.next()) {
             (None, None) | (Some(">"), Some(_)) => return true,

@@ -269,8 +269,8 @@ impl Subscription {
     /// Whether retention has removed unconsumed messages, and the next receive will report that.
     #[must_use]
     pub fn has_unreported_gap(&self, view: View<'_>, name: &SubscriptionName) -> bool {
-        let (filter, last_loss_seen) =
-            (self.settings.filter.as_deref(), self.last_loss_seen.unwrap_or_default());
+        let filter = self.settings.filter.as_deref();
+        let last_loss_seen = self.last_loss_seen.unwrap_or_default();
         let ahead = losses::find_gap(view, &name.subject, filter, self.cursor, last_loss_seen);
         self.missed.is_some()
             || ahead.is_some_and(|(_, to)| self.last_loss_seen.is_some() || to > self.gap_reported_upto)
@@ -282,8 +282,8 @@ impl Subscription {
         self.missed = None;
         if txn.level().numbers_losses() {
             let known = matches!(start, Start::After(_));
-            (self.last_loss_seen, self.gap_reported_upto) =
-                (Some(if known { 0 } else { losses::latest_loss_number(txn.view()) }), 0);
+            self.last_loss_seen = Some(if known { 0 } else { losses::latest_loss_number(txn.view()) });
+            self.gap_reported_upto = 0;
         } else {
             let floor = log::floor(txn.view()).0;
             let first = start == Start::First && subject::is_pattern(&name.subject);
@@ -412,7 +412,9 @@ pub(super) fn seek(
     }
     subscription.cursor = start_position(txn.view(), name, start);
     subscription.reset_gap_tracking(txn, name, start);
-    (subscription.in_flight, subscription.returned, subscription.suspects) = (0, 0, None);
+    subscription.in_flight = 0;
+    subscription.returned = 0;
+    subscription.suspects = None;
     keys.store(txn, &subscription);
     Ok(Outcome::Subscribed(false, subscription))
 }

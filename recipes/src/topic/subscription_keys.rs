@@ -145,7 +145,8 @@ impl<'n> SubscriptionKeys<'n> {
     }
 
     pub fn timer_payload(&self, position: MessagePosition) -> Vec<u8> {
-        let (subject, name) = (self.subject.into(), self.name.into());
+        let subject = self.subject.into();
+        let name = self.name.into();
         match self.incarnation {
             None => TopicTimer::Delivery { subject, name, position },
             Some(incarnation) => TopicTimer::IncarnationDelivery { subject, name, position, incarnation },
@@ -157,7 +158,8 @@ impl<'n> SubscriptionKeys<'n> {
     /// will delete the rest, in which case the caller must start a new incarnation.
     pub fn delete_deliveries(&self, txn: &mut Txn<'_>) -> bool {
         let most = if txn.level().bounded_entries() { MAX_DELETED_PER_ENTRY } else { usize::MAX };
-        let (flying, back) = (self.all_in_flight(), self.all_returned());
+        let flying = self.all_in_flight();
+        let back = self.all_returned();
         let view = txn.view();
         let flying =
             view.with_prefix(flying).map(|(key, record)| (key, decoded::<InFlight>(&record.value).until));

@@ -56,7 +56,8 @@ impl<T: ClaimTerms> WaitQueue<T> {
     /// Deletes one batch of broken holds, and calls `ended` for each so that the recipe can clean up.
     pub fn delete_broken_batch(&self, txn: &mut Txn<'_>, ended: impl Fn(&mut Txn<'_>, &Hold<T>)) {
         let Some(broken) = self.break_marker(txn.view()) else { return };
-        let (first, end) = (self.key(HOLD, &[0]), self.key_after_token(broken.upto));
+        let first = self.key(HOLD, &[0]);
+        let end = self.key_after_token(broken.upto);
         let over = txn.view().span(&first, Some(&end)).take(incremental::batch_size(txn));
         let over: Vec<(Key, Hold<T>)> =
             over.map(|(key, record)| (key.clone(), decoded(&record.value))).collect();

@@ -112,7 +112,10 @@ impl<T> WaitingClaim<T> {
     /// Converts the waiter into a blocker of those behind it. It has no fencing token yet, so the token is 0.
     pub fn into_blocker(self) -> Hold<T> {
         let Self { session, owner, terms, since, meta, .. } = self;
-        let (token, ordinal, count, overdue) = (Revision(0), 0, 0, false);
+        let token = Revision(0);
+        let ordinal = 0;
+        let count = 0;
+        let overdue = false;
         Hold {
             session,
             owner,

@@ -39,13 +39,16 @@ impl Driver {
     }
 
     pub fn action(&mut self, action: Action) -> Result<StoreOutcome, StoreRejection> {
-        let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
+        let principal = Principal("ann".into());
+        let idempotency = None;
+        let guards = Vec::new();
         self.command(&Command { principal, idempotency, guards, action }).result
     }
 
     pub fn command(&mut self, command: &Command) -> Reply {
         let command = command.encode();
-        let (reply, other) = (self.store.apply(self.now, &command), self.other.apply(self.now, &command));
+        let reply = self.store.apply(self.now, &command);
+        let other = self.other.apply(self.now, &command);
         assert_eq!(reply, other, "replicas answer the same");
         assert_eq!((self.store.hash(), self.store.due()), (self.other.hash(), self.other.due()));
         if self.store.live_bytes() < LARGE {
@@ -82,7 +85,8 @@ impl Driver {
     /// Closes these sessions atomically in one transaction.
     pub fn close(&mut self, ids: &[u64]) -> bool {
         let close = |id: &u64| coracle_store::Operation::CloseSession(SessionId(*id));
-        let (conditions, otherwise) = (Vec::new(), Vec::new());
+        let conditions = Vec::new();
+        let otherwise = Vec::new();
         let then = ids.iter().map(close).collect();
         self.action(Action::Transaction(Transaction { conditions, then, otherwise })).is_ok()
     }
@@ -90,7 +94,8 @@ impl Driver {
     /// Returns whether a write guarded by this fencing token would be accepted.
     pub fn holds(&mut self, lock: &str, token: Revision) -> bool {
         let conditions = vec![Condition::LockHeld(lock.into(), token).encode()];
-        let (then, otherwise) = (Vec::new(), Vec::new());
+        let then = Vec::new();
+        let otherwise = Vec::new();
         match self.action(Action::Transaction(Transaction { conditions, then, otherwise })) {
             Ok(StoreOutcome::Transaction(done)) => done.succeeded,
             other => panic!("{other:?}"),

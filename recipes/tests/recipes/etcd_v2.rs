@@ -38,7 +38,9 @@ fn listed(driver: &Driver) -> Model {
             add(child, all);
         }
     }
-    let (view, root, mut all) = (driver.store.view(), Path::new(""), Model::new());
+    let view = driver.store.view();
+    let root = Path::new("");
+    let mut all = Model::new();
     let rows: Vec<_> = etcd_v2::descendants(view, &root, true, None).collect();
     add(Tree::new(root, etcd_v2::Node::default(), &rows), &mut all);
     all
@@ -122,9 +124,11 @@ proptest! {
     fn v2_tree_agrees_with_the_model(
         steps in vec((vec(prop::sample::select(vec!["/a", "/a\0", "/ab"]), 1..4), verb(), 0..8_u64), 1..50),
     ) {
-        let (mut driver, mut model) = (Driver::new(), Model::new());
+        let mut driver = Driver::new();
+        let mut model = Model::new();
         for (names, verb, pause) in steps {
-            let (path, before) = (names.concat(), etcd_v2::index(driver.store.view()));
+            let path = names.concat();
+            let before = etcd_v2::index(driver.store.view());
             let is_done = modelled(&mut model, driver.now.0, &path, &verb);
             let index = run(&mut driver, &path, verb).ok().map(|event| event.index);
             prop_assert_eq!(index, is_done.then_some(before + 1));

@@ -86,7 +86,8 @@ fn check_recordings(levels: impl IntoIterator<Item = u8>) {
 #[test]
 fn every_recorded_operation_is_authorized() {
     let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
-    let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
+    let ann = Principal::user("ann");
+    let bob = Principal::user("bob");
     let verbs = Verb::ALL.into_iter().filter(|verb| *verb != Verb::Admin).collect();
     let limits = RoleLimits { bytes: Some(u64::MAX / 2), ..RoleLimits::default() };
     let role = |name: &str, rule| AuthChange::Role {
@@ -128,7 +129,8 @@ fn every_recorded_operation_is_authorized() {
     };
     let mut denied = 0;
     for run in runs(&entries(FeatureLevel::FIRST)) {
-        let (mut open, mut closed) = (store(false), store(true));
+        let mut open = store(false);
+        let mut closed = store(true);
         for entry in run {
             let Ok(mut submitted) = Command::decode(&entry.command) else { continue };
             if matches!(submitted.action, Action::One(Operation::Program(_))) {
@@ -145,8 +147,8 @@ fn every_recorded_operation_is_authorized() {
                 Action::Expire(_) | Action::MarkSuspect(..) | Action::Advance | Action::RaiseLevel(_)
             );
             submitted.principal = if is_duty { Principal::cluster() } else { ann.clone() };
-            let (expected, actual) =
-                (open.apply(entry.time, &submitted.encode()), closed.apply(entry.time, &submitted.encode()));
+            let expected = open.apply(entry.time, &submitted.encode());
+            let actual = closed.apply(entry.time, &submitted.encode());
             // That key has another size.
             if matches!(expected.result, Err(Rejection::QuotaExceeded { .. }))
                 || matches!(actual.result, Err(Rejection::QuotaExceeded { .. }))
@@ -274,7 +276,8 @@ fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
     for run in runs(&added_entries(FeatureLevel::WAITER_EVICTION)) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::WAITER_EVICTION);
         for entry in run {
-            let (bytes, before) = (&entry.command, store.revision());
+            let bytes = &entry.command;
+            let before = store.revision();
             let has_effect = store.apply(entry.time, bytes).result.is_ok() && store.revision() > before;
             if let Some(kind) = kind_at_level_7(&Command::decode(bytes).unwrap()) {
                 counts.entry(kind).or_default()[usize::from(has_effect)] += 1;

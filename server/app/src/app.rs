@@ -302,7 +302,8 @@ impl App {
         if sessions.is_empty() {
             return Vec::new();
         }
-        let (from_leader, now) = (self.node.remaining_ttls(sessions, self.deadline()).await, Instant::now());
+        let from_leader = self.node.remaining_ttls(sessions, self.deadline()).await;
+        let now = Instant::now();
         let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
         from_leader.into_iter().zip(known).map(|(from_leader, known)| from_leader.or(known)).collect()
     }

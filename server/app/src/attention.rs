@@ -160,7 +160,8 @@ impl<'a> Subject<'a> {
     /// `text` continues a sentence that begins with the object, and ends with the remedy.
     fn problem(self, kind: Kind, since: Option<Timestamp>, text: &str) -> AttentionItem {
         let mut item = kind.item(format!("The {} `{}` {text}", noun(self.family), self.name));
-        (item.family, item.name) = (Some(self.family.to_owned()), Some(self.name.to_owned()));
+        item.family = Some(self.family.to_owned());
+        item.name = Some(self.name.to_owned());
         item.since = since.map(instant);
         item
     }

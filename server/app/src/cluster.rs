@@ -105,7 +105,8 @@ pub async fn compact(
     if target > newest {
         return Err(HistoryError::Future(newest).into());
     }
-    let (mut part, mut reached) = (0, Revision(0));
+    let mut part = 0;
+    let mut reached = Revision(0);
     loop {
         let caller = caller.part(part).with_deadline(app.deadline());
         let reply = app.propose(caller, Action::Compact(target)).await.map_err(ApiError::from);
@@ -119,7 +120,8 @@ pub async fn compact(
         if done.outcome >= target || (part > 0 && done.outcome <= reached) {
             return Ok(done);
         }
-        (reached, part) = (done.outcome, part + 1);
+        reached = done.outcome;
+        part = part + 1;
     }
 }
 

@@ -70,7 +70,8 @@ pub struct DeadlockEdge {
 impl ApiError {
     #[must_use]
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
-        let (effect, detail) = (code.effect(), detail.into());
+        let effect = code.effect();
+        let detail = detail.into();
         Self(Box::new(ErrorDetails {
             code,
             effect,

@@ -147,7 +147,8 @@ fn has_had_leader(app: &App) -> bool {
 /// `no_leader` after the request timeout, or when a node that had a leader is cut off (for a stream, see
 /// [`has_lost_leader`]). `shutting_down` for a stream.
 pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), ApiError> {
-    let (deadline, mut backoff) = (app.deadline(), Backoff::UNTIL_DEADLINE);
+    let deadline = app.deadline();
+    let mut backoff = Backoff::UNTIL_DEADLINE;
     while app.leader().is_none() {
         if is_stream && app.is_draining() {
             return Err(EvictionReason::Draining.into());

@@ -91,7 +91,8 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
         .read(|store| (etcd_v2::find(store.view(), &path), etcd_v2::index(store.view()), store.revision()));
     app.v2.count_read(found.is_ok());
     let node = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?;
-    let (mut rows, mut reader) = (Vec::new(), app.node.pinned_reader(Some(revision)));
+    let mut rows = Vec::new();
+    let mut reader = app.node.pinned_reader(Some(revision));
     let mut more = node.value.is_none();
     while more {
         let after: Option<Key> = rows.last().map(|(key, _)| Key::clone(key));

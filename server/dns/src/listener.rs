@@ -41,7 +41,8 @@ impl DnsListener {
             app: OnceLock::new(),
         });
         let (listener, socket) = bind_both(address).await?;
-        let (address, socket) = (listener.local_addr()?, Arc::new(socket));
+        let address = listener.local_addr()?;
+        let socket = Arc::new(socket);
         let limits = tcp::Limits {
             connections: config.dns_max_connections,
             timeout: config.header_timeout.as_duration(),

@@ -98,13 +98,15 @@ mod tests {
     #[tokio::test]
     async fn a_failing_recursor_is_not_asked_first_again() {
         let bind = async || UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let (failing, working) = (bind().await, bind().await);
+        let failing = bind().await;
+        let working = bind().await;
         let recursors = Recursors::new(vec![failing.local_addr().unwrap(), working.local_addr().unwrap()]);
         let respond = async |server: &UdpSocket, code: ResponseCode| {
             let mut buffer = [0; 512];
             let (length, from) = server.recv_from(&mut buffer).await.unwrap();
             let mut message = Message::from_vec(&buffer[..length]).unwrap();
-            (message.metadata.message_type, message.metadata.response_code) = (MessageType::Response, code);
+            message.metadata.message_type = MessageType::Response;
+            message.metadata.response_code = code;
             server.send_to(&message.to_vec().unwrap(), from).await.unwrap();
         };
         let resolve = async || assert!(recursors.resolve(Query::default()).await.is_ok());

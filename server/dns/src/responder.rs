@@ -60,7 +60,9 @@ impl Responder {
     /// Returns a response of at most `limit` bytes, or `None` if it cannot be encoded.
     pub async fn respond(&self, request: &Request, route: Route, limit: u16) -> Option<Vec<u8>> {
         let answer = self.answer_once_loaded(request, route).await;
-        let (name, kind, code) = (&request.question.name, request.question.query_type, answer.code());
+        let name = &request.question.name;
+        let kind = request.question.query_type;
+        let code = answer.code();
         tracing::debug!(client = %route.client, %name, %kind, ?code, "DNS query");
         let encoded = response::encode(&self.zone, request, &answer, limit)
             .inspect_err(|error| tracing::error!(%error, %name, %kind, "cannot encode a DNS response"))
@@ -201,7 +203,8 @@ mod tests {
         };
         let mut query = Message::query();
         query.add_query(Query::query(absolute_name("web.service.coracle").unwrap(), RecordType::A));
-        let (request, ip) = (Request::parse(&query.to_vec().unwrap()).unwrap(), [127, 0, 0, 1].into());
+        let request = Request::parse(&query.to_vec().unwrap()).unwrap();
+        let ip = [127, 0, 0, 1].into();
         let began = Instant::now();
         let response = responder.respond(&request, Route { client: ip, server: ip }, 512).await.unwrap();
         assert_eq!(Message::from_vec(&response).unwrap().response_code, ResponseCode::ServFail);

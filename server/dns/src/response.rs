@@ -120,7 +120,8 @@ pub fn encode(zone: &Zone, request: &Request, answer: &Answer, limit: u16) -> Re
     }
     let Writer { mut encoder, counts, is_truncated, .. } = writer;
     let mut metadata = Metadata::response_from_request(&request.metadata);
-    (metadata.response_code, metadata.authoritative) = (answer.code(), is_authoritative);
+    metadata.response_code = answer.code();
+    metadata.authoritative = is_authoritative;
     metadata.truncation = is_truncated;
     header.replace(&mut encoder, Header { metadata, counts })?;
     Ok(Encoded { message, is_truncated })
@@ -194,7 +195,9 @@ impl Writer<'_> {
 
     /// Writes the first SRV records that fit together with their addresses. HAProxy would flap if that subset changed.
     fn targets(&mut self, zone: &Zone, targets: &[Target]) -> Result<(), ProtoError> {
-        let (mut additionals, mut additional_bytes, mut seen) = (Vec::new(), 0, BTreeSet::new());
+        let mut additionals = Vec::new();
+        let mut additional_bytes = 0;
+        let mut seen = BTreeSet::new();
         for target in targets {
             let (name, ip) = match &target.host {
                 Host::Ip(ip) => (zone.address_name(*ip)?, seen.insert(*ip).then_some(*ip)),

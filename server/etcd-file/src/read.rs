@@ -52,7 +52,8 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
             let compacted = RevisionKey::decode(row.value).ok_or("the compact revision is invalid")?;
             // Compaction may have removed the newest changes, if they were deletes.
             if compacted.revision > contents.revision {
-                (contents.revision, contents.deleted) = (compacted.revision, Vec::new());
+                contents.revision = compacted.revision;
+                contents.deleted = Vec::new();
             }
         }
         Ok(())
@@ -81,7 +82,9 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotCont
 /// As [`read`].
 pub fn applied_index(file: &mut (impl Read + Seek)) -> Result<(u64, bool), Error> {
     let length = file.seek(SeekFrom::End(0))?;
-    let (mut database, mut index, mut counts_all) = (BoltReader::open(file, length)?, 0, false);
+    let mut database = BoltReader::open(file, length)?;
+    let mut index = 0;
+    let mut counts_all = false;
     if let Some(meta) = database.buckets()?.remove(schema::META) {
         database.rows(meta, |row| {
             counts_all |= row.key == schema::APPLIED_TERM;
@@ -99,7 +102,9 @@ fn keys<F: Read + Seek>(
     bucket: BoltBucket,
     prefix: &[u8],
 ) -> Result<SnapshotContents, Error> {
-    let (mut newest, mut deleted, mut revision) = (BTreeMap::new(), Vec::new(), 1);
+    let mut newest = BTreeMap::new();
+    let mut deleted = Vec::new();
+    let mut revision = 1;
     database.rows(bucket, |row| {
         let position = RevisionKey::decode(row.key).ok_or("a revision is invalid")?;
         let entry = KeyValue::decode(row.value).map_err(|_| "a key cannot be decoded")?.into_entry();
@@ -130,7 +135,8 @@ fn keys<F: Read + Seek>(
 }
 
 fn verify(file: &mut (impl Read + Seek), bytes: u64) -> Result<(), Error> {
-    let (mut hash, mut chunk) = (Context::new(&SHA256), Vec::new());
+    let mut hash = Context::new(&SHA256);
+    let mut chunk = Vec::new();
     file.rewind()?;
     let mut content = file.take(bytes);
     while content.by_ref().take(1 << 20).read_to_end(&mut chunk)? > 0 {

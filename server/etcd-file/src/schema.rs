@@ -42,7 +42,8 @@ impl RevisionKey {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (revision, rest) = bytes.split_first_chunk()?;
         let (index, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-        let (revision, index) = (i64::from_be_bytes(*revision), u64::from_be_bytes(*index));
+        let revision = i64::from_be_bytes(*revision);
+        let index = u64::from_be_bytes(*index);
         (revision >= 0 && matches!(mark, b"" | b"t")).then_some(Self {
             revision,
             index,

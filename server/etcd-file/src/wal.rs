@@ -41,7 +41,8 @@ struct Request {
 /// record.
 #[must_use]
 pub fn last_write_index(file: &[u8], only_puts: bool) -> u64 {
-    let (mut rest, mut last) = (file, 0);
+    let mut rest = file;
+    let mut last = 0;
     while let Some(record) = next_record(&mut rest) {
         if record.kind == ENTRY_RECORD
             && let Ok(Entry { kind: 0, index, data }) = Entry::decode(&*record.data)

@@ -69,7 +69,8 @@ impl Iterator for SnapshotChunks {
         while chunk.len() < CHUNK_BYTES {
             if self.offset == self.node.len() {
                 let Some(node) = self.pages.next() else { break };
-                (self.node, self.offset) = (node, 0);
+                self.node = node;
+                self.offset = 0;
             }
             let end = self.node.len().min(self.offset + CHUNK_BYTES - chunk.len());
             chunk.extend(&self.node[self.offset..end]);

@@ -21,7 +21,8 @@ fn without_checksum(file: &[u8]) -> Vec<u8> {
 
 fn written(contents: SnapshotContents) -> Vec<u8> {
     let mut snapshot = SnapshotChunks::new(contents, KeyEntry::borrowed);
-    let (mut file, bytes) = (Vec::new(), snapshot.remaining());
+    let mut file = Vec::new();
+    let bytes = snapshot.remaining();
     while snapshot.remaining() > 0 {
         let piece = snapshot.next().unwrap();
         assert!(piece.len() <= 1 << 20, "clients of gRPC take no large messages");
@@ -95,7 +96,8 @@ fn errors_describe_the_damage() {
     };
     let ours = without_checksum(&written(all(ETCD_SNAPSHOT).unwrap()));
     let page_of_kind = |kind| (0..ours.len()).step_by(PAGE).find(|at| ours[at + 8] == kind).unwrap();
-    let (branch, root) = (page_of_kind(1), ours.len() - PAGE);
+    let branch = page_of_kind(1);
+    let root = ours.len() - PAGE;
     let named_key = root + ours[root..].windows(3).position(|name| name == b"key").unwrap();
     for (file, expected_text) in [
         (Vec::new(), "it is empty"),

@@ -36,7 +36,8 @@ pub async fn call<T>(deadline: Option<Instant>, call: impl Future<Output = GrpcR
 
 pub fn stream(deadline: Option<Instant>, responses: EncodedResponses) -> EncodedResponses {
     let Some(deadline) = deadline else { return responses };
-    let (mut timer, mut responses) = (Box::pin(sleep_until(deadline)), Some(responses));
+    let mut timer = Box::pin(sleep_until(deadline));
+    let mut responses = Some(responses);
     stream::poll_fn(move |context| {
         let Some(rest) = &mut responses else { return Poll::Ready(None) };
         if timer.as_mut().poll(context).is_pending() {

@@ -125,7 +125,8 @@ impl IncomingCall {
             audit_detail: method.access.is_audited().then(AuditDetail::default),
         };
         let needs_slot = client.needs_slot();
-        let (is_queued, slot) = (needs_slot && slot.is_none(), slot.filter(|_| needs_slot));
+        let is_queued = needs_slot && slot.is_none();
+        let slot = slot.filter(|_| needs_slot);
         let call = EtcdCall { client, encoding, audit_detail: guard.audit_detail.clone(), slot };
         let served = run(method, call, &guard.request, input, is_queued).await;
         let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;

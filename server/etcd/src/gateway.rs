@@ -71,7 +71,8 @@ fn stream_response(responses: EncodedResponses) -> Response {
             _ if *has_failed => None,
             Ok(result) => Some([b"{\"result\":", result.as_slice(), b"}\n"].concat()),
             Err(status) => {
-                let (code, http) = (i32::from(status.code()), http_status(status.code()));
+                let code = i32::from(status.code());
+                let http = http_status(status.code());
                 let error = json!({
                     "code": code,
                     "message": status.message(),

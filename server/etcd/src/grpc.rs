@@ -86,7 +86,8 @@ impl StreamingService<Bytes> for SingleCallService {
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let serving = self.0.take().unwrap_or_else(|| Err(Status::internal("called twice")));
-        let (stream, reservation) = (request.into_inner(), self.1.clone());
+        let stream = request.into_inner();
+        let reservation = self.1.clone();
         let responses = async move {
             let (incoming, app) = serving?;
             Ok(tonic::Response::new(

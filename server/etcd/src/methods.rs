@@ -38,13 +38,15 @@ pub enum MethodHandler {
 macro_rules! run {
     (unary $run:path) => {
         MethodHandler::Unary(|call, bytes| {
-            let (encoding, limits) = (call.encoding, call.limits());
+            let encoding = call.encoding;
+            let limits = call.limits();
             async move { Ok(encoding.encode($run(call, encoding.read(bytes, limits)?).await?).await) }.boxed()
         })
     };
     (server_streaming $run:path) => {
         MethodHandler::ServerStreaming(|mut call, bytes| {
-            let (encoding, limits) = (call.encoding, call.limits());
+            let encoding = call.encoding;
+            let limits = call.limits();
             call.release_slot();
             async move {
                 Ok($run(call, encoding.read(bytes, limits)?)
@@ -57,7 +59,8 @@ macro_rules! run {
     };
     (bidirectional $run:path) => {
         MethodHandler::Bidirectional(|mut call, requests| {
-            let (encoding, limits) = (call.encoding, call.limits());
+            let encoding = call.encoding;
+            let limits = call.limits();
             call.release_slot();
             let requests = requests.map(move |bytes| encoding.read(bytes?, limits));
             Ok($run(call, requests)?.map_ok(move |it| encoding.write(&it)).boxed())

@@ -97,7 +97,8 @@ pub async fn is_own(address: SocketAddr, listening: SocketAddr) -> bool {
         return false;
     }
     let is_local = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST;
-    let (ip, own) = (address.ip(), listening.ip());
+    let ip = address.ip();
+    let own = listening.ip();
     ip == own
         || is_local(ip) && (is_local(own) || own.is_unspecified())
         || own.is_unspecified() && local_address_for(address).await.is_ok_and(|way| way == ip)

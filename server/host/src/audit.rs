@@ -80,7 +80,8 @@ impl AuditFile {
     pub fn open(path: &Path) -> io::Result<Self> {
         append(path, "")?;
         let (jobs, queue) = sync_channel(MAX_QUEUED_LINES);
-        let (path, failed) = (path.to_owned(), Arc::<AtomicU64>::default());
+        let path = path.to_owned();
+        let failed = Arc::<AtomicU64>::default();
         let counted = failed.clone();
         std::thread::Builder::new()
             .name("audit".into())
@@ -99,7 +100,8 @@ impl AuditLog {
     #[must_use]
     pub fn record_denial(&self, entry: &AuditEntry<'_>) -> bool {
         let mut shares = self.shares();
-        let (folded, verdict) = (shares.advance(entry.time), shares.add(entry));
+        let folded = shares.advance(entry.time);
+        let verdict = shares.add(entry);
         drop(shares);
         self.write_folded(&folded);
         match verdict {
@@ -206,7 +208,8 @@ fn escape_controls(json: &str) -> String {
 fn run_writer(path: &Path, queue: &Receiver<AuditJob>, left_out: &AtomicU64) {
     let mut has_failed = false;
     while let Ok(first) = queue.recv() {
-        let (mut lines, mut waiting) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut waiting = Vec::new();
         for job in std::iter::once(first).chain(queue.try_iter().take(MAX_QUEUED_LINES)) {
             match job {
                 AuditJob::Write(line) => lines.push(line),

@@ -88,7 +88,8 @@ fn start_writer(format: LogFormat) {
 
 /// Formats a panic like the standard library's hook.
 fn format_panic(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
-    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    let thread = std::thread::current();
+    let backtrace = Backtrace::capture();
     let text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
     let text =
         if backtrace.status() == BacktraceStatus::Captured { format!("{text}{backtrace}\n") } else { text };

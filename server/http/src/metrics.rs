@@ -194,7 +194,8 @@ impl HttpMetrics {
     pub async fn render(&self, app: &App, read_filter: &ReadFilter) -> String {
         let mut node = Registry::with_prefix(PREFIX);
         node.register_collector(self.node_collector(app.clone(), read_filter.clone()).await);
-        let (mut of_etcd, app) = (Registry::default(), app.clone());
+        let mut of_etcd = Registry::default();
+        let app = app.clone();
         of_etcd.register_collector(samples::collector(move |page| etcd::all(page, &app)));
         let mut text = String::with_capacity(48 * 1024);
         // `encode` ends with the `# EOF` of the exposition format.
@@ -210,7 +211,8 @@ impl HttpMetrics {
         let census = contents::Census::take(&app, &self.object_counts).await;
         let disk = health::disk(&app).await;
         samples::collector(move |page| {
-            let (status, figures) = (cluster::status(&app), health::figures(&app));
+            let status = cluster::status(&app);
+            let figures = health::figures(&app);
             node::consensus(page, &status, &figures)?;
             node::members(page, &figures)?;
             node::storage(page, &status, &figures)?;

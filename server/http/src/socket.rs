@@ -65,7 +65,8 @@ pub struct RemoteTcpState {
 
 impl ClientSocket {
     pub fn new(stream: Stream, multiplexed: bool) -> Arc<Self> {
-        let (stream, is_probed) = (Mutex::new(stream), AtomicBool::new(false));
+        let stream = Mutex::new(stream);
+        let is_probed = AtomicBool::new(false);
         Arc::new(Self {
             stream,
             multiplexed,

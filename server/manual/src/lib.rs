@@ -54,8 +54,8 @@ pub fn page(name: &str) -> Option<String> {
 pub fn problem_text(code: ErrorCode) -> Option<String> {
     let (_, page) = find(&format!("reference/errors/{code}"))?;
     let word = |word: serde_json::Result<String>| word.unwrap_or_default().replace('"', "");
-    let (retry, effect) =
-        (word(serde_json::to_string(&code.retry())), word(serde_json::to_string(&code.effect())));
+    let retry = word(serde_json::to_string(&code.retry()));
+    let effect = word(serde_json::to_string(&code.effect()));
     let head =
         format!("{code}\n\n{}.\n\nstatus: {}\nretry: {retry}\neffect: {effect}", code.title(), code.status());
     // Skip the lines that repeat the header above, and code fences.
@@ -97,7 +97,9 @@ fn contents() -> &'static str {
 
 /// Renders the `##` headings of the manual's index, each followed by the links of its section.
 fn navigation(index: &str) -> String {
-    let (mut nav, mut label, mut target) = (String::new(), String::new(), None);
+    let mut nav = String::new();
+    let mut label = String::new();
+    let mut target = None;
     for event in Parser::new(index) {
         match event {
             Event::Start(Tag::Heading { .. }) => label.clear(),

@@ -47,8 +47,8 @@ impl ReferencePage {
                     .filter(|it| methods[it]["tags"][0] == name)
                 {
                     self.operation(method, path, &mut nav, &mut main);
-                    let (id, summary) =
-                        (text(&methods[method]["operationId"]), prose(text(&methods[method]["summary"])));
+                    let id = text(&methods[method]["operationId"]);
+                    let summary = prose(text(&methods[method]["summary"]));
                     let link = format!(
                         "<a href=\"/docs/reference/openapi#{id}\">{} {}</a>",
                         method.to_uppercase(),

@@ -50,7 +50,8 @@ fn search(words: &str) -> Vec<Section> {
         .iter()
         .flat_map(|(page, text)| sections(page, text))
         .filter_map(|section| {
-            let (heading, text) = (section.heading.to_lowercase(), section.text.to_lowercase());
+            let heading = section.heading.to_lowercase();
+            let text = section.text.to_lowercase();
             // Preparing a search costs the length of the word, which can be that of the whole URL.
             let within =
                 |text: &str, word: &str| if word.len() > text.len() { 0 } else { text.matches(word).count() };
@@ -65,7 +66,9 @@ fn search(words: &str) -> Vec<Section> {
 
 /// Splits a page at its headings. A line that starts with `#` inside a code block is not a heading.
 fn sections(page: &'static str, text: &'static str) -> Vec<Section> {
-    let (mut heads, mut at, mut in_code) = (vec![0], 0, false);
+    let mut heads = vec![0];
+    let mut at = 0;
+    let mut in_code = false;
     for line in text.split_inclusive('\n') {
         if line.starts_with("```") {
             in_code = !in_code;

@@ -29,7 +29,8 @@ pub fn serve_fixture(config: Config, ready: fn(SocketAddr)) -> Result<(), RunErr
     };
     std::thread::Builder::new().name("stdin".to_owned()).spawn(read_input).map_err(RunError::Threads)?;
     let started = move |server: &Server| {
-        let (node, address) = (server.node().clone(), server.address());
+        let node = server.node().clone();
+        let address = server.address();
         tokio::spawn(async move {
             wait_until_ready(&node).await;
             ready(address);

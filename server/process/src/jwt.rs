@@ -99,7 +99,8 @@ impl JwtIssuer {
         let source = KeySource::new(location, config);
         let known = source.initial_keys().await.map_err(|why| format!("{why} source={location}"))?;
         let keys = watch::Sender::new(LoadedKeys { known, ..LoadedKeys::default() });
-        let (name, audiences) = (name.clone(), config.jwt_audience.clone());
+        let name = name.clone();
+        let audiences = config.jwt_audience.clone();
         Ok(Some(Arc::new(Self { name, audiences, source, keys, reload: Notify::new() })))
     }
 
@@ -134,7 +135,8 @@ impl JwtIssuer {
 
     /// Requests a reload, and returns whether it succeeded in time. It does not wait for an issuer that is failing.
     async fn await_reload(&self) -> bool {
-        let (requested, mut keys) = (Some(Instant::now()), self.keys.subscribe());
+        let requested = Some(Instant::now());
+        let mut keys = self.keys.subscribe();
         self.reload.notify_one();
         let reloaded =
             timeout(RELOAD_WAIT, keys.wait_for(|it| it.has_failed() || it.reloaded >= requested)).await;

@@ -65,7 +65,8 @@ pub(crate) async fn run_with(
     let _written = logging::LogFlushGuard;
     let config = file_limit::raise_and_cap_connections(config);
     disable_huge_pages();
-    let (mut shutdown, mut signals) = (pin!(shutdown), Signals::listen());
+    let mut shutdown = pin!(shutdown);
+    let mut signals = Signals::listen();
     let systemd = systemd(&config);
     // A node that is waiting to join must react to signals too.
     let server = tokio::select! {
@@ -88,7 +89,8 @@ pub(crate) async fn run_with(
         reason = node.stopped() => {
             systemd.ended(&reason);
             tracing::error!(%reason, "the node stopped by itself");
-            let (rejoins, data) = (server.edge.config.auto_replace, server.edge.config.data.clone());
+            let rejoins = server.edge.config.auto_replace;
+            let data = server.edge.config.data.clone();
             server.drain_after_stop().await;
             let is_removed = node.rejection() == Some(RejectionKind::Removed);
             let is_replaced = rejoins && node.rejection() == Some(RejectionKind::Outdated);
@@ -160,10 +162,8 @@ impl Server {
         let data_dir = DataDirState::inspect(&config);
         auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
         auth::peer_port::check(&data_dir, &config).await.map_err(RunError::PeerAuth)?;
-        let (clients, peers) = (
-            CredentialFiles::read(PortKind::Clients, &config)?,
-            CredentialFiles::read(PortKind::Peers, &config)?,
-        );
+        let clients = CredentialFiles::read(PortKind::Clients, &config)?;
+        let peers = CredentialFiles::read(PortKind::Peers, &config)?;
         let acceptor = Acceptor::new(clients.keyring.clone());
         let probes = ports::probes(&config, &acceptor).await?;
         let mut dns = ports::dns(&config).await?;
@@ -178,8 +178,8 @@ impl Server {
         let _peer_port = ports::choose_peer_port(&mut config)?;
         let address = config.listen;
         let advertised_addresses = AdvertisedAddresses::new(&config, Some(own));
-        let (peer, client) =
-            (advertised_addresses.peer.unwrap_or_default(), advertised_addresses.client.unwrap_or_default());
+        let peer = advertised_addresses.peer.unwrap_or_default();
+        let client = advertised_addresses.client.unwrap_or_default();
         let member = Member::new(config.name.clone(), data_dir.peer_address(&config, peer), client.clone());
         let mut options = Options { keyring: peers.keyring.clone(), ..options(&config, member) };
         let is_new = matches!(data_dir, DataDirState::New);

@@ -80,7 +80,8 @@ impl Systemd {
 
     /// Reports readiness once the node is ready, and then every change of its status.
     pub async fn running(&self, node: &Node) -> Infallible {
-        let (mut is_ready, mut reported) = (false, String::new());
+        let mut is_ready = false;
+        let mut reported = String::new();
         while self.socket.is_some() {
             let next = Instant::now() + POLL_INTERVAL;
             if is_ready {

@@ -81,7 +81,8 @@ impl OtlpCollector {
     pub fn export(self, app: &App) -> SpanExporter {
         tracing::info!(url = %self.url, "exporting spans");
         let (stop, stopped) = watch::channel(());
-        let (queue, resource) = (app.spans.clone(), resource(app));
+        let queue = app.spans.clone();
+        let resource = resource(app);
         let sender = ExportTask { collector: self, queue, resource, stopped, last_warning: None };
         SpanExporter { stop, task: tokio::spawn(sender.run()) }
     }

@@ -40,7 +40,8 @@ impl Dependencies {
         let mut found = Self::default();
         let nodes = list(&metadata["resolve"]["nodes"]).iter().filter(|node| is_checked(&node["id"]));
         for dependency in nodes.flat_map(|node| list(&node["deps"])).filter(|it| !is_checked(&it["pkg"])) {
-            let (name, id) = (text(&dependency["name"]), text(&dependency["pkg"]));
+            let name = text(&dependency["name"]);
+            let id = text(&dependency["pkg"]);
             // Only the client's dev-dependencies are compiled.
             let Some(file) = files.get(id) else { continue };
             found.directory = file.with_file_name("");

@@ -82,7 +82,8 @@ fn check() -> Result<BTreeSet<String>> {
 fn document(tree: &Path, dependencies: &Dependencies, output: &Path) -> Result<[Vec<Library>; 2]> {
     let metadata = metadata(tree, &["--no-deps"])?;
     let mut externs: BTreeMap<String, PathBuf> = dependencies.files.clone();
-    let (mut plain, mut with_feature) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut with_feature = Vec::new();
     for name in PACKAGES {
         let package = list(&metadata["packages"]).iter().find(|package| package["name"] == name);
         let package = package.ok_or(format!("{} has no package {name}", tree.display()))?;

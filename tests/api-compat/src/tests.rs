@@ -101,7 +101,8 @@ fn document(crates: &[(&str, &str)], feature: Option<&str>) -> Vec<Library> {
     let directory = format!("api-compat-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     let output = &std::env::temp_dir().join(directory);
     std::fs::create_dir_all(output).unwrap();
-    let (mut externs, mut libraries) = (BTreeMap::new(), Vec::new());
+    let mut externs = BTreeMap::new();
+    let mut libraries = Vec::new();
     for &(name, text) in crates {
         let root = &output.join(format!("{name}.rs"));
         std::fs::write(root, text).unwrap();
@@ -122,7 +123,8 @@ fn findings(before: &[(&str, &str)], after: &[(&str, &str)], feature: Option<&st
 }
 
 fn findings_of_cases<'a>(cases: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-    let (mut before, mut after) = (String::new(), String::new());
+    let mut before = String::new();
+    let mut after = String::new();
     for (index, (old, new)) in cases.enumerate() {
         writeln!(before, "pub mod case{index} {{ {old} }}").unwrap();
         writeln!(after, "pub mod case{index} {{ {new} }}").unwrap();

@@ -105,7 +105,8 @@ pub async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
 }
 
 async fn make(host: &str, method: &'static str, path: &str, body: &Value) -> Result<()> {
-    let (mut connection, body) = (Connection::dial(host).await?, body.to_string());
+    let mut connection = Connection::dial(host).await?;
+    let body = body.to_string();
     let request = Request {
         method,
         path: format_args!("/v1/auth/{path}"),

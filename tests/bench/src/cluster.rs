@@ -171,7 +171,8 @@ impl Cluster {
     pub async fn join(&mut self, program: &Program, directory: &Path) -> Result<String> {
         let member = self.nodes.len();
         let name = format!("n{}", member + 1);
-        let (data, log) = (directory.join(&name), directory.join(format!("{name}.log")));
+        let data = directory.join(&name);
+        let log = directory.join(format!("{name}.log"));
         fs::create_dir_all(&data)?;
         let output = File::create(&log)?;
         let ports = free_ports(2)?;
@@ -218,7 +219,8 @@ impl Cluster {
     /// Waits until the nodes from index `first` on are serving.
     async fn wait_until_serving(&mut self, first: usize) -> Result<()> {
         let deadline = Instant::now() + START_TIME_MAX;
-        let (kind, of) = (self.kind, self.nodes.len());
+        let kind = self.kind;
+        let of = self.nodes.len();
         for node in &mut self.nodes[first..] {
             loop {
                 let failure = match serves(kind, &node.host, of).await {

@@ -38,7 +38,8 @@ pub async fn alternate(
 ) -> Result<Vec<Record>> {
     let machine = Machine::describe(Some(campaign.directory))?;
     warn_of_memory(&machine);
-    let (name, commit) = (now(), commit());
+    let name = now();
+    let commit = commit();
     let mut records = Vec::new();
     for stage in &campaign.stages {
         let setting = Setting {
@@ -89,14 +90,17 @@ async fn perform(
         };
         let version = program.version()?;
         for &connections in program.connections() {
-            let (service, version) = (program.side(connections), version.clone());
+            let service = program.side(connections);
+            let version = version.clone();
             let setting = Setting { service, version, ..setting.clone() };
             subjects.push(Subject::new(program.kind, connections, cluster.hosts(), watched.clone(), setting));
         }
     }
     for subject in subjects.iter_mut().filter(|subject| subject.kind == ServiceKind::ZooKeeper) {
         let shape = Shape { clients: 64, keys: 10_000, value_bytes: 256, sessions: 1 };
-        let (workload, warmup, window) = (Workload::Mixed, Duration::ZERO, JAVA_WARMUP);
+        let workload = Workload::Mixed;
+        let warmup = Duration::ZERO;
+        let window = JAVA_WARMUP;
         subject.measure(&Plan { workload, shape, warmup, window, rate: None }, 0).await?;
     }
     let mut records = Vec::new();

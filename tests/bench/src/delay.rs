@@ -36,7 +36,8 @@ pub async fn proxy(listener: TcpListener, port: u16) {
             let mut far = TcpStream::connect(("127.0.0.1", port)).await?;
             near.set_nodelay(true)?;
             far.set_nodelay(true)?;
-            let (near, far) = (near.split(), far.split());
+            let near = near.split();
+            let far = far.split();
             tokio::try_join!(copy_later(near.0, far.1), copy_later(far.0, near.1))
         });
     }

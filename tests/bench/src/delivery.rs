@@ -32,7 +32,9 @@ impl Mark {
         let mut numbers = value.splitn(4, ':').map(str::parse::<u64>);
         let mut number =
             || numbers.next().context("event has an incomplete mark")?.context("event has an invalid mark");
-        let (writer, turn, due) = (number()?, number()?, number()?);
+        let writer = number()?;
+        let turn = number()?;
+        let due = number()?;
         Ok(Self { writer: usize::try_from(writer)?, turn, due: *BEGIN + Duration::from_micros(due) })
     }
 }

@@ -74,8 +74,8 @@ pub async fn run(options: Dns) -> Result<()> {
     }
     let coredns =
         options.coredns.clone().map_or_else(|| peers::fetch_coredns(&peers::cache(), peers::go), Ok)?;
-    let (mut coracle, etcd) =
-        (programs.program(ServiceName::Coracle, &[])?, programs.program(ServiceName::Etcd, &[])?);
+    let mut coracle = programs.program(ServiceName::Coracle, &[])?;
+    let etcd = programs.program(ServiceName::Etcd, &[])?;
     coracle.arguments.push("--dns-listen=127.0.0.1:0".to_owned());
     let directory = programs.directory()?;
     let ours = coracle.start(programs.nodes, &directory.path().join("coracle")).await?;
@@ -108,8 +108,8 @@ pub async fn run(options: Dns) -> Result<()> {
         }
     }
 
-    let (machine, version) =
-        (Machine::describe(None)?, Command::new(&coredns).arg("-version").output().await?.stdout);
+    let machine = Machine::describe(None)?;
+    let version = Command::new(&coredns).arg("-version").output().await?.stdout;
     let version = String::from_utf8_lossy(&version);
     println!("{}, {}, {}", coracle.version()?, version.lines().next().unwrap_or_default(), etcd.version()?);
     println!(
@@ -168,8 +168,9 @@ impl Dns {
                 }
             }
             for (side, (rates, costs, failed)) in sides.iter().zip(&results) {
-                let (rate, cost, ratio) =
-                    (grouped(median(rates)), median(costs), median(&results[0].0) / median(rates));
+                let rate = grouped(median(rates));
+                let cost = median(costs);
+                let ratio = median(&results[0].0) / median(rates);
                 println!("| {name} | {} | {rate} | {cost:.0} µs | {failed} | {ratio:.2} |", side.title);
             }
         }
@@ -183,7 +184,8 @@ impl Dns {
         let client = async |number: u16| {
             let socket = UdpSocket::bind("127.0.0.1:0").await?;
             socket.connect(server).await?;
-            let (mut tally, mut response) = (Tally::default(), [0; 1232]);
+            let mut tally = Tally::default();
+            let mut response = [0; 1232];
             for query in queries.iter().cycle().skip(number.into()).take_while(|_| Instant::now() < end) {
                 socket.send(query).await?;
                 // A late response to an earlier query has another ID.

@@ -328,7 +328,8 @@ impl Client {
             let answer = stream.receive().await?;
             for event in protobuf::each(&answer, 11) {
                 let entry = protobuf::bytes(event?, 2)?;
-                let (revision, value) = (protobuf::number(entry, 3)?, protobuf::bytes(entry, 5)?);
+                let revision = protobuf::number(entry, 3)?;
+                let value = protobuf::bytes(entry, 5)?;
                 ensure!(revision > self.revision, "a watch delivered revisions out of order");
                 self.revision = revision;
                 let mark = self.deliveries.add(std::str::from_utf8(value)?)?;
@@ -366,13 +367,15 @@ impl Client {
     /// retry. Two differences favor etcd. The first key is found in key order, which needs no sort. An empty queue is
     /// polled instead of watched, because a watch that starts in the past is up to 100 ms late.
     async fn take(&mut self) -> Result<()> {
-        let (first, end) = (format!("{}/", self.queue), format!("{}0", self.queue));
+        let first = format!("{}/", self.queue);
+        let end = format!("{}0", self.queue);
         let until = Instant::now() + TAKING;
         while Instant::now() < until {
             let range = Message::default().bytes(1, first.as_bytes()).bytes(2, end.as_bytes()).number(3, 1);
             let answer = self.channel.unary(&self.methods.range, range.as_bytes()).await?;
             let entry = protobuf::bytes(&answer, 2)?;
-            let (key, revision) = (protobuf::bytes(entry, 1)?, protobuf::number(entry, 3)?);
+            let key = protobuf::bytes(entry, 1)?;
+            let revision = protobuf::number(entry, 3)?;
             if key.is_empty() {
                 continue;
             }
@@ -398,7 +401,8 @@ impl Client {
             self.stream = Some(stream);
             answer
         };
-        let (lease, ttl) = (protobuf::number(&answer, 2)?, protobuf::number(&answer, 3)?);
+        let lease = protobuf::number(&answer, 2)?;
+        let ttl = protobuf::number(&answer, 3)?;
         ensure!(ttl > 0, "the lease has expired");
         ensure!((lease, ttl) == (self.lease, self.ttl), "keep-alive returned the wrong lease or TTL");
         Ok(())

@@ -50,7 +50,8 @@ pub async fn run(options: Flood) -> Result<()> {
     let greedy = access::add(&hosts[0], "greedy", &role).await?;
     access::close(&hosts).await?;
 
-    let (keys, value_bytes) = (options.sizes.keys, options.sizes.value_size);
+    let keys = options.sizes.keys;
+    let value_bytes = options.sizes.value_size;
     let shape = Shape { clients: CLIENTS, keys, value_bytes, sessions: 1 };
     let others = async || {
         let plan = Plan { workload: Workload::Put, shape, warmup: WARMUP, window: WINDOW, rate: None };
@@ -61,14 +62,16 @@ pub async fn run(options: Flood) -> Result<()> {
     let mut shares = Vec::new();
     for _ in 0..options.pairs {
         let alone = others().await?;
-        let (answers, began) = (FloodCounts::default(), Instant::now());
+        let answers = FloodCounts::default();
+        let began = Instant::now();
         let senders = (0..CONNECTIONS).map(|_| send(&hosts[0], &greedy, pause, &answers));
         let beside = tokio::select! {
             beside = others() => beside?,
             failed = futures::future::try_join_all(senders) => return failed.map(drop),
         };
         let rate = |count: &Cell<u64>| grouped(count.get().to_f64() / began.elapsed().as_secs_f64());
-        let (taken, refused) = (rate(&answers.taken), rate(&answers.refused));
+        let taken = rate(&answers.taken);
+        let refused = rate(&answers.refused);
         println!(
             "{}/s without the flood, {}/s with it (flood: {taken}/s accepted, {refused}/s rejected)",
             grouped(alone),
@@ -92,10 +95,12 @@ struct FloodCounts {
 
 /// Puts until it is dropped, and catches up when it is late.
 async fn send(host: &str, access: &Access, pause: Duration, answers: &FloodCounts) -> Result<()> {
-    let (mut connection, mut turn) = (Connection::dial_with(host, access.clone()).await?, interval(pause));
+    let mut connection = Connection::dial_with(host, access.clone()).await?;
+    let mut turn = interval(pause);
     loop {
         turn.tick().await;
-        let (path, headers) = (format_args!("/v1/kv/flood"), format_args!(""));
+        let path = format_args!("/v1/kv/flood");
+        let headers = format_args!("");
         let count = match connection.call(Request { method: "PUT", path, headers, body: b"v" }).await?.status
         {
             200 | 201 => &answers.taken,

@@ -284,7 +284,8 @@ async fn run_clusters(
     pairs: u32,
 ) -> Result<()> {
     let directory = options.directory()?;
-    let (threads, stages) = (load.threads, load.stages(options.nodes)?);
+    let threads = load.threads;
+    let stages = load.stages(options.nodes)?;
     let campaign = Campaign { pairs, threads, directory: directory.path(), stages };
     let records = alternate(programs, &campaign, load.file()?).await?;
     println!("\n{}", table::render(&records));
@@ -297,7 +298,8 @@ async fn run_clusters(
 }
 
 async fn run_steadily(run: &SteadyRun) -> Result<()> {
-    let (length, every) = (seconds("minutes", run.minutes * 60.0)?, seconds("every", run.every)?);
+    let length = seconds("minutes", run.minutes * 60.0)?;
+    let every = seconds("every", run.every)?;
     let program = run.programs.program(ServiceName::Coracle, &[])?;
     let directory = run.programs.directory()?;
     println!("{}, commit {}", program.version()?, record::commit());
@@ -349,7 +351,8 @@ async fn run_against(run: Run) -> Result<()> {
 impl LoadOptions {
     /// Groups the workloads by cluster size, in the requested order.
     fn stages(&self, nodes: usize) -> Result<Vec<Stage>> {
-        let (warmup, window) = (seconds("warmup", self.warmup)?, seconds("seconds", self.seconds)?);
+        let warmup = seconds("warmup", self.warmup)?;
+        let window = seconds("seconds", self.seconds)?;
         let mut stages: Vec<Stage> = Vec::new();
         for work in &self.workloads {
             let workload = work.workload;

@@ -62,7 +62,8 @@ impl service::Service for Nats {
             _ => TOPIC,
         };
         let feeds = workload.roles(self.shape.clients).feeds(number);
-        let (value, receipts) = (Vec::new(), Vec::new());
+        let value = Vec::new();
+        let receipts = Vec::new();
         let mut client = Client { link, workload, shape: self.shape, stream, value, feeds, receipts };
         if number == 0 {
             client.make_stream(self.replicas).await?;
@@ -228,7 +229,8 @@ impl Link {
     async fn dial(host: &str, number: usize) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
-        let (incoming, outgoing) = (BytesMut::with_capacity(8 * 1024), Vec::new());
+        let incoming = BytesMut::with_capacity(8 * 1024);
+        let outgoing = Vec::new();
         let mut link = Self { stream, host: host.to_owned(), number, incoming, outgoing };
         ensure!(link.line().await?.starts_with("INFO "), "not a NATS server");
         let options =

@@ -53,7 +53,8 @@ impl BackgroundWork {
 impl Observer {
     /// Must run inside a local task set.
     pub fn start(hosts: &[String], began: Instant) -> Self {
-        let (spans, ended) = (Rc::default(), Rc::default());
+        let spans = Rc::default();
+        let ended = Rc::default();
         let tasks = hosts
             .iter()
             .map(|host| {
@@ -84,10 +85,12 @@ async fn observe(
     ended: Rc<Cell<bool>>,
 ) -> Result<()> {
     let mut connection = Connection::dial(&host).await?;
-    let (mut before, mut sampled_at) = (metrics(&mut connection).await?, began.elapsed());
+    let mut before = metrics(&mut connection).await?;
+    let mut sampled_at = began.elapsed();
     while !ended.get() {
         sleep(EVERY).await;
-        let (now, to) = (metrics(&mut connection).await?, began.elapsed());
+        let now = metrics(&mut connection).await?;
+        let to = began.elapsed();
         let grown = |name: &str| {
             now.get(name).copied().unwrap_or_default() - before.get(name).copied().unwrap_or_default()
         };
@@ -102,7 +105,8 @@ async fn observe(
         if grown("coracle_compact_revision") > 0.0 {
             happened(BackgroundWork::Compaction, sampled_at);
         }
-        (before, sampled_at) = (now, to);
+        before = now;
+        sampled_at = to;
     }
     Ok(())
 }

@@ -81,7 +81,8 @@ pub async fn run(options: Overload) -> Result<()> {
     let program = options.programs.program(crate::ServiceName::Coracle, &[])?;
     let directory = options.programs.directory()?;
     let cluster = program.start(options.programs.nodes, directory.path()).await?;
-    let (hosts, watched) = (cluster.hosts(), Watched { servers: cluster.pids(), ..Watched::default() });
+    let hosts = cluster.hosts();
+    let watched = Watched { servers: cluster.pids(), ..Watched::default() };
     let shape = Shape {
         clients: options.connections,
         keys: options.sizes.keys,
@@ -138,7 +139,8 @@ fn report(
 ) -> Result<()> {
     let seconds = window.as_secs_f64();
     let puts = shared_state.puts.borrow();
-    let (sent, unsent) = (puts.count(), shared_state.unsent.get());
+    let sent = puts.count();
+    let unsent = shared_state.unsent.get();
     println!(
         "offered {}/s: sent {}/s, the rest found no free connection",
         grouped((sent + unsent).to_f64() / seconds),
@@ -183,7 +185,8 @@ fn report(
 
 /// Assigns due puts to idle connections. A put that finds no idle connection is only counted.
 async fn offer(rate: f64, shared_state: Rc<OverloadState>) -> Result<()> {
-    let (began, mut offered) = (Instant::now(), 0.0);
+    let began = Instant::now();
+    let mut offered = 0.0;
     let mut turn = interval(TURN);
     while !shared_state.ended.get() {
         turn.tick().await;
@@ -206,7 +209,9 @@ async fn put_when_due(
     shape: Shape,
     shared_state: Rc<OverloadState>,
 ) -> Result<()> {
-    let (mut choice, mut key, mut value) = (KeyChoice::new(number, shape.keys), String::new(), Vec::new());
+    let mut choice = KeyChoice::new(number, shape.keys);
+    let mut key = String::new();
+    let mut value = Vec::new();
     let turn = Rc::new(Notify::new());
     while !shared_state.ended.get() {
         shared_state.free.borrow_mut().push_back(turn.clone());

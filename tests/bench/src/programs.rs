@@ -85,7 +85,8 @@ impl ProgramOptions {
         };
         let arguments =
             if service.kind() == ServiceKind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
-        let (connections, door) = (connections.to_vec(), service.door());
+        let connections = connections.to_vec();
+        let door = service.door();
         Ok(Program {
             kind: service.kind(),
             title: service.title().to_owned(),

@@ -193,7 +193,8 @@ fn filesystem(path: &Path) -> Result<String> {
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
     let holds = |line: &str| {
         let mut words = line.split(' ').skip(1);
-        let (point, kind) = (words.next()?, words.next()?);
+        let point = words.next()?;
+        let kind = words.next()?;
         path.starts_with(point).then(|| (point.len(), kind.to_owned()))
     };
     let deepest = mounts.lines().filter_map(holds).max_by_key(|(depth, _)| *depth);

@@ -37,7 +37,9 @@ pub async fn run(options: Schedules) -> Result<()> {
     let mut worker = Connection::dial(&hosts[0]).await?;
     post(&mut worker, format_args!("/v1/queues/runs/purge"), b"").await?;
     let cpu = || cluster.pids().into_iter().map(process_cpu).collect::<Result<Vec<_>>>();
-    let (before, began, mut delays) = (cpu()?, Instant::now(), Vec::new());
+    let before = cpu()?;
+    let began = Instant::now();
+    let mut delays = Vec::new();
     while began.elapsed() < Duration::from_secs(options.seconds) {
         let path = format_args!("/v1/queues/runs/receive?max=100&ack=true&wait=5s");
         let received: Value = serde_json::from_slice(post(&mut worker, path, b"").await?)?;

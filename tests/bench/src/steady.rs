@@ -68,7 +68,8 @@ impl Steady {
         let begun = Instant::now();
         let mut sample_timer = interval_at(begun + WARMUP, self.every);
         sample_timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut curve, mut steady) = (Curve::default(), Vec::new());
+        let mut curve = Curve::default();
+        let mut steady = Vec::new();
         loop {
             tokio::select! {
                 _ = sample_timer.tick() => {
@@ -162,7 +163,8 @@ fn parts(tallies: &[(usize, LoadResults)]) -> String {
     for (part, tally) in tallies {
         let at = |quantile| tally.latencies.value_at_quantile(quantile).to_f64() / 1000.0;
         let rate = tally.latencies.len().to_f64() / tally.window.as_secs_f64();
-        let (name, rate) = (MIX[*part].0.name(), grouped(rate));
+        let name = MIX[*part].0.name();
+        let rate = grouped(rate);
         write!(text, "\n  {name:<8} {rate:>7}/s, p50 {:.1} ms, p99 {:.1} ms", at(0.5), at(0.99))
             .expect("writing to a String cannot fail");
         for (error, count) in &tally.errors {

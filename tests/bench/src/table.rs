@@ -37,7 +37,8 @@ pub fn print_or_insert(report: &str, into: Option<&Path>, name: &str) -> Result<
 
 /// Returns the document with `report` in place of the text between `<!-- NAME:begin -->` and `<!-- NAME:end -->`.
 pub fn replace_in(document: &str, name: &str, report: &str) -> Result<String> {
-    let (begin, end) = (format!("<!-- {name}:begin -->"), format!("<!-- {name}:end -->"));
+    let begin = format!("<!-- {name}:begin -->");
+    let end = format!("<!-- {name}:end -->");
     let (before, rest) = document.split_once(&begin).with_context(|| format!("no line {begin}"))?;
     let (_, after) = rest.split_once(&end).with_context(|| format!("no line {end} after {begin}"))?;
     Ok(format!("{before}{begin}\n{report}{end}{after}"))

@@ -89,7 +89,8 @@ pub async fn run(options: Tail) -> Result<()> {
 /// Measures closed-loop put throughput with `clients` clients.
 pub async fn peak(hosts: &[String], clients: usize, shape: Shape) -> Result<f64> {
     let shape = Shape { clients, ..shape };
-    let (warmup, window) = (Duration::from_secs(2), Duration::from_secs(6));
+    let warmup = Duration::from_secs(2);
+    let window = Duration::from_secs(6);
     let plan = Plan { workload: Workload::Put, shape, warmup, window, rate: None };
     let tally = load::offer(&Coracle::new(hosts, shape), plan, || {}).await?;
     ensure!(tally.errors.is_empty(), "errors while measuring peak throughput: {:?}", tally.errors);
@@ -104,7 +105,8 @@ async fn measure_background_work(
     directory: &Path,
     rate: f64,
 ) -> Result<()> {
-    let (hosts, watched) = (cluster.hosts(), Watched { servers: cluster.pids(), ..Watched::default() });
+    let hosts = cluster.hosts();
+    let watched = Watched { servers: cluster.pids(), ..Watched::default() };
     let load = Load::start(&hosts, options, rate).await?;
     sleep(SETTLE).await;
     let opened = load.began.elapsed();
@@ -292,7 +294,8 @@ impl Load {
         for number in 0..options.clients {
             ready.push(service.client(Workload::Put, number).await?);
         }
-        let (began, scene) = (Instant::now(), Rc::<SamplingState>::default());
+        let began = Instant::now();
+        let scene = Rc::<SamplingState>::default();
         let mut clients = JoinSet::new();
         for (number, client) in ready.into_iter().enumerate() {
             let pace = Pace::new(began, rate, options.clients, number);

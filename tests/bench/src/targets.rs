@@ -81,7 +81,9 @@ pub async fn run(mut options: Targets) -> Result<()> {
     let directory = options.programs.directory()?;
     let machine = Machine::describe(Some(directory.path()))?;
     compare::warn_of_memory(&machine);
-    let (service, version, nodes) = (String::new(), String::new(), options.programs.nodes);
+    let service = String::new();
+    let version = String::new();
+    let nodes = options.programs.nodes;
     let setting = Setting { campaign: now(), commit: commit(), machine, service, version, nodes };
 
     let mut outcomes = failover::measure(&options).await?;
@@ -152,8 +154,10 @@ impl Targets {
 
     /// The put workload, from which the plans of all rows are derived.
     fn plan(&self) -> Result<Plan> {
-        let (warmup, window) = (seconds("warmup", self.warmup)?, seconds("seconds", self.seconds)?);
-        let (keys, value_bytes) = (self.sizes.keys, self.sizes.value_size);
+        let warmup = seconds("warmup", self.warmup)?;
+        let window = seconds("seconds", self.seconds)?;
+        let keys = self.sizes.keys;
+        let value_bytes = self.sizes.value_size;
         let shape = Shape { clients: CLIENTS, keys, value_bytes, sessions: 1 };
         Ok(Plan { workload: Workload::Put, shape, warmup, window, rate: None })
     }
@@ -177,7 +181,8 @@ impl Targets {
             };
             bytes.push(vec![self.bytes_per_item(cluster, fill).await?]);
         }
-        let (etcd, coracle) = (bytes.remove(1), bytes.remove(0));
+        let etcd = bytes.remove(1);
+        let coracle = bytes.remove(0);
         let mut outcomes =
             vec![Outcome::new(Row::KeyBytes, coracle, etcd), pair.peak_memory(Row::KeysMemory)?];
         plan.shape.keys = self.stored;
@@ -196,7 +201,8 @@ impl Targets {
     }
 
     async fn with_many_messages(&self, program: &Program, directory: &Path) -> Result<Outcome> {
-        let (cluster, plan) = (program.start(self.programs.nodes, directory).await?, self.plan()?);
+        let cluster = program.start(self.programs.nodes, directory).await?;
+        let plan = self.plan()?;
         let fill = async |first, keys| {
             let shape = Shape { keys, ..plan.shape };
             let service = Coracle::new(&cluster.hosts(), shape);
@@ -231,7 +237,8 @@ impl Targets {
         let Self { rounds, seconds, warmup, connections, .. } = self;
         let Setting { campaign, nodes, .. } = setting;
         let Machine { cpu, cores, memory_gib, kernel, filesystem } = &setting.machine;
-        let (keys, bytes) = (crate::table::grouped(self.sizes.keys.into()), self.sizes.value_size);
+        let keys = crate::table::grouped(self.sizes.keys.into());
+        let bytes = self.sizes.value_size;
         Ok(format!(
             "Measured {date}; {}, {}.\n\n\
              - Machine: {cpu}, {cores} cores shared with the load generator, {memory_gib} GiB, Linux {kernel}, {filesystem}.\n\

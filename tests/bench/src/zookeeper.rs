@@ -230,7 +230,8 @@ impl Link {
     async fn dial(host: &str) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true)?;
-        let (incoming, outgoing) = (BytesMut::with_capacity(8 * 1024), BytesMut::new());
+        let incoming = BytesMut::with_capacity(8 * 1024);
+        let outgoing = BytesMut::new();
         let mut link = Self { stream, host: host.to_owned(), incoming, outgoing, number: 0 };
         // Version, newest transaction seen, timeout, session and password of none.
         link.send(|out| {

@@ -20,8 +20,8 @@ async fn waiting(http: &HttpClient, lock: &str) -> Vec<Value> {
 async fn stopping_node_leaves_no_claim_after_reporting_no_effect() {
     let mut cluster = Cluster::start(3).await;
     let victim = cluster.follower().await;
-    let (here, there) =
-        (cluster.nodes[victim].http().clone(), cluster.nodes[(victim + 1) % 3].http().clone());
+    let here = cluster.nodes[victim].http().clone();
+    let there = cluster.nodes[(victim + 1) % 3].http().clone();
     let holder = session(&there).await;
     there.post(&format!("/v1/locks/l/acquire?session={holder}"), "").expect(200).await;
     let claimant = session(&there).await;
@@ -60,8 +60,8 @@ async fn stopping_node_leaves_no_claim_after_reporting_no_effect() {
 async fn stopping_node_does_not_report_no_effect_for_applied_requests() {
     let mut cluster = Cluster::start(3).await;
     let victim = cluster.follower().await;
-    let (here, there) =
-        (cluster.nodes[victim].http().clone(), cluster.nodes[(victim + 1) % 3].http().clone());
+    let here = cluster.nodes[victim].http().clone();
+    let there = cluster.nodes[(victim + 1) % 3].http().clone();
     there
         .put("/v1/queues/own", r#"{"kind":"barrier","barrier":{"size":2,"delivery":"self"}}"#)
         .expect(201)

@@ -16,8 +16,10 @@ async fn pages_show_one_revision_during_concurrent_writes() {
     for (query, descending) in
         [("prefix=page/", false), ("prefix=page/&order=desc", true), ("start=page/&end=page0", false)]
     {
-        let (mut seen, mut cursor, mut revisions, mut pages) =
-            (Vec::new(), String::new(), BTreeSet::new(), 0);
+        let mut seen = Vec::new();
+        let mut cursor = String::new();
+        let mut revisions = BTreeSet::new();
+        let mut pages = 0;
         loop {
             // Read each page from a different node, with a write between pages.
             let node = cluster.nodes[pages % 3].http();

@@ -17,7 +17,9 @@ pub async fn follow(
     until: tokio::sync::watch::Receiver<u64>,
 ) -> Vec<Change> {
     let mut changes: Vec<Change> = Vec::new();
-    let (mut after, mut node, mut streams) = (0, 0, 0);
+    let mut after = 0;
+    let mut node = 0;
+    let mut streams = 0;
     loop {
         node = (node + 1) % nodes.len();
         let path = format!(

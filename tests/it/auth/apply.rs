@@ -238,7 +238,8 @@ async fn a_provisioning_script_can_run_twice() {
         admin user add ann --role r --new-password-file d/ann.password --replace
         admin token new ci --role r --secret-file d/ci.token";
     assert!(!run(&fixture, script).contains("cor_"));
-    let (before, secret) = (revision(&fixture), fixture.read("d/ci.token"));
+    let before = revision(&fixture);
+    let secret = fixture.read("d/ci.token");
     run(&fixture, script);
     assert_eq!(revision(&fixture), before);
     prints(

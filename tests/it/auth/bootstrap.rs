@@ -181,7 +181,8 @@ async fn joining_node_needs_the_token() {
     is_closed_by(&newcomer, &token).await;
 
     // Clients send credentials to the listed URLs, so only a node that has really joined gets its URL listed.
-    let (http, listener) = (cluster.nodes[0].http(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let http = cluster.nodes[0].http();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let absent = format!(r#"{{"name":"n3","peer":"{address}","client_url":"http://{address}"}}"#);
     let joiner = format!("Bearer {}", fs::read_to_string(&join).unwrap());

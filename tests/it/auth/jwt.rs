@@ -16,7 +16,8 @@ use super::{closed, prints, run};
 use crate::supervisor::fixture::{Scene, eventually};
 
 async fn start() -> (Scene, Issuer, Key) {
-    let (mut fixture, key) = (closed().await, Key::new("first"));
+    let mut fixture = closed().await;
+    let key = Key::new("first");
     let ca = TestCa::new(fixture.cluster.folder(), "issuer-ca");
     let keys = vec![json!({"kty": "oct", "kid": "first", "k": "AAAA"}), json!({"kty": 7}), key.jwk()];
     let issuer = Issuer::start(&ca.issue("issuer"), State { keys, bearer: "one", ..State::default() }).await;
@@ -164,7 +165,8 @@ async fn locks_waits_and_streams_outlast_their_token_and_the_issuer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_follow_the_issuer_and_are_kept_while_it_fails() {
     let (mut fixture, issuer, old) = start().await;
-    let (new, old_token) = (Key::new("second"), old.token());
+    let new = Key::new("second");
+    let old_token = old.token();
     issuer.state().keys.clear();
     me(&fixture, &new.token()).expect_error(503, "not_ready").await;
     logs(&fixture, "no key for RS256 or ES256").await;
@@ -191,7 +193,8 @@ async fn keys_follow_the_issuer_and_are_kept_while_it_fails() {
 
 #[tokio::test]
 async fn a_key_file_is_read_again() {
-    let (mut fixture, [old, new]) = (closed().await, ["old", "new"].map(Key::new));
+    let mut fixture = closed().await;
+    let [old, new] = ["old", "new"].map(Key::new);
     assert!(me(&fixture, &old.token()).expect(401).await.text().contains("only with --jwt-issuer"));
     run(&fixture, &format!("admin user add {USER} --no-password"));
     let file = fixture.path("keys.json");

@@ -8,7 +8,8 @@ use coracle_tests::program;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_works_for_diagnosis_without_a_leader() {
     let mut cluster = Cluster::start(3).await;
-    let (folder, url) = (cluster.folder().to_owned(), cluster.nodes[0].url());
+    let folder = cluster.folder().to_owned();
+    let url = cluster.nodes[0].url();
     let run = |line: &str| {
         let mut command = Command::new(program::path());
         let output = command

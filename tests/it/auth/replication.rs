@@ -28,7 +28,8 @@ async fn allow(http: &HttpClient, rules: &[&str]) -> u64 {
 
 async fn authenticated_cluster() -> (Cluster, Vec<HttpClient>, usize) {
     let mut cluster = Cluster::start_with(3, &["--log-level", "debug"]).await;
-    let (https, leader) = (cluster.clients(), cluster.leader().await);
+    let https = cluster.clients();
+    let leader = cluster.leader().await;
     https[0].post("/v1/auth/init", json!({ "token": ADMIN }).to_string()).expect(201).await;
     allow(&https[1], &[]).await;
     let token = json!({ "roles": ["team"], "token": TEAM }).to_string();
@@ -41,7 +42,8 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
     let (mut cluster, https, leader) = authenticated_cluster().await;
     let is_over = AtomicBool::new(false);
     let writers = futures::future::join_all((0..6).map(async |n| {
-        let (mut written, mut denied) = (Vec::new(), 0);
+        let mut written = Vec::new();
+        let mut denied = 0;
         while !is_over.load(Ordering::Relaxed) {
             match by(TEAM, https[n % 3].put(&format!("/v1/kv/team/{n}"), "v")).send().await {
                 Ok(reply) if reply.status < 300 => written.push(reply.revision()),
@@ -52,7 +54,8 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
         (written, denied)
     }));
     let administrator = async {
-        let (mut allowed, victim) = (Vec::new(), (leader + 1) % 3);
+        let mut allowed = Vec::new();
+        let victim = (leader + 1) % 3;
         for round in 0..30 {
             let from = allow(&https[leader], &["write kv/team/*"]).await;
             allowed.push(from..allow(&https[(leader + 2) % 3], &["read kv/team/*"]).await);

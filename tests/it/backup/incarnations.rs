@@ -71,7 +71,8 @@ async fn an_upgraded_cluster_rotates_the_backups_of_the_previous_release() {
     cluster.nodes[0].program = Some(old);
     start(&mut cluster).await;
     write_and_save(&cluster, "before", 2).await;
-    let (dir, url) = (cluster.folder().join("backups"), cluster.nodes[0].url());
+    let dir = cluster.folder().join("backups");
+    let url = cluster.nodes[0].url();
     let old = backups(&dir);
     cluster.nodes[0].terminate().await;
     cluster.nodes[0].program = None;
@@ -133,7 +134,8 @@ async fn health_and_the_client_notice_a_second_cluster() {
     let urls = [first.nodes[0].url(), second.nodes[0].url()];
     printed(first.folder(), &urls[0], "cluster health").await;
     let output = run(first.folder(), &urls.join(","), "cluster health -o json").await;
-    let (rows, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let rows = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(5), "{rows} {stderr}");
     assert!(stderr.contains(&format!("different clusters: {}", urls[1])), "{stderr}");
     assert_eq!(rows.matches("belongs to another cluster").count(), 1, "{rows}");

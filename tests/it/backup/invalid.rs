@@ -51,7 +51,8 @@ fn flipped(bytes: &[u8], at: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_download_keeps_the_old_file_and_retries_on_another_node() {
     let (cluster, good) = node_and_backup().await;
-    let (folder, half) = (&cluster.folder().join("here"), &good[..good.len() / 2]);
+    let folder = &cluster.folder().join("here");
+    let half = &good[..good.len() / 2];
     fs::create_dir(folder).unwrap();
     let chunked = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n", good.len());
     for (url, expected_text) in [
@@ -77,7 +78,8 @@ async fn interrupted_download_keeps_the_old_file_and_retries_on_another_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
     let (cluster, good) = node_and_backup().await;
-    let (folder, url) = (&cluster.folder().join("here"), cluster.nodes[0].url());
+    let folder = &cluster.folder().join("here");
+    let url = cluster.nodes[0].url();
     fs::create_dir(folder).unwrap();
     let hanging = serving(UNTIL_CLOSED, &good[..good.len() / 2], false).await;
     for (signal, left) in [(Signal::TERM, 1), (Signal::KILL, 2)] {
@@ -101,7 +103,8 @@ async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_and_restore_name_what_is_wrong_with_a_file() {
     let (cluster, good) = node_and_backup().await;
-    let (folder, end) = (cluster.folder(), good.len());
+    let folder = cluster.folder();
+    let end = good.len();
     for (bytes, expected_text) in [
         (Vec::new(), "it is empty"),
         (good[..5].to_vec(), "truncated"),
@@ -129,7 +132,8 @@ async fn verify_and_restore_name_what_is_wrong_with_a_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_file_type_error_suggests_the_right_command() {
     let (cluster, good) = node_and_backup().await;
-    let (folder, url) = (cluster.folder(), &cluster.nodes[0].url());
+    let folder = cluster.folder();
+    let url = &cluster.nodes[0].url();
     fs::write(folder.join("ours.snap"), good).unwrap();
     fs::copy(
         concat!(env!("CARGO_MANIFEST_DIR"), "/../server/etcd-file/tests/etcd.db"),

@@ -30,7 +30,9 @@ async fn overwrite(http: &HttpClient) -> (u64, String) {
 
 /// Returns the requests whose responses have the secret, which was overwritten at `revision`.
 async fn leaks(cluster: &Cluster, revision: u64) -> Vec<String> {
-    let (node, before, key) = (&cluster.nodes[0], revision - 1, STANDARD.encode("pw"));
+    let node = &cluster.nodes[0];
+    let before = revision - 1;
+    let key = STANDARD.encode("pw");
     let http = node.http();
     let mut responses = vec![("retry".to_owned(), overwrite(http).await.1)];
     for path in [
@@ -52,7 +54,8 @@ async fn leaks(cluster: &Cluster, revision: u64) -> Vec<String> {
     responses.push(("watch".to_owned(), frames.line_within(TIMEOUT).await.unwrap_or_default()));
 
     printed(cluster.folder(), &node.url(), "snapshot save backup").await;
-    let (file, mut rows) = (cluster.folder().join("backup"), String::new());
+    let file = cluster.folder().join("backup");
+    let mut rows = String::new();
     verify_and_summarize(File::open(&file).unwrap(), &file, |_, _, value| {
         rows += &String::from_utf8_lossy(value);
         Ok(())
@@ -107,7 +110,8 @@ async fn native_compaction_removes_the_replaced_value() {
 async fn etcd_compaction_removes_the_replaced_value_and_keeps_its_event() {
     for memory in ["--history-memory=4MiB", "--history-memory=0"] {
         let mut cluster = Cluster::start_with(1, &[memory]).await;
-        let (revision, http) = (leak(&cluster).await, cluster.nodes[0].http().clone());
+        let revision = leak(&cluster).await;
+        let http = cluster.nodes[0].http().clone();
         http.post("/v3/kv/compaction", json!({"revision": revision}).to_string()).expect(200).await;
         http.get(&format!("/v1/kv/pw?revision={}", revision - 1)).expect_error(410, "compacted").await;
         assert_removed(&mut cluster, revision).await;

@@ -99,7 +99,8 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
         "64MiB",
     ]);
     cluster.nodes[0].restart().await;
-    let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
+    let folder = cluster.folder();
+    let node = &cluster.nodes[0];
     BULK.load(node.http()).await.unwrap();
     let reader = stalled(node).await;
     // Write more than the reserved disk space. This data is in the log but not yet in a checkpoint.
@@ -118,7 +119,8 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_destination_keeps_the_old_file() {
     let cluster = Cluster::start_with(1, &["--request-timeout", "1m"]).await;
-    let (folder, node) = (&cluster.folder().join("small"), &cluster.nodes[0]);
+    let folder = &cluster.folder().join("small");
+    let node = &cluster.nodes[0];
     let Some(_disk) = SmallDisk::in_memory(folder, 1) else { return };
     BULK.load(node.http()).await.unwrap();
     fs::write(folder.join("a.snap"), "older").unwrap();

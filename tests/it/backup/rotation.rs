@@ -37,8 +37,10 @@ const FAILURES: &str = "coracle_backup_failures_total";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rotation_deletes_only_its_own_files_after_a_successful_backup() {
-    let (mut cluster, other) = (Cluster::start(1).await, Cluster::start(1).await);
-    let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[0].url());
+    let mut cluster = Cluster::start(1).await;
+    let other = Cluster::start(1).await;
+    let folder = &cluster.folder().to_owned();
+    let url = &cluster.nodes[0].url();
     let shelf = folder.join("deep/shelf");
     let foreign = json(folder, &other.nodes[0].url(), "snapshot save deep/shelf/").await;
     assert_eq!(mode(&shelf), 0o700);
@@ -70,7 +72,8 @@ async fn rotation_deletes_only_its_own_files_after_a_successful_backup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn periodic_save_survives_an_outage() {
     let mut cluster = Cluster::start(1).await;
-    let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[0].url());
+    let folder = &cluster.folder().to_owned();
+    let url = &cluster.nodes[0].url();
     let mut saving = command(folder, url, "snapshot save shelf --keep 2 --every 1s --timeout 1s");
     let mut saving = saving.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut saved = BufReader::new(saving.stdout.take().unwrap()).lines();
@@ -93,7 +96,8 @@ async fn periodic_save_survives_an_outage() {
 #[tokio::test(flavor = "multi_thread")]
 async fn server_rotates_backups_and_reports_their_status() {
     let mut cluster = Cluster::prepare(1);
-    let (shelf, node) = (cluster.folder().join("shelf"), &mut cluster.nodes[0]);
+    let shelf = cluster.folder().join("shelf");
+    let node = &mut cluster.nodes[0];
     fs::write(&shelf, "in the way").unwrap();
     node.add_args(&[
         "--snapshot-dir",

@@ -66,12 +66,14 @@ const STREAMS: &[(&str, &str)] = &[
 async fn last_node_serves_stale_reads_exports_and_backups() {
     let mut cluster = Cluster::start(3).await;
     let last = cluster.follower().await;
-    let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[last].url());
+    let folder = &cluster.folder().to_owned();
+    let url = &cluster.nodes[last].url();
     live_with_every_family(url).await;
     let (revision, hash) = cluster.converged().await;
     cluster.nodes[(last + 1) % 3].kill9();
     cluster.nodes[(last + 2) % 3].kill9();
-    let (save, get) = ("snapshot save a.snap --timeout 1s", "kv get app/color --timeout 20s");
+    let save = "snapshot save a.snap --timeout 1s";
+    let get = "kv get app/color --timeout 20s";
     tokio::join!(fails(folder, url, save, 5, "add --stale"), fails(folder, url, get, 5, "add --stale"));
     assert!(!folder.join("a.snap").exists());
 

@@ -17,9 +17,12 @@ const LINES: [[&str; 3]; 3] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn request_abandoned_at_a_paused_node_does_not_keep_the_grant() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (http, node) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
-    let (first, gone) = (open(http).await, open(http).await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let http = cluster.nodes[leader].http();
+    let node = &cluster.nodes[follower];
+    let first = open(http).await;
+    let gone = open(http).await;
     let mut callers = Vec::new();
     for ([take, ..], key) in LINES.iter().zip(["", "&idempotency_key=k", "&claim=c"]) {
         http.post(&format!("{take}session={first}"), "").expect(200).await;
@@ -39,8 +42,11 @@ async fn request_abandoned_at_a_paused_node_does_not_keep_the_grant() {
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_keeps_its_position_when_the_first_request_disconnects() {
     let cluster = Cluster::start(3).await;
-    let (one, two, http) = (&cluster.nodes[0], &cluster.nodes[1], cluster.nodes[2].http());
-    let (holder, ours) = (open(http).await, open(http).await);
+    let one = &cluster.nodes[0];
+    let two = &cluster.nodes[1];
+    let http = cluster.nodes[2].http();
+    let holder = open(http).await;
+    let ours = open(http).await;
     http.put("/v1/barriers/x", r#"{"kind":"cyclic","parties":2}"#).expect(201).await;
     let mut calls = vec!["/v1/barriers/x/enter?id=a&idempotency_key=b".to_owned()];
     for ([take, ..], key) in LINES.iter().zip(["&idempotency_key=k", "", "&claim=c"]) {
@@ -135,7 +141,8 @@ async fn passed_barrier_entry_is_reported_and_cannot_cancel_the_next() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_node_allows_time_for_a_retry_and_leaves_no_orphan() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let http = cluster.nodes[leader].http().clone();
     let session = open(&http).await;
     http.post("/v1/locks/x/acquire?ttl=10m", "").expect(200).await;

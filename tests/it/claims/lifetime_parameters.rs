@@ -212,7 +212,8 @@ async fn lifetime_parameters_work_alike_for_every_resource_type() {
 
 async fn check_in_turn(families: &[Family]) {
     let cluster = Cluster::start(3).await;
-    let (one, two) = (cluster.nodes[0].http(), cluster.nodes[1].http());
+    let one = cluster.nodes[0].http();
+    let two = cluster.nodes[1].http();
     let time_limit = TIMEOUT;
     for family in families {
         make(one, family, family.before).await;

@@ -57,7 +57,8 @@ async fn waiting(node: &Node, count: usize) {
 /// Waits until a node has withdrawn the claims of all disconnected clients, by disconnecting one more with the longest
 /// grace period.
 async fn taken_back(node: &Node) {
-    let (http, session) = (node.http(), open(node.http()).await);
+    let http = node.http();
+    let session = open(node.http()).await;
     let lock = format!("/v1/locks/{session}");
     let in_line = async |count: usize| {
         wait::until("the wait queue has the expected length", TIMEOUT, || async {

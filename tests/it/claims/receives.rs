@@ -13,7 +13,8 @@ const SOURCES: [(&str, &str); 2] =
 #[tokio::test(flavor = "multi_thread")]
 async fn receivers_on_a_killed_node_do_not_block_delivery() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let http = cluster.nodes[leader].http().clone();
     let path = format!("/v1/queues/q/receive?wait=5m&session={}", open(&http).await);
     let _callers = futures::future::join_all((0..50).map(|_| begin(&cluster.nodes[follower], &path))).await;
@@ -27,8 +28,10 @@ async fn receivers_on_a_killed_node_do_not_block_delivery() {
 #[tokio::test(flavor = "multi_thread")]
 async fn delivery_to_a_disconnected_idempotent_receiver_is_requeued() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[follower]);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let leader = &cluster.nodes[leader];
+    let node = &cluster.nodes[follower];
     leader.http().put(SOURCES[1].1, "{}").expect(201).await;
     for (send, from) in SOURCES {
         leader.http().post(send, "x").expect(201).await;
@@ -42,7 +45,9 @@ async fn delivery_to_a_disconnected_idempotent_receiver_is_requeued() {
 #[tokio::test(flavor = "multi_thread")]
 async fn retried_receive_keeps_its_position_and_returns_only_current_deliveries() {
     let cluster = Cluster::start(3).await;
-    let (one, two, http) = (&cluster.nodes[0], &cluster.nodes[1], cluster.nodes[2].http());
+    let one = &cluster.nodes[0];
+    let two = &cluster.nodes[1];
+    let http = cluster.nodes[2].http();
     http.put(SOURCES[1].1, "{}").expect(201).await;
     for (send, from) in SOURCES {
         let path = format!("{from}/receive?wait=50s&visibility=10m&idempotency_key={from}");
@@ -89,8 +94,10 @@ async fn retried_stream_redelivers_unsettled_messages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn single_consumer_does_not_wait_behind_an_orphaned_session() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (http, node) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let http = cluster.nodes[leader].http();
+    let node = &cluster.nodes[follower];
     http.put("/v1/queues/q", r#"{"single_active":true}"#).expect(201).await;
     // Three receivers: one times out, one disconnects, and one is too slow to collect its message.
     http.post("/v1/queues/q/receive?ttl=10m&wait=10ms", "").expect(200).await;

@@ -357,14 +357,17 @@ async fn open(http: &HttpClient) -> String {
 /// Starts every kind of wait on one node with a rival on another, kills the first node, and resumes on the third.
 async fn killed(cluster: &mut Cluster, victim: usize, round: &str) {
     let nodes = cluster.clients();
-    let (a, b, c) = (&nodes[victim], &nodes[(victim + 1) % 3], &nodes[(victim + 2) % 3]);
+    let a = &nodes[victim];
+    let b = &nodes[(victim + 1) % 3];
+    let c = &nodes[(victim + 2) % 3];
     for http in &nodes {
         until_parked(http, 0, &[], "before").await;
     }
     let mut cases = Vec::new();
     for kind in KINDS {
         for by in kind.by {
-            let (name, holder) = (format!("{round} {} {by:?}", kind.name), open(c).await);
+            let name = format!("{round} {} {by:?}", kind.name);
+            let holder = open(c).await;
             let name = name.replace([' ', ','], "-");
             let revision = c.get("/v1/kv/none").send().await.expect("an answer").revision();
             let words = vec![

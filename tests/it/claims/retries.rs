@@ -95,7 +95,8 @@ async fn retried_stream_renews_before_reporting_validity() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_last_connection_closes_its_session() {
     let cluster = Cluster::start(3).await;
-    let (one, two) = (&cluster.nodes[0], cluster.nodes[1].http());
+    let one = &cluster.nodes[0];
+    let two = cluster.nodes[1].http();
     let acquire = "/v1/locks/x/acquire?hold=true&ttl=10m&on_disconnect=expire";
     let mut old = one.http().stream(Method::POST, acquire).await.unwrap();
     let acquired = old.until("acquired", TIMEOUT).await;
@@ -112,8 +113,10 @@ async fn only_the_last_connection_closes_its_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_after_a_withdrawal_makes_a_new_claim() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[follower]);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let leader = &cluster.nodes[leader];
+    let node = &cluster.nodes[follower];
     let path = format!("/v1/locks/x/acquire?session={}&idempotency_key=k", open(node.http()).await);
     give_up_under_way(leader, node, &path).await;
     taken_back(node).await;

@@ -8,7 +8,8 @@ use coracle_tests::program;
 fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
     let mut command = Command::new(program::path());
     let output = command.args(line.split(' ')).env("CORACLE_URL", url).output().expect("the program starts");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     (output.status.code(), format!("{out}{err}"))
 }
 

@@ -161,7 +161,8 @@ async fn removed_group_member_does_not_rejoin() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_wait_for_a_job_is_no_part_of_its_visibility() {
     let (_cluster, client, _) = start().await;
-    let (queue, visibility) = (client.queue("q"), Duration::from_secs(4));
+    let queue = client.queue("q");
+    let visibility = Duration::from_secs(4);
     let send = tokio::time::sleep(visibility).then(|()| queue.send("x").into_future());
     let receive = queue.receive().visibility(visibility).wait(LONG).into_future();
     let job = tokio::try_join!(receive, send).unwrap().0.remove(0);
@@ -172,7 +173,8 @@ async fn the_wait_for_a_job_is_no_part_of_its_visibility() {
 #[tokio::test]
 async fn a_consumer_whose_calls_are_dropped_gets_each_message_once() {
     let (_cluster, client, _) = start().await;
-    let (topic, subscription) = (client.topic("t"), client.topic("t").subscription("s"));
+    let topic = client.topic("t");
+    let subscription = client.topic("t").subscription("s");
     subscription.configure(&SubscriptionConfig::default()).await.unwrap();
     let mut consume = subscription.receive().visibility(LONG).consume();
     for (number, text) in ["a", "b", "c"].into_iter().enumerate() {
@@ -259,7 +261,8 @@ async fn a_broadcast_is_received_once_per_generation() {
 async fn a_worker_with_a_session_processes_a_single_active_queue() {
     let (cluster, client, session) = start().await;
     cluster.nodes[0].http().put("/v1/queues/q", r#"{"single_active":true}"#).expect(201).await;
-    let (queue, done) = (client.queue("q"), tokio::sync::Notify::new());
+    let queue = client.queue("q");
+    let done = tokio::sync::Notify::new();
     queue.send("x").await.unwrap();
     let handler = |_| async {
         done.notify_one();

@@ -132,7 +132,8 @@ async fn versions_and_their_policy_are_in_a_backup() {
 async fn the_client_reads_all_pages() {
     let cluster = Cluster::start(1).await;
     let client = Coracle::connect([cluster.nodes[0].url()]).await.unwrap();
-    let (kv, prefix) = (client.kv(), b"c\xff/");
+    let kv = client.kv();
+    let prefix = b"c\xff/";
     let start = kv.set_version_policy(prefix).await.unwrap().complete_since;
     for batch in 0..11_u8 {
         let txn =

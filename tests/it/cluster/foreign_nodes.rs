@@ -21,7 +21,8 @@ async fn writes(node: &Node) {
 #[tokio::test(flavor = "multi_thread")]
 async fn cloned_node_is_reported_and_stops() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, copied) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let copied = cluster.follower().await;
     cluster.nodes[copied].terminate().await;
     let mut copy = Node::new("copy", cluster.folder());
     copy.name.clone_from(&cluster.nodes[copied].name);

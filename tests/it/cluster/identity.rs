@@ -119,7 +119,8 @@ async fn the_directory_of_another_node_is_refused() {
     let leader = cluster.leader().await;
     write(&cluster, leader, "a").await;
     cluster.converged().await;
-    let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);
+    let one = (leader + 1) % 3;
+    let two = (leader + 2) % 3;
     cluster.nodes[one].kill9();
     let copy = cluster.folder().join("copy");
     files::copy(cluster.nodes[one].data(), &copy);
@@ -159,8 +160,8 @@ async fn joining_node_never_bootstraps() {
     fs::create_dir_all(node.data()).expect("a folder");
     fs::write(node.data().join("LOCK"), "").expect("written");
     node.restart().await;
-    let (old, new) =
-        (cluster.nodes[0].status().await.expect("an answer"), node.status().await.expect("an answer"));
+    let old = cluster.nodes[0].status().await.expect("an answer");
+    let new = node.status().await.expect("an answer");
     assert_eq!(old["cluster_id"], new["cluster_id"]);
     assert_ne!(old["member_id"], new["member_id"]);
     // Restarted with the flag still set, it keeps its member ID.

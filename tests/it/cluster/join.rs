@@ -81,11 +81,12 @@ async fn wrong_join_url_is_explained() {
 async fn node_joins_through_a_sidecar_proxy() {
     let cluster = Cluster::start_stable(1).await;
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, backend) =
-        (format!("http://localhost:{}", proxy.local_addr().unwrap().port()), cluster.nodes[0].address());
+    let url = format!("http://localhost:{}", proxy.local_addr().unwrap().port());
+    let backend = cluster.nodes[0].address();
     tokio::spawn(async move {
         for connection in 0_u32.. {
-            let (mut near, mut head) = (proxy.accept().await.unwrap().0, Vec::with_capacity(4096));
+            let mut near = proxy.accept().await.unwrap().0;
+            let mut head = Vec::with_capacity(4096);
             near.read_buf(&mut head).await.unwrap();
             if connection < 3 {
                 continue;
@@ -130,7 +131,8 @@ impl Drop for Process {
 
 /// Starts a node without `--name`.
 fn nameless(data: &Path, join: Option<&str>) -> (Process, HttpClient) {
-    let (listen, peers) = (ports::reserve(), ports::reserve());
+    let listen = ports::reserve();
+    let peers = ports::reserve();
     let mut command = std::process::Command::new(program::path());
     command.arg("serve").arg("--data").arg(data).args(STABLE_TIMEOUTS);
     command.args(["--listen", &format!("127.0.0.1:{listen}")]);
@@ -173,7 +175,8 @@ fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
         .env("CORACLE_URL", url)
         .output()
         .expect("the program starts");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     (output.status.code(), format!("{out}{err}"))
 }
 
@@ -198,7 +201,8 @@ async fn a_dead_member_is_replaced_by_one_command() {
     let line = format!("cluster replace {name} -o json");
     // With the raised election timeout, the leader notices the failure later than the command waits for it.
     let (code, output) = wait::until("the member is reported as down", 2 * wait::TIMEOUT, || async {
-        let (url, line) = (url.clone(), line.clone());
+        let url = url.clone();
+        let line = line.clone();
         let (code, output) =
             tokio::task::spawn_blocking(move || coracle(&url, &line)).await.expect("no panic");
         let is_too_early = code == Some(4) && output.contains("run this command again");
@@ -221,7 +225,8 @@ async fn previously_admitted_member_can_start() {
     let cluster = Cluster::start_stable(1).await;
     let url = cluster.nodes[0].url();
     let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &url]).with_args(STABLE_TIMEOUTS);
-    let (peer, client) = (node.peer_address(), node.url());
+    let peer = node.peer_address();
+    let client = node.url();
     let (code, output) =
         coracle(&url, &format!("cluster join n2 --peer {peer} --client-url {client} -o table"));
     assert_eq!(code, Some(0), "{output}");

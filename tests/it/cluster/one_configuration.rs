@@ -16,12 +16,15 @@ use super::join::wait_for_log;
 fn prepare(more: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(3);
     let path = |name| cluster.folder().join(name).to_str().unwrap().to_owned();
-    let (token, secret, audit) = (path("admin.token"), path("peer.secret"), path("audit"));
+    let token = path("admin.token");
+    let secret = path("peer.secret");
+    let audit = path("audit");
     let text = coracle(&["token", "generate"]);
     fs::write(&token, &text).unwrap();
     coracle(&["cert", "secret", &secret]);
     let list = |item: fn(&Node) -> String| cluster.nodes.iter().map(item).collect::<Vec<_>>().join(",");
-    let (urls, members) = (list(Node::url), list(|node| format!("{}={}", node.name, node.peer_address())));
+    let urls = list(Node::url);
+    let members = list(|node| format!("{}={}", node.name, node.peer_address()));
     cluster.nodes.push(Node::new("n4", cluster.folder()).with_args(&["--initial-cluster", &members]));
     let headers = HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {}", text.trim()).parse().unwrap())]);
     for node in &mut cluster.nodes {
@@ -158,7 +161,8 @@ async fn member_that_joined_later_prevents_a_bootstrap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_listed_member_does_not_bootstrap_after_losing_its_credentials() {
     let mut cluster = with_data(&[]).await;
-    let (url, node) = (cluster.nodes[1].url(), &mut cluster.nodes[0]);
+    let url = cluster.nodes[1].url();
+    let node = &mut cluster.nodes[0];
     lose_disk(node);
     node.clear_arguments();
     node.add_args(&["--initial-cluster", &format!("n1={}", node.peer_address()), "--join", &url]);

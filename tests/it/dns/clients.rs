@@ -18,15 +18,16 @@ const INSIDE: &str = "DNS_TEST_IS_IN_NAMESPACE";
 
 /// Starts a cluster, and returns it with its DNS addresses and a port for the instances.
 async fn cluster(nodes: usize) -> (Cluster, Vec<SocketAddr>, u16) {
-    let (mut cluster, servers) =
-        (Cluster::prepare(nodes), (0..nodes).map(|_| free_address()).collect::<Vec<_>>());
+    let mut cluster = Cluster::prepare(nodes);
+    let servers = (0..nodes).map(|_| free_address()).collect::<Vec<_>>();
     start(&mut cluster, &servers).await;
     (cluster, servers, ports::reserve())
 }
 
 /// Starts a program in the foreground, with the path of its configuration appended to the last argument.
 fn spawn(program: &Path, arguments: &[&str], folder: &Path, configuration: &str) -> Child {
-    let (file, (last, others)) = (folder.join("client.conf"), arguments.split_last().unwrap());
+    let file = folder.join("client.conf");
+    let (last, others) = arguments.split_last().unwrap();
     fs::write(&file, configuration).unwrap();
     let log = fs::File::create(folder.join("client.log")).unwrap();
     let mut command = Command::new(program);
@@ -59,7 +60,8 @@ async fn dig_follows_a_service() {
 #[tokio::test]
 async fn dnsmasq_follows_a_service() {
     let Some((dnsmasq, _)) = installed("dnsmasq").zip(installed("dig")) else { return };
-    let ((mut cluster, servers, port), own) = (cluster(3).await, free_address());
+    let (mut cluster, servers, port) = cluster(3).await;
+    let own = free_address();
     let mut configuration =
         format!("no-resolv\nno-hosts\nbind-interfaces\nlisten-address=127.0.0.1\nport={}\n", own.port());
     for server in servers {
@@ -73,7 +75,8 @@ async fn dnsmasq_follows_a_service() {
 #[tokio::test]
 async fn haproxy_follows_a_service() {
     let Some(haproxy) = installed("haproxy") else { return };
-    let ((mut cluster, servers, port), own) = (cluster(3).await, free_address());
+    let (mut cluster, servers, port) = cluster(3).await;
+    let own = free_address();
     let mut configuration = format!(
         "defaults\n mode http\n retries 0\n timeout connect 30s\n timeout client 30s\n timeout server 30s\n\
          listen web\n bind {own}\n balance roundrobin\n\
@@ -91,7 +94,8 @@ async fn haproxy_follows_a_service() {
 #[tokio::test]
 async fn nginx_follows_a_service() {
     let Some(nginx) = installed("nginx") else { return };
-    let ((mut cluster, servers, port), own) = (cluster(3).await, free_address());
+    let (mut cluster, servers, port) = cluster(3).await;
+    let own = free_address();
     let folders =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path temp;"));
     let configuration = format!(
@@ -114,7 +118,8 @@ async fn glibc_follows_a_service() {
         let resolvers = servers.map(|server| format!("nameserver {}\n", server.ip())).concat();
         return run_in_namespace("glibc_follows_a_service", &resolvers).await;
     }
-    let (mut cluster, port) = (Cluster::prepare(3), ports::reserve());
+    let mut cluster = Cluster::prepare(3);
+    let port = ports::reserve();
     start(&mut cluster, &servers).await;
     let call = async || call_each(tokio::net::lookup_host((NAME, port)).await?).await;
     Scenario { port, call, restarts_nodes: true }.run(&mut cluster).await;
@@ -131,7 +136,8 @@ async fn host_names_and_other_search_domains_resolve() {
         let resolvers = "nameserver 127.0.0.1\nsearch service.coracle corp.test\noptions ndots:5\n";
         return run_in_namespace("host_names_and_other_search_domains_resolve", resolvers).await;
     }
-    let (mut cluster, server) = (Cluster::prepare(1), free_address());
+    let mut cluster = Cluster::prepare(1);
+    let server = free_address();
     let token_file = cluster.folder().join("admin.token");
     let admin = format!("--admin-token-file={}", token_file.display());
     cluster.nodes[0].add_args(&["--dns-recursors=127.0.0.1".to_owned(), "--dns-role=dns".to_owned(), admin]);

@@ -21,9 +21,11 @@ async fn until_answer(server: SocketAddr, name: &str, parts: &[&str]) {
 #[tokio::test]
 async fn services_outlast_the_majority_and_leaders_do_not() {
     let Some(_) = installed("dig") else { return };
-    let (mut cluster, servers) = (Cluster::prepare(3), [(); 3].map(|()| free_address()));
+    let mut cluster = Cluster::prepare(3);
+    let servers = [(); 3].map(|()| free_address());
     start(&mut cluster, &servers).await;
-    let (http, server) = (cluster.nodes[0].http().clone(), servers[0]);
+    let http = cluster.nodes[0].http().clone();
+    let server = servers[0];
     http.put("/v1/services/web/instances/a", r#"{"address":"10.0.0.7"}"#).expect(201).await;
     http.post("/v1/elections/pg/campaign?ttl=1h", "10.0.0.8:5432").expect(200).await;
     until_answer(server, "pg.leader", &["10.0.0.8"]).await;
@@ -55,7 +57,8 @@ async fn services_outlast_the_majority_and_leaders_do_not() {
 #[tokio::test]
 async fn a_missing_role_is_reported_until_it_is_created() {
     let Some(_) = installed("dig") else { return };
-    let (mut cluster, server) = (Cluster::prepare(1), free_address());
+    let mut cluster = Cluster::prepare(1);
+    let server = free_address();
     let token_file = cluster.folder().join("admin.token");
     cluster.nodes[0]
         .add_args(&["--dns-role=dns".to_owned(), format!("--admin-token-file={}", token_file.display())]);
@@ -91,7 +94,8 @@ async fn a_missing_role_is_reported_until_it_is_created() {
 
 #[tokio::test]
 async fn a_port_in_use_on_udp_stops_the_start() {
-    let (mut cluster, address) = (Cluster::prepare(1), free_address());
+    let mut cluster = Cluster::prepare(1);
+    let address = free_address();
     let _taken = std::net::UdpSocket::bind(address).unwrap();
     cluster.nodes[0].add_args(&[format!("--dns-listen={address}")]);
     let output = cluster.nodes[0].expect_start_failure().await;

@@ -47,7 +47,8 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
             instances.push(self.start(&http, number).await);
         }
         let mut victim = self.listen(4).await;
-        let (renewer, body) = (http.clone(), self.description(4));
+        let renewer = http.clone();
+        let body = self.description(4);
         victim.tasks.spawn(async move {
             loop {
                 drop(renewer.put(&format!("{}?ttl=2s", path(4)), body.clone()).send().await);
@@ -58,7 +59,8 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
         drop(victim);
         self.until_only(cluster, &[1, 2, 3]).await;
 
-        let (is_done, in_flight) = (Cell::new(false), Mutex::new(()));
+        let is_done = Cell::new(false);
+        let in_flight = Mutex::new(());
         let load = async {
             while !is_done.get() {
                 let guard = in_flight.lock().await;
@@ -119,8 +121,8 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
     }
 
     async fn listen(&self, number: u8) -> Instance {
-        let (listener, mut tasks) =
-            (TcpListener::bind((ip(number), self.port)).await.unwrap(), JoinSet::new());
+        let listener = TcpListener::bind((ip(number), self.port)).await.unwrap();
+        let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(async move {
@@ -190,7 +192,8 @@ fn numbers(instances: &[Instance]) -> Vec<u8> {
 pub async fn call_each(addresses: impl IntoIterator<Item = SocketAddr>) -> Result<Vec<u8>> {
     let mut responded = Vec::new();
     for address in addresses {
-        let (mut stream, mut response) = (TcpStream::connect(address).await?, String::new());
+        let mut stream = TcpStream::connect(address).await?;
+        let mut response = String::new();
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
         stream.read_to_string(&mut response).await?;
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();

@@ -24,7 +24,8 @@ async fn printed(http: &HttpClient, words: &[&str]) -> String {
 
 /// Lists names with one item per page. A write between pages makes the later pages read a past revision.
 async fn paged(http: &HttpClient, list: &str) -> Vec<String> {
-    let (mut names, mut cursor) = (Vec::new(), String::new());
+    let mut names = Vec::new();
+    let mut cursor = String::new();
     while names.len() < 20 {
         let page = http.get(&format!("{list}limit=1{cursor}")).expect(200).await.json();
         let name =
@@ -62,7 +63,8 @@ async fn a_lease_with_a_negative_id_is_a_session_like_any_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lease_watchers_and_holders_are_notified_of_its_end() {
     let cluster = Cluster::start(1).await;
-    let (http, path) = (cluster.nodes[0].http(), "/v1/sessions/0000000000000007");
+    let http = cluster.nodes[0].http();
+    let path = "/v1/sessions/0000000000000007";
     v3(http, "lease/grant", json!({"ID": 7, "TTL": 6000})).await;
     let mut watch = http.watch(&format!("{path}?watch=true&heartbeat=10m")).await;
     watch.until("synced", TIMEOUT).await;
@@ -86,7 +88,8 @@ async fn lease_watchers_and_holders_are_notified_of_its_end() {
 async fn long_keys_are_listed_read_exported_and_deleted() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
-    let (deep, endless) = (format!("k/{}", "folder/".repeat(100)), format!("k/{}", "longer/".repeat(20_000)));
+    let deep = format!("k/{}", "folder/".repeat(100));
+    let endless = format!("k/{}", "longer/".repeat(20_000));
     let folded = format!("k/{}", "x".repeat(2000));
     let keys = [&deep, &endless, &folded]
         .map(|start| ["/a", "/b"].map(|end| start.trim_end_matches('/').to_owned() + end));
@@ -114,7 +117,8 @@ async fn long_keys_are_listed_read_exported_and_deleted() {
     http.put(&path, "w").expect_error(400, "invalid_argument").await;
     printed(http, &["kv", "rm", &keys[0]]).await;
     assert_eq!(watch.until("change", TIMEOUT).await["events"][0]["op"], "delete");
-    let (get, delete) = (json!({"op": "get", "key": keys[2]}), json!({"op": "delete", "key": keys[3]}));
+    let get = json!({"op": "get", "key": keys[2]});
+    let delete = json!({"op": "delete", "key": keys[3]});
     let txn = json!({"if": [{"key": keys[3], "exists": true}], "then": [get, delete]});
     let call = http.post("/v1/txn", txn.to_string()).header("content-type", "application/json");
     assert_eq!(call.expect(200).await.json()["succeeded"], true);

@@ -17,7 +17,8 @@ fn lock(http: &HttpClient, lease: i64) -> JoinHandle<Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_leader_expires_a_holders_lease_and_grants_the_lock_to_the_next() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let http = cluster.nodes[follower].http().clone();
     v3(&http, "lease/grant", json!({"ID": 2, "TTL": 600})).await;
     v3(&http, "lease/grant", json!({"ID": 1, "TTL": 10})).await;
@@ -44,8 +45,8 @@ async fn new_leader_expires_a_holders_lease_and_grants_the_lock_to_the_next() {
 async fn disconnected_waiter_leaves_the_queue_and_redirected_waiter_keeps_its_position() {
     let mut cluster = Cluster::start(3).await;
     let stopping = cluster.follower().await;
-    let (there, other) =
-        (cluster.nodes[stopping].http().clone(), cluster.nodes[(stopping + 1) % 3].http().clone());
+    let there = cluster.nodes[stopping].http().clone();
+    let other = cluster.nodes[(stopping + 1) % 3].http().clone();
     for id in 1..=3 {
         v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
@@ -103,8 +104,10 @@ async fn an_outage_ends_watches_and_waits_and_a_waiter_keeps_its_position() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_node_does_not_release_the_lock_of_a_retried_request() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, stalled) = (cluster.leader().await, cluster.follower().await);
-    let (there, other) = (cluster.nodes[stalled].http().clone(), cluster.nodes[leader].http().clone());
+    let leader = cluster.leader().await;
+    let stalled = cluster.follower().await;
+    let there = cluster.nodes[stalled].http().clone();
+    let other = cluster.nodes[leader].http().clone();
     for id in 1..=3 {
         v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
@@ -202,7 +205,8 @@ async fn regranted_lease_has_its_own_ttl() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
     let cluster = Cluster::start(1).await;
-    let (http, url) = (cluster.nodes[0].http(), cluster.nodes[0].url());
+    let http = cluster.nodes[0].http();
+    let url = cluster.nodes[0].url();
     let mut new = Node::new("late", cluster.folder()).with_args(&["--join", &url]);
     let urls = json!({"peerURLs": [format!("http://{}", new.peer_address())]});
     let added = v3(http, "cluster/member/add", urls.clone()).await["member"].clone();

@@ -97,7 +97,8 @@ async fn reads_and_watches_return_from_disk_what_they_return_from_memory() {
 async fn pages_of_one_revision_are_complete_while_the_keys_change() {
     let cluster = Cluster::start_with(1, &ON_DISK).await;
     let http = cluster.nodes[0].http();
-    let (name, mut revision) = (|number: usize| format!("k/{number:04}"), 0);
+    let name = |number: usize| format!("k/{number:04}");
+    let mut revision = 0;
     for first in (0..4_500).step_by(125) {
         let puts: Vec<_> = (first..first + 125).map(|it| put_op(&name(it), "old")).collect();
         revision = number(&v3(http, "kv/txn", json!({"success": puts})).await["header"]["revision"]);

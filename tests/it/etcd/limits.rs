@@ -115,7 +115,8 @@ async fn early_rejection_keeps_the_connection_open() {
 #[tokio::test(flavor = "multi_thread")]
 async fn http_1_waiter_is_probed() {
     let cluster = Cluster::start(1).await;
-    let (address, http) = (cluster.nodes[0].address(), cluster.nodes[0].http());
+    let address = cluster.nodes[0].address();
+    let http = cluster.nodes[0].http();
     for id in 1..=3 {
         v3(http, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }

@@ -123,7 +123,8 @@ fn saved(folder: &Path, contents: SnapshotContents) -> String {
 #[tokio::test]
 async fn etcd_snapshot_is_imported_without_overwriting_by_default() {
     let cluster = Cluster::start(1).await;
-    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let url = &cluster.nodes[0].url();
+    let http = cluster.nodes[0].http();
     let source = coracle_etcd_file::read(&mut std::fs::File::open(OF_ETCD).unwrap(), b"").unwrap();
     let empty = contents(http, 0).await;
     imports(url, OF_ETCD, &["--dry-run"], json!({"written": 127, "leases": 2})).await;
@@ -167,7 +168,8 @@ async fn an_import_that_may_be_incomplete_warns() {
 #[tokio::test]
 async fn a_running_source_is_read_at_one_revision() {
     let (from, to) = tokio::join!(Cluster::start(1), Cluster::start(1));
-    let (from_node, to_node) = (&from.nodes[0], &to.nodes[0]);
+    let from_node = &from.nodes[0];
+    let to_node = &to.nodes[0];
     imports(&from_node.url(), &saved(from.folder(), many()), &[], json!({"written": 703})).await;
     let source = contents(from_node.http(), 0).await;
     let late = Mishap::Overtaken(from_node.http().delete("/v1/kv/k/600").into());
@@ -193,7 +195,8 @@ async fn lost_response_is_retried_on_another_node() {
 #[tokio::test]
 async fn concurrent_write_is_kept_and_the_import_can_be_repeated() {
     let cluster = Cluster::start(1).await;
-    let (node, file) = (&cluster.nodes[0], saved(cluster.folder(), many()));
+    let node = &cluster.nodes[0];
+    let file = saved(cluster.folder(), many());
     let quicker = Mishap::Overtaken(node.http().put("/v1/kv/k/603", "ours").into());
     let tap = Tap::to(node.address(), "/v3/kv/txn", 0, quicker).await;
     refuses(&tap.url, &file, &[], 4, "changed in Coracle during the import: key=k/603").await;
@@ -206,7 +209,8 @@ async fn concurrent_write_is_kept_and_the_import_can_be_repeated() {
 #[tokio::test]
 async fn import_errors_are_explained() {
     let cluster = Cluster::start(1).await;
-    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let url = &cluster.nodes[0].url();
+    let http = cluster.nodes[0].http();
     let keys = vec![
         entry("fits", &vec![0; MOST - 72], 0),
         entry("huge", &vec![0; MOST - 71], 0),
@@ -235,7 +239,8 @@ async fn import_errors_are_explained() {
 #[tokio::test]
 async fn restored_source_is_imported_and_dry_run_rejects_a_future_revision() {
     let cluster = Cluster::start(1).await;
-    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let url = &cluster.nodes[0].url();
+    let http = cluster.nodes[0].http();
     let at = |revision| SnapshotContents {
         revision,
         keys: vec![entry("k", b"v", 0)],
@@ -245,7 +250,8 @@ async fn restored_source_is_imported_and_dry_run_rejects_a_future_revision() {
         refuses(url, &saved(cluster.folder(), at(1 << 60)), options, 1, "raise the revision").await;
     }
     // A revision from an epoch that began in 2020.
-    let (empty, restored) = (contents(http, 0).await, at(1_600_000_000_000_007));
+    let empty = contents(http, 0).await;
+    let restored = at(1_600_000_000_000_007);
     let file = saved(cluster.folder(), restored.clone());
     imports(url, &file, &["--dry-run"], json!({"written": 1})).await;
     assert_eq!(contents(http, 0).await, empty);
@@ -256,7 +262,8 @@ async fn restored_source_is_imported_and_dry_run_rejects_a_future_revision() {
 #[tokio::test]
 async fn existing_lease_with_a_different_ttl_is_not_adopted() {
     let cluster = Cluster::start(1).await;
-    let (url, http) = (&cluster.nodes[0].url(), cluster.nodes[0].http());
+    let url = &cluster.nodes[0].url();
+    let http = cluster.nodes[0].http();
     let file = saved(cluster.folder(), many());
     ask(http, "/v3/lease/grant", json!({"ID": 2, "TTL": 600})).await;
     for option in ["--dry-run", "--overwrite"] {

@@ -46,7 +46,8 @@ async fn both_ports_speak_grpc_under_any_name_and_reject_web_pages_that_use_one(
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_are_explained_and_change_nothing() {
     let cluster = Cluster::start_with(1, &["--quota", "1MiB"]).await;
-    let (http, key) = (cluster.nodes[0].http(), b64("k"));
+    let http = cluster.nodes[0].http();
+    let key = b64("k");
     let put = json!({"request_put": {"key": key}});
     let long = |bytes| json!({"key": key, "value": b64(&"x".repeat(bytes))});
     for (path, body, status, expected_text) in [

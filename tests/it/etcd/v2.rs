@@ -33,7 +33,8 @@ async fn swaps_events_and_expiry_survive_a_leader_crash() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let nodes = cluster.clients();
-    let (one, other) = (&nodes[(leader + 1) % 3], &nodes[(leader + 2) % 3]);
+    let one = &nodes[(leader + 1) % 3];
+    let other = &nodes[(leader + 2) % 3];
     let first =
         one.put("/v2/keys/app/count?value=0", "").expect(201).await.json()["node"]["modifiedIndex"].clone();
     let all = format!("/v2/keys/app?wait=true&recursive=true&stream=true&waitIndex={first}");
@@ -77,7 +78,8 @@ async fn every_node_reports_the_members_and_the_leader() {
             let get = async |path| anyhow::Ok(http.get(path).send().await?.json());
             let machines = http.get("/v2/machines").expect(200).await.text();
             anyhow::ensure!(machines.split(", ").eq(urls.iter().map(String::as_str)), "{machines}");
-            let (members, own) = (get("/v2/members").await?, get("/v2/stats/self").await?);
+            let members = get("/v2/members").await?;
+            let own = get("/v2/stats/self").await?;
             let is_own = |member: &&Value| member["id"] == own["id"];
             let member = members["members"].as_array().unwrap().iter().find(is_own).unwrap();
             assert_eq!((&member["name"], &member["clientURLs"][0]), (&own["name"], &http.base().into()));

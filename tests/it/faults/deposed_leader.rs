@@ -19,7 +19,8 @@ const MAX_BUFFERED_READS: usize = 125;
 type Told = Arc<AtomicU64>;
 
 async fn write(nodes: Vec<HttpClient>, writer: usize, acknowledged: Told, stop: Arc<AtomicBool>) {
-    let (path, mut node) = (format!("/v1/kv/w{writer}"), writer);
+    let path = format!("/v1/kv/w{writer}");
+    let mut node = writer;
     while !stop.load(Ordering::Relaxed) {
         // With a short timeout, abandoned writes would pile up on a slow machine.
         match nodes[node % nodes.len()].put(&path, "x").send().await {
@@ -80,14 +81,16 @@ async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_leader_returns_no_outdated_data() {
     let mut cluster = Cluster::start(3).await;
-    let (acknowledged, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
+    let acknowledged = Told::default();
+    let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| tokio::spawn(write(cluster.clients(), writer, acknowledged.clone(), stop.clone())))
         .collect();
     let mut rounds = Rounds::of(3);
     while rounds.another() {
         let leader = cluster.leader().await;
-        let (old, other) = (cluster.nodes[leader].http(), cluster.nodes[(leader + 1) % 3].http());
+        let old = cluster.nodes[leader].http();
+        let other = cluster.nodes[(leader + 1) % 3].http();
         let mut requests = Vec::new();
         for _ in 0..SESSIONS {
             let session = other.post("/v1/sessions?ttl=1m", "").expect(201).await.string("id");

@@ -30,7 +30,9 @@ async fn killed_leader_is_replaced_early() {
 /// The followers see the same as when a sidecar proxy of a healthy leader restarts.
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_proxy_is_no_evidence_against_the_leader() {
-    let (mut cluster, mut proxies, mut members) = (Cluster::prepare(3), Vec::new(), Vec::new());
+    let mut cluster = Cluster::prepare(3);
+    let mut proxies = Vec::new();
+    let mut members = Vec::new();
     for node in &cluster.nodes {
         let proxy = Forwarder::to(node.peer_address()).await;
         members.push(format!("{}={}", node.name, proxy.address));

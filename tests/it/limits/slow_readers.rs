@@ -49,7 +49,8 @@ async fn unread_log_does_not_block_the_node() {
 
     // When reading resumes, the log reports the dropped lines.
     let missing = tokio::task::spawn_blocking(move || {
-        let (mut text, mut part) = (String::new(), vec![0; 64 * 1024]);
+        let mut text = String::new();
+        let mut part = vec![0; 64 * 1024];
         while !text.contains("log lines were dropped") {
             let read = pipe.read(&mut part).expect("lines");
             text += &String::from_utf8_lossy(&part[..read]);

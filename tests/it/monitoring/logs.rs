@@ -73,7 +73,8 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
 #[test]
 fn startup_errors_use_the_json_log_format() {
     let cluster = Cluster::prepare(1);
-    let (node, folder) = (&cluster.nodes[0], cluster.folder());
+    let node = &cluster.nodes[0];
+    let folder = cluster.folder();
     let _taken = std::net::TcpListener::bind(node.address()).expect("a free port");
     std::fs::write(folder.join("good.toml"), "log_format = 'json'").expect("written");
     std::fs::write(folder.join("bad.toml"), "alisten = 1\nlog_format = 'json'").expect("written");

@@ -156,7 +156,8 @@ async fn large_lock_count_is_spread_over_two_scrapes() {
             .map(|family| format!(r#"{{family="{family}"}}"#))
     );
     // The third scrape starts a new count, and reports the one that the second scrape finished.
-    let (second, third) = (Samples::of(http).await, Samples::of(http).await);
+    let second = Samples::of(http).await;
+    let third = Samples::of(http).await;
     for samples in [&second, &third] {
         samples.expect(&[("locks", 10_240), ("lock_waiters", 3)]);
     }

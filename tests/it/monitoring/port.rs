@@ -32,7 +32,8 @@ async fn ask(address: &str, line: &str) -> raw::Exchange {
 async fn metrics_port_needs_no_certificate_and_does_not_serve_the_api() {
     let mut cluster = Cluster::prepare(1);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
-    let (identity, node) = (ca.issue("node"), &mut cluster.nodes[0]);
+    let identity = ca.issue("node");
+    let node = &mut cluster.nodes[0];
     for (flag, file) in [("cert", identity.certificate), ("key", identity.key), ("client-ca", ca.file())] {
         node.add_args(&[format!("--tls-{flag}={}", file.display())]);
     }

@@ -60,7 +60,8 @@ fn alerts() -> Vec<&'static str> {
 async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(count);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
-    let (list, mut addresses) = (ca.revoke(&[]), Vec::new());
+    let list = ca.revoke(&[]);
+    let mut addresses = Vec::new();
     for node in &mut cluster.nodes {
         let identity = ca.issue(&node.name);
         for (flag, file) in [("cert", identity.certificate), ("key", identity.key), ("ca", ca.file())] {

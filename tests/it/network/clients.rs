@@ -39,7 +39,8 @@ async fn renewals_bypass_a_saturated_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_that_is_repeated_late_does_not_give_up_on_a_healthy_node() {
     let mut cluster = Cluster::start(3).await;
-    let (first, second) = (cluster.follower().await, cluster.leader().await);
+    let first = cluster.follower().await;
+    let second = cluster.leader().await;
     let client = Coracle::connect([cluster.nodes[first].url(), cluster.nodes[second].url()]).await.unwrap();
     let queue = client.with_deadline(Duration::from_secs(3)).queue("q");
     let receiving = tokio::spawn(async move { queue.receive().wait(Duration::from_secs(5)).await });
@@ -54,7 +55,8 @@ async fn a_wait_that_is_repeated_late_does_not_give_up_on_a_healthy_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_of_a_replaced_cluster_get_a_gap_and_the_current_state() {
     let cluster = Cluster::start(1).await;
-    let (http, client) = (cluster.nodes[0].http(), Protocol::Http1.client(&cluster.nodes[0].address()));
+    let http = cluster.nodes[0].http();
+    let client = Protocol::Http1.client(&cluster.nodes[0].address());
     http.put("/v1/kv/k", "new").expect(201).await;
     http.post("/v1/topics/t/messages", "new").expect(201).await;
     for query in ["after=50", "after=50&consistency=stale", "after=999999&initial=false"] {

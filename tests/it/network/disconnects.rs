@@ -19,7 +19,8 @@ async fn vanished_client_holds_its_claims_only_for_the_ttl() {
 async fn lost_machine(is_secure: bool) {
     let mut cluster = Cluster::prepare(1);
     let protocol = Protocol::start(&mut cluster, is_secure).await;
-    let (http, cable) = (cluster.nodes[0].http(), Forwarder::to(cluster.nodes[0].address()).await);
+    let http = cluster.nodes[0].http();
+    let cable = Forwarder::to(cluster.nodes[0].address()).await;
     let machine = protocol.http(&cable.address);
     let mut streams = Vec::new();
     for (method, path, first) in [
@@ -47,10 +48,12 @@ async fn lost_machine(is_secure: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn outage_ends_waits_but_not_held_streams() {
     let cluster = Cluster::start(1).await;
-    let (http, cable) = (cluster.nodes[0].http(), Forwarder::to(cluster.nodes[0].address()).await);
+    let http = cluster.nodes[0].http();
+    let cable = Forwarder::to(cluster.nodes[0].address()).await;
     let machine = Protocol::Http1.http(&cable.address);
     let hold = || machine.stream(Method::POST, "/v1/locks/l/acquire?hold=true&ttl=1h");
-    let (mut holder, mut next) = (hold().await.unwrap(), hold().await.unwrap());
+    let mut holder = hold().await.unwrap();
+    let mut next = hold().await.unwrap();
     next.until("waiting", TIMEOUT).await;
     for path in ["/v1/locks/l/acquire?ttl=1h&wait=10m", "/v1/queues/q/receive?wait=10m"] {
         tokio::spawn(machine.post(path, "").timeout(2 * TIMEOUT).send());

@@ -37,7 +37,8 @@ impl Wired {
 async fn partitioned_leader_redirects_all_clients() {
     let mut wired = Wired::start(false).await;
     let alone = wired.cluster.leader().await;
-    let (http, other) = (wired.cluster.nodes[alone].http(), wired.cluster.nodes[(alone + 1) % 3].http());
+    let http = wired.cluster.nodes[alone].http();
+    let other = wired.cluster.nodes[(alone + 1) % 3].http();
     http.put("/v1/kv/k", "old").expect(201).await;
     let hold = || http.stream(Method::POST, "/v1/locks/l/acquire?hold=true&ttl=15s");
     let mut streams = vec![hold().await.unwrap(), hold().await.unwrap()];
@@ -96,15 +97,18 @@ async fn behind_one_url_a_lock_and_a_watch_outlive_their_node() {
 
 async fn behind_one_url(is_secure: bool) {
     let mut wired = Wired::start(is_secure).await;
-    let (alone, leader) = (wired.cluster.follower().await, wired.cluster.leader().await);
-    let (nodes, protocol) = (&wired.cluster.nodes, &wired.protocol);
+    let alone = wired.cluster.follower().await;
+    let leader = wired.cluster.leader().await;
+    let nodes = &wired.cluster.nodes;
+    let protocol = &wired.protocol;
     let balancer = Forwarder::to(nodes[alone].address()).await;
     let guard =
         protocol.client(&balancer.address).lock("l").ttl(Duration::from_secs(9)).acquire().await.unwrap();
     let mut watch = protocol.client(&balancer.address).events(Some("kv")).from_now();
     assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
     // These two clients reuse their connections until the node closes them.
-    let (reader, watcher) = (protocol.http(&balancer.address), protocol.http(&balancer.address));
+    let reader = protocol.http(&balancer.address);
+    let watcher = protocol.http(&balancer.address);
     reader.get("/livez").expect(200).await;
     let mut frames = watcher.watch("/v1/events").await;
     wired.cut_off(alone).await;

@@ -99,8 +99,10 @@ async fn an_added_member_joins_through_the_peer_port_and_a_learner_waits_for_pro
 #[tokio::test(flavor = "multi_thread")]
 async fn each_client_port_has_the_scheme_of_its_url() {
     let folder = tempfile::tempdir().unwrap();
-    let (ca, mut node) = (TestCa::new(folder.path(), "ca"), etcd("a", &folder));
-    let (own, secure) = (ca.issue("a"), format!("https://127.0.0.1:{}", ports::reserve()));
+    let ca = TestCa::new(folder.path(), "ca");
+    let mut node = etcd("a", &folder);
+    let own = ca.issue("a");
+    let secure = format!("https://127.0.0.1:{}", ports::reserve());
     node.add_args(&[
         format!("--listen-client-urls={},{secure}", node.url()),
         format!("--cert-file={}", own.certificate.display()),

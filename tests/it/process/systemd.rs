@@ -67,7 +67,8 @@ fn asked_if_ready(urls: &str, arguments: &[&str]) -> (Option<i32>, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_notifies_readiness_and_its_stop_timeout() {
-    let (mut cluster, mut systemd) = (Cluster::prepare(1), Systemd::new());
+    let mut cluster = Cluster::prepare(1);
+    let mut systemd = Systemd::new();
     let node = &mut cluster.nodes[0];
     node.add_args(&["--shutdown-grace", "1h", "--shutdown-delay", "1s"]);
     systemd.start(node);
@@ -80,7 +81,8 @@ async fn node_notifies_readiness_and_its_stop_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majority() {
-    let (mut cluster, mut systemd) = (Cluster::prepare(3), Systemd::new());
+    let mut cluster = Cluster::prepare(3);
+    let mut systemd = Systemd::new();
     systemd.start(&mut cluster.nodes[0]);
     assert!(systemd.hears(READY).contains("STATUS=no leader"), "{:?}", systemd.heard);
     let (code, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
@@ -114,7 +116,8 @@ async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majori
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_node_extends_its_timeout_and_reports_removal() {
-    let (mut cluster, mut systemd) = (Cluster::prepare(1), Systemd::new());
+    let mut cluster = Cluster::prepare(1);
+    let mut systemd = Systemd::new();
     let url = cluster.nodes[0].url();
     let mut newcomer = Node::new("n2", cluster.folder()).with_args(&["--join", &url, "--learner"]);
     systemd.start(&mut newcomer);
@@ -132,7 +135,8 @@ async fn joining_node_extends_its_timeout_and_reports_removal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_start_reports_its_reason() {
-    let (mut cluster, mut systemd) = (Cluster::prepare(1), Systemd::new());
+    let mut cluster = Cluster::prepare(1);
+    let mut systemd = Systemd::new();
     let _taken = std::net::TcpListener::bind(cluster.nodes[0].address()).unwrap();
     systemd.start(&mut cluster.nodes[0]);
     systemd.hears("STATUS=cannot listen for clients");
@@ -144,7 +148,8 @@ async fn failed_start_reports_its_reason() {
 async fn notify_socket_may_be_abstract_or_temporarily_full() {
     use std::os::linux::net::SocketAddrExt;
 
-    let (mut cluster, mut systemd) = (Cluster::prepare(1), Systemd::new());
+    let mut cluster = Cluster::prepare(1);
+    let mut systemd = Systemd::new();
     let address = std::os::unix::net::SocketAddr::from_abstract_name(&systemd.name).unwrap();
     systemd.socket = UnixDatagram::bind_addr(&address).unwrap();
     systemd.name.insert(0, '@');

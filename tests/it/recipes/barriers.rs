@@ -64,7 +64,8 @@ impl Barrier {
     /// Retries the request on one node after another, with one idempotency key, until it gets a definite response other
     /// than 202.
     async fn ask(&self, path: &str) -> (TestResponse, Interval) {
-        let (called, call) = (Instant::now(), self.calls.fetch_add(1, Ordering::Relaxed));
+        let called = Instant::now();
+        let call = self.calls.fetch_add(1, Ordering::Relaxed);
         let key = format!("{}-{call}", self.kind);
         let mut last = String::new();
         for (n, node) in self.nodes.iter().cycle().skip(call % self.nodes.len()).enumerate() {
@@ -93,7 +94,8 @@ impl Barrier {
             return false;
         }
         assert_eq!(reply.status, 200, "{reply:?}");
-        let (generation, index) = (reply.number("generation"), reply.number("index"));
+        let generation = reply.number("generation");
+        let index = reply.number("index");
         let leave = if self.kind == "double" {
             let (reply, leave) =
                 self.ask(&format!("leave?id={who}{by}&generation={generation}&wait=2s")).await;
@@ -142,7 +144,8 @@ impl Barrier {
                 if opened.status != 201 {
                     continue;
                 }
-                let (session, called) = (opened.string("id"), Instant::now());
+                let session = opened.string("id");
+                let called = Instant::now();
                 // From this point, the participant may have entered.
                 barrier.history().unknown.push(called);
                 let path = format!("{}/enter?session={session}&keep=true", barrier.path);
@@ -302,7 +305,8 @@ async fn leader_crash_releases_no_party_early_and_strands_none() {
 fn checker_detects_barrier_violations() {
     let start = Instant::now();
     let at = |from: u64, to: u64| {
-        let (called, answered) = (start + Duration::from_millis(from), start + Duration::from_millis(to));
+        let called = start + Duration::from_millis(from);
+        let answered = start + Duration::from_millis(to);
         Interval { called, answered }
     };
     // The third participant enters at 30. All leave between 50 and 60.

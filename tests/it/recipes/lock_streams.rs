@@ -10,7 +10,8 @@ use reqwest::Method;
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_holds_the_lock_while_it_is_connected() {
     let cluster = Cluster::start(3).await;
-    let (one, two) = (cluster.nodes[0].http(), cluster.nodes[1].http());
+    let one = cluster.nodes[0].http();
+    let two = cluster.nodes[1].http();
     let path = "/v1/locks/build/acquire?hold=true&ttl=2s&on_disconnect=expire";
     let mut first = one.stream(Method::POST, path).await.expect("a stream");
     assert_eq!(first.status, 200);

@@ -74,7 +74,8 @@ async fn locks_are_granted_in_arrival_order_across_nodes() {
         assert_eq!(granted.json()["session"], session);
         assert!(granted.number("token") > token, "{granted:?} after {token}");
         assert_eq!(granted.number("token"), released.number("revision"));
-        (token, holder) = (granted.number("token"), (session, node));
+        token = granted.number("token");
+        holder = (session, node);
     }
 }
 
@@ -113,8 +114,8 @@ async fn tokens_rise_over_release_deletion_and_restart() {
 async fn lock_passes_on_when_the_holder_dies() {
     let mut cluster = Cluster::start_stable(3).await;
     let leader = cluster.leader().await;
-    let (http, other) =
-        (cluster.nodes[(leader + 1) % 3].http().clone(), cluster.nodes[(leader + 2) % 3].http().clone());
+    let http = cluster.nodes[(leader + 1) % 3].http().clone();
+    let other = cluster.nodes[(leader + 2) % 3].http().clone();
     let ttl = Duration::from_secs(2);
     let start = Instant::now();
     let held = http.post("/v1/locks/l/acquire?ttl=2s&owner=mortal", "").expect(200).await;
@@ -171,11 +172,12 @@ async fn disconnected_client_leaves_the_wait_queue() {
 async fn kept_position_is_resumed_on_another_node() {
     let mut cluster = Cluster::start_stable(3).await;
     let leader = cluster.leader().await;
-    let (one, two) =
-        (cluster.nodes[(leader + 1) % 3].http().clone(), cluster.nodes[(leader + 2) % 3].http().clone());
+    let one = cluster.nodes[(leader + 1) % 3].http().clone();
+    let two = cluster.nodes[(leader + 2) % 3].http().clone();
     let holder = open(&one).await;
     one.post(&format!("/v1/locks/l/acquire?session={holder}"), "").expect(200).await;
-    let (early, late) = (open(&one).await, open(&one).await);
+    let early = open(&one).await;
+    let late = open(&one).await;
     let kept =
         one.post(&format!("/v1/locks/l/acquire?session={early}&keep=true&wait=100ms"), "").expect(202).await;
     assert_eq!((kept.number("position"), kept.string("session")), (1, early.clone()));
@@ -208,7 +210,8 @@ async fn locks_are_mutually_exclusive() {
     let inside = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
     let contenders: Vec<_> = (0..12)
         .map(|n| {
-            let (http, inside) = (cluster.nodes[n % 3].http().clone(), inside.clone());
+            let http = cluster.nodes[n % 3].http().clone();
+            let inside = inside.clone();
             tokio::spawn(async move {
                 let session = open(&http).await;
                 let mut tokens = Vec::new();

@@ -16,7 +16,8 @@ async fn takes_are_exact_across_a_leader_crash() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let urls: Vec<String> = cluster.nodes.iter().map(Node::url).collect();
-    let (allowed, crash) = (AtomicU64::new(0), Notify::new());
+    let allowed = AtomicU64::new(0);
+    let crash = Notify::new();
     let take_until_denied = async |first: usize| {
         let endpoints = urls.iter().cycle().skip(first).take(urls.len());
         let client = Coracle::builder().endpoints(endpoints).deadline(TIMEOUT).build().unwrap();

@@ -83,7 +83,8 @@ async fn three_workers_run_each_time_despite_a_killed_worker_and_leader() {
             .await;
 
     // A run may start several times, but always from the same message.
-    let (started, ended) = (read("started"), read("ended"));
+    let started = read("started");
+    let ended = read("ended");
     let mut messages = BTreeMap::new();
     for (run, message) in started.lines().map(|line| line.split_once(' ').unwrap()) {
         assert_eq!(*messages.entry(run).or_insert(message), message, "{run} was sent twice");
@@ -121,7 +122,8 @@ async fn times_of_a_downtime_are_caught_up_or_missed_as_configured() {
 
     passes(node, "none", back + 1000).await;
     let paused = node.http().post("/v1/schedules/none/pause", "").expect(200).await.json();
-    let (sent, missed) = (sent_times(node, "none").await, paused["totals"]["missed"].as_u64().unwrap());
+    let sent = sent_times(node, "none").await;
+    let missed = paused["totals"]["missed"].as_u64().unwrap();
     assert!(missed >= 2 && sent.is_sorted_by(|earlier, later| earlier < later), "{paused} {sent:?}");
     assert!(!sent.contains(&(back / 1000 * 1000 - 2000)), "a time of the downtime was sent: {sent:?}");
 

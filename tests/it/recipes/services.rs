@@ -52,7 +52,9 @@ async fn keep(
 /// Watches the service with failover between nodes, until it has seen as many removals as there are instances. Returns
 /// each instance's states and when they were reported.
 async fn observe(nodes: Vec<HttpClient>) -> Vec<(Instant, String, String)> {
-    let (mut seen_events, mut after, mut node) = (Vec::new(), None::<u64>, 0);
+    let mut seen_events = Vec::new();
+    let mut after = None::<u64>;
+    let mut node = 0;
     let mut removals = 0;
     while removals < INSTANCES {
         node = (node + 1) % nodes.len();
@@ -82,7 +84,8 @@ async fn instances_stay_listed_only_while_renewed() {
     let stop = Arc::new(AtomicBool::new(false));
     let mut keepers = Vec::new();
     for n in 0..INSTANCES {
-        let (id, sent) = (format!("i{n:02}"), Instant::now());
+        let id = format!("i{n:02}");
+        let sent = Instant::now();
         cluster.nodes[n % 3].http().put(&(path(&id) + "?ttl=4s"), body(n)).expect(201).await;
         keepers.push(tokio::spawn(keep(cluster.clients(), n % 3, id, sent, stop.clone())));
     }
@@ -127,7 +130,8 @@ async fn instances_stay_listed_only_while_renewed() {
             at.duration_since(sent)
         };
         // Check only that nothing is early. Lateness depends on the machine, and the removal was awaited above.
-        let (critical, gone) = (when("critical"), when("gone"));
+        let critical = when("critical");
+        let gone = when("gone");
         assert!(critical >= TTL, "{id} critical {critical:?} after the last renewal");
         assert!(gone >= TTL + DEREGISTER, "{id} gone {gone:?} after the last renewal");
         assert!(gone > critical, "{id} gone before it was critical");
@@ -140,7 +144,8 @@ async fn lists_watches_and_picks_agree() {
     let nodes = cluster.clients();
     let mut frames = nodes[1].watch("/v1/services/web?watch=true&healthy=true&heartbeat=1s").await;
     for n in 0..40_usize {
-        let (http, id) = (&nodes[n % 3], format!("i{:02}", n % 10));
+        let http = &nodes[n % 3];
+        let id = format!("i{:02}", n % 10);
         http.put(&path(&id), body(n)).expect_success().await;
         match n % 4 {
             1 => drop(http.post(&(path(&id) + "/renew?status=critical"), "").expect(200).await),
@@ -202,7 +207,8 @@ async fn renewal_sees_changes_just_made_through_another_node() {
     let cluster = Cluster::start(3).await;
     let nodes = cluster.clients();
     for round in 0..150_usize {
-        let (here, there) = (&nodes[round % 3], &nodes[(round + 1 + round / 3 % 2) % 3]);
+        let here = &nodes[round % 3];
+        let there = &nodes[(round + 1 + round / 3 % 2) % 3];
         let instance = path(&format!("i{round}"));
         let register = || here.put(&format!("{instance}?ttl=1m"), body(1));
         let first = register().expect(201).await.number("generation");

@@ -110,7 +110,9 @@ async fn renewed_session_survives_leader_crashes() {
     https[0].put(&format!("/v1/kv/kept?session={session}"), "x").expect(201).await;
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let keeper = tokio::spawn({
-        let (stop, session, https) = (stop.clone(), session.clone(), https.clone());
+        let stop = stop.clone();
+        let session = session.clone();
+        let https = https.clone();
         async move {
             let mut node = 0;
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {

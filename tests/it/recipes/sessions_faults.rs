@@ -46,7 +46,9 @@ async fn keep(
 
 /// Watches with failover between nodes, and returns when each session was seen to end.
 async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> BTreeMap<String, Instant> {
-    let (mut ended, mut after, mut node) = (BTreeMap::new(), 0, 0);
+    let mut ended = BTreeMap::new();
+    let mut after = 0;
+    let mut node = 0;
     while !stop.load(Ordering::Relaxed) {
         node = (node + 1) % nodes.len();
         let path = format!("/v1/events?family=sessions&after={after}&heartbeat=1s");
@@ -71,7 +73,8 @@ async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> BTreeMap<Stri
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_expire_on_time_under_leader_faults() {
     let mut cluster = Cluster::start(3).await;
-    let (stop, unwatched) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let unwatched = Arc::new(AtomicBool::new(false));
     let mut keepers = Vec::new();
     for n in 0..SESSIONS {
         let sent = Instant::now();

@@ -20,8 +20,10 @@ async fn has_sessions(http: &HttpClient, count: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn waits_on_a_stalled_node_succeed_or_can_be_retried() {
     let mut cluster = Cluster::start_stable(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (http, stalled) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let http = cluster.nodes[leader].http();
+    let stalled = &cluster.nodes[follower];
     let claims = ["locks/a/acquire?", "semaphores/a/acquire?limit=1&", "elections/a/campaign?"];
     let holder = http.post("/v1/sessions?ttl=1h", "").expect(201).await.string("id");
     for claim in claims {

@@ -37,7 +37,8 @@ fn writer(
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            let (topic, body) = (TOPICS[i % 2], format!("{number}/{i}"));
+            let topic = TOPICS[i % 2];
+            let body = format!("{number}/{i}");
             // The client retries with one idempotency key until the outcome is known.
             let done = client.topic(topic).publish(body.as_str()).await.expect("the publish succeeds");
             acknowledged.push((topic.to_owned(), done.seq, done.revision, body));
@@ -106,7 +107,9 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
     };
     operator.topic("p.*").subscription("work").configure(&config).await.expect("a subscription");
 
-    let (published, stop, drained) = (Arc::default(), Arc::default(), Arc::default());
+    let published = Arc::default();
+    let stop = Arc::default();
+    let drained = Arc::default();
     let mut writers = Vec::new();
     for number in 0..WRITERS {
         writers.push(writer(client(number).await, number, Arc::clone(&published), Arc::clone(&stop)));
@@ -138,7 +141,8 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
         let own = writer.await.expect("a writer");
         let mut newest = BTreeMap::new();
         for message in own {
-            let (topic, seq) = (message.0.clone(), message.1);
+            let topic = message.0.clone();
+            let seq = message.1;
             assert!(
                 newest.insert(topic.clone(), seq).is_none_or(|before| before < seq),
                 "out of order: {message:?}"

@@ -152,7 +152,8 @@ async fn three_restored_members_keep_their_command_lines() {
     // Who was forgotten, or began with other rows, is no member.
     let output = cluster.nodes[2].expect_start_failure().await;
     assert!(output.contains("only some members were restored"), "{output}");
-    let (third, later) = (&mut cluster.nodes[2], (epoch.parse::<u64>().unwrap() + 1).to_string());
+    let third = &mut cluster.nodes[2];
+    let later = (epoch.parse::<u64>().unwrap() + 1).to_string();
     fs::remove_dir_all(third.data()).unwrap();
     result(&restore(&file, third, &["--initial-cluster", &list, "--epoch", &later]));
     third.start();
@@ -188,13 +189,15 @@ async fn three_restored_members_keep_their_command_lines() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_snapshot_or_nonempty_directory_changes_nothing() {
     let cluster = Cluster::start(1).await;
-    let (running, new) = (&cluster.nodes[0], Node::new("new", cluster.folder()));
+    let running = &cluster.nodes[0];
+    let new = Node::new("new", cluster.folder());
     running.http().put("/v1/kv/a", "b").expect(201).await;
     let file = save(running, "good.snapshot");
     assert!(refusal(&restore(&file, running, &[])).contains("not empty"));
     running.http().get("/v1/kv/a").expect(200).await;
 
-    let (good, bad) = (fs::read(&file).unwrap(), file.with_extension("bad"));
+    let good = fs::read(&file).unwrap();
+    let bad = file.with_extension("bad");
     let mut flipped = good.clone();
     flipped[good.len() - 100] ^= 1;
     for bytes in

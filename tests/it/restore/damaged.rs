@@ -59,7 +59,8 @@ fn contents(folder: &Path) -> Vec<(Vec<u8>, PathBuf)> {
 
 /// Returns what `recover` reports of the state, or its error. It must not change the source or leave a partial result.
 fn recover(from: &Path) -> Result<[String; 3], String> {
-    let (before, target) = (contents(from), from.with_file_name("recovered"));
+    let before = contents(from);
+    let target = from.with_file_name("recovered");
     let output = coracle(["recover", "--from", text(from), "--data", text(&target)]);
     assert!(contents(from) == before, "the source has changed");
     if !output.status.success() {
@@ -89,7 +90,8 @@ async fn recover_is_complete_or_names_the_damaged_part() {
 
     // The reserved space is large, and holds no data.
     fs::remove_file(intact.join("state/RESERVE")).unwrap();
-    let (damaged, complete) = (cluster.folder().join("damaged"), recover(&intact).unwrap());
+    let damaged = cluster.folder().join("damaged");
+    let complete = recover(&intact).unwrap();
     assert_eq!(complete[0], "true");
     let check = |what: &str, damage: &dyn Fn()| {
         files::restore(&intact, &damaged);
@@ -116,7 +118,8 @@ async fn recover_is_complete_or_names_the_damaged_part() {
         }
     }
     for (name, path) in names.iter().zip(&all) {
-        let (bytes, used) = (fs::read(path).unwrap(), files::used_length(path));
+        let bytes = fs::read(path).unwrap();
+        let used = files::used_length(path);
         for length in [0, used / 2, used.saturating_sub(200)] {
             check(&format!("{name} cut to {length}"), &|| {
                 fs::write(damaged.join(name), &bytes[..length]).unwrap();
@@ -133,7 +136,8 @@ async fn recover_is_complete_or_names_the_damaged_part() {
 async fn serve_refuses_a_directory_that_lost_its_log_with_the_high_water_mark() {
     let mut cluster = Cluster::start_with(1, &SMALL_LOG).await;
     let older = use_and_kill(&mut cluster).await;
-    let (node, missing) = (&mut cluster.nodes[0], older.with_extension("missing"));
+    let node = &mut cluster.nodes[0];
+    let missing = older.with_extension("missing");
     for (parts, source) in [("log HIGH-WATER", &older), ("log HIGH-WATER", &missing), ("state", &missing)] {
         parts.split(' ').for_each(|part| replace(&node.data().join(part), &source.join(part)));
         let output = node.expect_start_failure().await;
@@ -146,7 +150,8 @@ async fn checkpoint_of_a_restore_is_recovered_without_the_log() {
     let mut cluster = Cluster::start_with(1, &SMALL_LOG).await;
     let node = &mut cluster.nodes[0];
     let revision = node.http().put("/v1/kv/kept", "x").expect(201).await.revision();
-    let (backup, target) = (save(node, "backup.snap"), node.data().with_file_name("recovered"));
+    let backup = save(node, "backup.snap");
+    let target = node.data().with_file_name("recovered");
     lose(node);
     result(&restore(&backup, node, &[]));
     node.restart().await;

@@ -25,7 +25,8 @@ async fn until_expired(node: &Node, key: &str) {
 async fn a_deadline_survives_a_failover_and_a_restart_of_all_nodes() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (http, other) = (cluster.nodes[leader].http().clone(), (leader + 1) % 3);
+    let http = cluster.nodes[leader].http().clone();
+    let other = (leader + 1) % 3;
     let long = http.put("/v1/kv/long?expires_in=3650d", "x").expect(201).await.string("expires_at");
     let short = http.put("/v1/kv/short?expires_in=3s", "x").expect(201).await.string("expires_at");
     cluster.nodes[leader].kill9();

@@ -42,8 +42,10 @@ impl Given {
         let (receipt, delivery) = (receipt("/v1/queues/jobs").await, receipt(AUDIT).await);
         let id = http.post("/v1/counters/ids/add", "").expect(200).await.number("value");
         let page = http.get("/v1/kv?prefix=&limit=1").expect(200).await;
-        let (token, term, revision, cursor) =
-            (lock.number("token"), term.number("token"), page.number("revision"), page.string("next_cursor"));
+        let token = lock.number("token");
+        let term = term.number("token");
+        let revision = page.number("revision");
+        let cursor = page.string("next_cursor");
         Self { session, token, term, revision, message, receipt, seq, delivery, cursor, id }
     }
 

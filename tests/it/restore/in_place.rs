@@ -73,7 +73,8 @@ async fn root_and_members_of_the_group_can_maintain_a_directory() {
         let mut command = Command::new(folder.join("coracle"));
         command.args(line.split(' ')).current_dir(&folder).env_clear().uid(user).gid(4343).output().unwrap()
     };
-    let (other, rescue) = (1_000_620_000, "token rescue - --data n1 --timeout 0s");
+    let other = 1_000_620_000;
+    let rescue = "token rescue - --data n1 --timeout 0s";
     result(&run(other, "recover --trial --from n1 --data copy"));
     assert!(refusal(&run(other, rescue)).contains("as the node's user"));
 

@@ -39,7 +39,8 @@ async fn recover_warns_of_lost_writes_and_rejects_old_members() {
     );
     survivor.clear_arguments();
     survivor.restart().await;
-    let (http, url) = (survivor.http().clone(), survivor.url());
+    let http = survivor.http().clone();
+    let url = survivor.url();
     assert!(http.post("/v1/locks/deploy/acquire?ttl=1h", "").expect(200).await.number("token") > lost);
     let guard = format!("locks/deploy; token={lost}");
     http.put("/v1/kv/kept", "no").header("If-Held", &guard).expect_error(410, "epoch_changed").await;

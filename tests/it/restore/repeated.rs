@@ -32,7 +32,8 @@ async fn restore_all(cluster: &mut Cluster, file: &Path, epoch: &str, extension:
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_attempt_has_greater_tokens_and_stops_a_member_of_the_first() {
     let mut cluster = Cluster::start(3).await;
-    let (file, epoch) = (save(&cluster.nodes[0], "twice.snapshot"), in_seconds(0));
+    let file = save(&cluster.nodes[0], "twice.snapshot");
+    let epoch = in_seconds(0);
     restore_all(&mut cluster, &file, &epoch, "original").await;
     let first = token(&cluster.nodes[0]).await;
     for key in 0..10 {
@@ -59,7 +60,8 @@ async fn tokens_rise_whatever_the_epoch_argument_is() {
     let node = &mut cluster.nodes[0];
     put(node, "kept").await;
     node.kill9();
-    let (old, ahead) = (node.data().with_extension("old"), in_seconds(3000));
+    let old = node.data().with_extension("old");
+    let ahead = in_seconds(3000);
     fs::rename(node.data(), &old).unwrap();
     let mut last = 0;
     for more in [&["--epoch", &*ahead][..], &["--epoch", &*ahead], &[]] {

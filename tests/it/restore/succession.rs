@@ -63,7 +63,8 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
 
     survivor.kill9();
     for node in &mut *old {
-        let (output, marker) = (node.expect_start_failure().await, node.data().join("REPLACED"));
+        let output = node.expect_start_failure().await;
+        let marker = node.data().join("REPLACED");
         assert!(output.contains(REPLACED) && output.contains(text(&marker)), "{output}");
         // The recovery was a mistake.
         fs::remove_file(marker).unwrap();

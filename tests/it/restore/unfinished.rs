@@ -34,7 +34,8 @@ async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
     DATA.load(cluster.nodes[0].http()).await.unwrap();
     let file = save(&cluster.nodes[0], "all.snapshot");
     cluster.nodes[0].kill9();
-    let (old, spare) = (cluster.nodes[0].data(), cluster.folder().join("spare"));
+    let old = cluster.nodes[0].data();
+    let spare = cluster.folder().join("spare");
     let restoring = ["snapshot", "restore", text(&file), "--name", "n1"];
     for (folder, words) in [("restored", &restoring[..]), ("recovered", &["recover", "--from", text(old)])] {
         let folder = cluster.folder().join(folder);

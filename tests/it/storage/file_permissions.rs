@@ -121,7 +121,8 @@ async fn restored_files_belong_to_the_owner_of_their_directory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn root_keeps_or_reports_the_owner_of_its_output() {
     let cluster = Cluster::start(1).await;
-    let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
+    let folder = cluster.folder();
+    let node = &cluster.nodes[0];
     node.http().put("/v1/kv/a", "new").expect(201).await;
     fs::create_dir(folder.join("copy")).unwrap();
     fs::write(folder.join("copy/a"), "old").unwrap();

@@ -119,9 +119,11 @@ impl StoredState {
     /// Runs a recovery, which loads the checkpoint, replays the log, and shows the result to its amendment.
     async fn of(packed: &[u8]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+        let from = folder.path().join("from");
+        let to = folder.path().join("to");
         unpack(packed, &from);
-        let (source, mut state) = (RestoreSource::Directory(&from), Self::default());
+        let source = RestoreSource::Directory(&from);
+        let mut state = Self::default();
         let recovery =
             restore_cluster(source, &to, RestoreOptions::default(), || Box::new(Recipes), &mut state);
         Box::pin(recovery).await.expect("a readable directory");
@@ -164,7 +166,8 @@ pub async fn opens_whole(release: Release, life: &str) {
                     all["items"].as_array().expect("items").iter().find(|lock| lock["name"] == "deploy");
                 lock.expect("deploy")[wanted][0]["session"].as_str().expect("a session").to_owned()
             };
-            let (ann, bob) = (deploy("holders"), deploy("waiters"));
+            let ann = deploy("holders");
+            let bob = deploy("waiters");
             node.http().post(&format!("/v1/locks/deploy/release?session={ann}"), "").expect(200).await;
             let lock = node.http().get("/v1/locks/deploy").expect(200).await.json();
             assert_eq!(lock["holders"][0]["session"], *bob, "{lock}");
@@ -213,7 +216,8 @@ pub async fn verifies_and_restores_backup(release: Release) {
         "/v1/topics/orders.paid/messages?",
         "/v1/topics/settings/messages?",
     ];
-    let (expected, backup) = (recorded(release, "stopped"), fixture(release, "backup.snap"));
+    let expected = recorded(release, "stopped");
+    let backup = fixture(release, "backup.snap");
     // This loads every row, and reports the state hash and the records of each resource type.
     let verified = snapshot("verify", &backup, &[]);
     assert_eq!(missing(&expected["backup"], &verified, "verify"), None);

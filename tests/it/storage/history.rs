@@ -284,7 +284,8 @@ async fn a_count_limit_is_applied_periodically_and_not_after_each_write() {
     let cluster = Cluster::start_with(3, &["--history-memory=0", "--history-count=10"]).await;
     let node = &cluster.nodes[0];
     let applied = async || node.status().await.unwrap()["applied_index"].as_u64().unwrap();
-    let (started, before) = (Instant::now(), applied().await);
+    let started = Instant::now();
+    let before = applied().await;
     // With several writers and a replication delay, new writes often arrive before a compaction has been applied.
     let clients = (0..16).map(|_| async { write_versions(node.http(), 300).await.len() as u64 });
     let writes: u64 = futures::future::join_all(clients).await.into_iter().sum();
@@ -329,7 +330,9 @@ async fn a_missing_segment_does_not_fail_requests_about_the_current_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_that_never_finish_delay_no_others_and_time_out() {
     let (cluster, revisions) = with_two_segments().await;
-    let (node, http, stalled) = (&cluster.nodes[0], cluster.nodes[0].http(), revisions[0]);
+    let node = &cluster.nodes[0];
+    let http = cluster.nodes[0].http();
+    let stalled = revisions[0];
     // Opening a FIFO blocks, like a read from a disk that hangs.
     let index = node.data().join("history/0000000000000001.idx");
     fs::remove_file(&index).unwrap();

@@ -106,7 +106,8 @@ async fn a_worker_kills_only_the_subprocesses_of_the_lost_delivery() {
     fixture.run("coracle queue send q a").await;
     fixture.run("coracle queue send q b").await;
     let _worker = fixture.start("coracle queue work q --parallel 2 -- ./job");
-    let (first, second) = (fixture.pid("a.pid").await, fixture.pid("b.pid").await);
+    let first = fixture.pid("a.pid").await;
+    let second = fixture.pid("b.pid").await;
     send(fixture.pid("job-a.pid").await, Signal::KILL);
     gone(first).await;
     assert!(!is_gone(second));

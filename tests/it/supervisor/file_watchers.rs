@@ -150,7 +150,8 @@ async fn an_export_keeps_a_file_whose_key_exists() {
 
 #[tokio::test]
 async fn an_export_does_not_go_back_to_older_data_by_accident() {
-    let (fixture, empty) = (Scene::new().await, Scene::new().await);
+    let fixture = Scene::new().await;
+    let empty = Scene::new().await;
     let http = fixture.cluster.nodes[0].http();
     let first = http.put("/v1/kv/app/a", "1").expect(201).await.json()["revision"].clone();
     http.put("/v1/kv/app/b", "2").expect(201).await;

@@ -69,7 +69,8 @@ async fn serve(listener: TcpListener, code: Arc<AtomicU16>) {
 async fn an_http_check_follows_the_status_code_and_respects_operators() {
     let fixture = Scene::new().await;
     let http = fixture.cluster.nodes[0].http();
-    let (listener, code) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicU16::new(204)));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let code = Arc::new(AtomicU16::new(204));
     let url = format!("http://{}/health", listener.local_addr().unwrap());
     tokio::spawn(serve(listener, code.clone()));
     let _register = fixture.start(&format!("{REGISTER} --check {url} --check-timeout 300ms --ttl 1h"));

@@ -216,14 +216,14 @@ async fn a_command_that_acknowledges_its_message_runs_until_the_next_renewal() {
 /// Relays connections to the node, and never closes one towards it, like HAProxy by default. Returns its URL.
 async fn proxy_that_keeps_requests_open(fixture: &Scene) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, node) =
-        (format!("http://{}", listener.local_addr().unwrap()), fixture.cluster.nodes[0].address());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let node = fixture.cluster.nodes[0].address();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let mut node = TcpStream::connect(&node).await.unwrap();
             tokio::spawn(async move {
-                let ((mut from_client, mut to_client), (mut from_node, mut to_node)) =
-                    (client.split(), node.split());
+                let (mut from_client, mut to_client) = client.split();
+                let (mut from_node, mut to_node) = node.split();
                 let _ =
                     tokio::join!(copy(&mut from_client, &mut to_node), copy(&mut from_node, &mut to_client));
             });

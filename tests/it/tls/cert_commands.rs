@@ -93,7 +93,8 @@ impl Drop for Dev {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
-    let (folder, port) = (folder.path(), ports::reserve_consecutive(102));
+    let folder = folder.path();
+    let port = ports::reserve_consecutive(102);
     let mut command = Command::new(program::path());
     command.args(["dev", "--tls", "--nodes", "2", "--data", "a b", "--base-port", &port.to_string()]);
     let _dev =

@@ -38,7 +38,8 @@ fn client(port: u16, ca: &TestCa, identity: Option<&TestCertificate>) -> HttpCli
 async fn start(auth: &str) -> (Cluster, TestCa) {
     let mut cluster = Cluster::prepare(1);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
-    let (user, flags) = (ca.issue("harness"), server(&ca.issue("node"), &ca, auth));
+    let user = ca.issue("harness");
+    let flags = server(&ca.issue("node"), &ca, auth);
     let node = &mut cluster.nodes[0];
     node.add_args(&flags);
     let http = client(node.listen, &ca, (auth != "none").then_some(&user));
@@ -58,7 +59,8 @@ fn curl(arguments: &[&str]) -> (bool, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn curl_connects_with_client_certificates() {
     let (cluster, ca) = start("required").await;
-    let (user, ca_file) = (ca.issue("ann"), ca.file());
+    let user = ca.issue("ann");
+    let ca_file = ca.file();
     let url = format!("https://127.0.0.1:{}/v1/kv/color", cluster.nodes[0].listen);
     let certificate =
         ["--cacert", text(&ca_file), "--cert", text(&user.certificate), "--key", text(&user.key)];
@@ -195,7 +197,9 @@ async fn wait_for_log(node: &Node, words: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn cli_explains_tls_errors() {
     let (cluster, ca) = start("required").await;
-    let (node, ca_file, old) = (&cluster.nodes[0], ca.file(), ca.issue_expired("old"));
+    let node = &cluster.nodes[0];
+    let ca_file = ca.file();
+    let old = ca.issue_expired("old");
     let files = ["--cacert", text(&ca_file), "--cert", text(&old.certificate), "--key", text(&old.key)];
     for (url, files, expected) in [
         (format!("https://{}", node.address()), &files[..0], "--cacert"),
@@ -229,7 +233,8 @@ async fn node_joins_with_separate_server_and_client_cas() {
         let mut cluster = Cluster::prepare(1);
         let [servers, clients] =
             ["servers", "clients"].map(|name| TestCa::new(&cluster.folder().join("ca"), name));
-        let (own, user) = (servers.issue("node"), clients.issue("ann"));
+        let own = servers.issue("node");
+        let user = clients.issue("ann");
         let mut second = Node::new("n2", cluster.folder());
         second.add_args(&["--join", &format!("https://{}", cluster.nodes[0].address())]);
         for (node, presented) in [(&mut cluster.nodes[0], &own), (&mut second, &servers.issue("second"))] {
@@ -253,7 +258,8 @@ async fn node_joins_with_separate_server_and_client_cas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_certificate_authenticates_in_the_etcd_apis() {
     let (cluster, ca) = start("optional").await;
-    let (named, nameless) = (cluster.nodes[0].http(), client(cluster.nodes[0].listen, &ca, None));
+    let named = cluster.nodes[0].http();
+    let nameless = client(cluster.nodes[0].listen, &ca, None);
     named.put("/v1/auth/roles/r", r#"{"allow":["read kv/a","read v2/a/*"]}"#).expect(201).await;
     named.put("/v1/auth/users/localhost", r#"{"roles":["r"]}"#).expect(201).await;
     named.post("/v1/auth/init", format!(r#"{{"token":"cor_{}"}}"#, "0".repeat(64))).expect(201).await;

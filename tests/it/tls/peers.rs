@@ -120,7 +120,8 @@ async fn step(cluster: &mut Cluster, load: &Workload, change: impl Fn(&Node)) {
 #[tokio::test(flavor = "multi_thread")]
 async fn running_cluster_adopts_a_peer_secret_then_certificates() {
     let mut cluster = Cluster::start(3).await;
-    let (load, secret) = (load(&cluster), secret(&cluster, "first"));
+    let load = load(&cluster);
+    let secret = secret(&cluster, "first");
     roll(&mut cluster, &load, |node| {
         give_secret(node, &secret);
         node.add_args(&[ALLOW_PLAIN]);
@@ -136,7 +137,8 @@ async fn running_cluster_adopts_a_peer_secret_then_certificates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn running_cluster_adopts_peer_certificates() {
     let mut cluster = Cluster::start(3).await;
-    let (load, ca) = (load(&cluster), TestCa::new(&cluster.folder().join("ca"), "ours"));
+    let load = load(&cluster);
+    let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
     roll(&mut cluster, &load, |node| {
         give_certificate(node, &ca);
         node.add_args(&[ALLOW_PLAIN]);
@@ -168,7 +170,8 @@ async fn old_release_stays_a_member_while_plaintext_is_allowed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn peer_secret_is_rotated_and_never_printed() {
     let cluster = Cluster::prepare(3);
-    let (old, new) = (secret(&cluster, "old"), secret(&cluster, "new"));
+    let old = secret(&cluster, "old");
+    let new = secret(&cluster, "new");
     let give = |node: &mut Node| {
         give_secret(node, &old);
         node.add_args(&[
@@ -364,7 +367,8 @@ async fn node_without_its_clusters_secret_does_not_start() {
 #[tokio::test(flavor = "multi_thread")]
 async fn recovered_and_restored_nodes_keep_peer_authentication() {
     let mut cluster = Cluster::prepare(1);
-    let (folder, node) = (cluster.folder().to_owned(), &mut cluster.nodes[0]);
+    let folder = cluster.folder().to_owned();
+    let node = &mut cluster.nodes[0];
     let secret = node.data().join("peer.secret");
     node.add_args(&[flag("default-peer-secret-file", &secret)]);
     node.restart().await;

@@ -29,14 +29,16 @@ struct Scene {
 impl Scene {
     async fn start() -> Self {
         let mut cluster = Cluster::prepare(1);
-        let (folder, ca) = (cluster.folder().to_owned(), TestCa::new(&cluster.folder().join("ca"), "ours"));
+        let folder = cluster.folder().to_owned();
+        let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
         mount(&folder, "first", &ca.issue("node"), &ca);
         let node = &mut cluster.nodes[0];
         for name in ["tls-cert", "tls-key", "tls-client-ca", "tls-client-crl"] {
             symlink(format!("..data/{name}"), folder.join(name)).unwrap();
             node.add_args(&[flag(name, &folder.join(name))]);
         }
-        let (further, probes) = (ports::reserve(), ports::reserve());
+        let further = ports::reserve();
+        let probes = ports::reserve();
         node.add_args(&[format!("--etcd-listen={further}"), format!("--metrics-listen={probes}")]);
         node.add_args(&["--tls-client-auth=required"]);
         let probes = HttpClient::new(&format!("http://127.0.0.1:{probes}"));
@@ -115,9 +117,11 @@ async fn watch(http: &HttpClient) -> FrameReader {
 #[tokio::test(flavor = "multi_thread")]
 async fn symlink_swap_reloads_all_files_without_closing_connections() {
     let fixture = Scene::start().await;
-    let (folder, old) = (fixture.cluster.folder(), &fixture.ca);
+    let folder = fixture.cluster.folder();
+    let old = &fixture.ca;
     let [new, foreign] = ["new", "foreign"].map(|name| TestCa::new(&folder.join(name), "ours"));
-    let (ann, bob) = (old.issue("ann"), new.issue("bob"));
+    let ann = old.issue("ann");
+    let bob = new.issue("bob");
     let mut frames = watch(&client(fixture.ports[0], old, &ann)).await;
     assert!(fixture.admits(old, &ann).await && !fixture.admits(old, &bob).await);
 
@@ -138,10 +142,12 @@ async fn symlink_swap_reloads_all_files_without_closing_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
     let fixture = Scene::start().await;
-    let (node, ca) = (fixture.node(), &fixture.ca);
+    let node = fixture.node();
+    let ca = &fixture.ca;
     let other = TestCa::new(&fixture.cluster.folder().join("other"), "ours");
-    let (ann, expired, next) =
-        (ca.issue("ann"), ca.issue_expired("expired"), other.issue_until("next", 2090));
+    let ann = ca.issue("ann");
+    let expired = ca.issue_expired("expired");
+    let next = other.issue_until("next", 2090);
     let read = |file: &Path| fs::read(file).unwrap();
     let end = "certificate_expiry_timestamp_seconds{setting=\"tls_cert\"}";
 
@@ -150,7 +156,8 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
         ("tls-client-crl", Some(read(&other.revoke(&[]))), "not signed by a trusted CA"),
         ("tls-key", None, "No such file"),
     ] {
-        let (file, before) = (fixture.file(name), read(&fixture.file(name)));
+        let file = fixture.file(name);
+        let before = read(&fixture.file(name));
         let damage =
             || bytes.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes)).unwrap();
         causes(node, &[KEPT, why, name], damage).await;
@@ -178,8 +185,10 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_connections_of_a_revoked_certificate_end() {
     let fixture = Scene::start().await;
-    let (node, ca) = (fixture.node(), &fixture.ca);
-    let (ann, bob) = (ca.issue("ann"), ca.issue("bob"));
+    let node = fixture.node();
+    let ca = &fixture.ca;
+    let ann = ca.issue("ann");
+    let bob = ca.issue("bob");
     let versions: [fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder; 2] =
         [|it| it.http1_only().tls_version_max(reqwest::tls::Version::TLS_1_2), |it| it];
     let anns = [0, 1].map(|index| client_with(fixture.ports[index], ca, &ann, versions[index]));
@@ -209,7 +218,8 @@ async fn only_connections_of_a_revoked_certificate_end() {
 async fn a_key_from_a_pipe_is_read_once() {
     let mut cluster = Cluster::prepare(1);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
-    let (own, pipe) = (ca.issue("node"), cluster.folder().join("pipe"));
+    let own = ca.issue("node");
+    let pipe = cluster.folder().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let node = &mut cluster.nodes[0];
     node.add_args(&[flag("tls-cert", &own.certificate), flag("tls-key", &pipe)]);

@@ -73,12 +73,14 @@ impl Collector {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url =
             format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr().unwrap());
-        let (collector, tls) = (Self { url, seen: Arc::default() }, tls.map(acceptor));
+        let collector = Self { url, seen: Arc::default() };
+        let tls = tls.map(acceptor);
         let serving = collector.clone();
         tokio::spawn(async move {
             loop {
-                let ((tcp, _), serving, tls) =
-                    (listener.accept().await.unwrap(), serving.clone(), tls.clone());
+                let (tcp, _) = listener.accept().await.unwrap();
+                let serving = serving.clone();
+                let tls = tls.clone();
                 tokio::spawn(async move {
                     match tls {
                         Some(tls) => serving.serve(tls.accept(tcp).await?).await,
@@ -147,7 +149,8 @@ impl Collector {
     fn take(&self, headers: BTreeMap<String, String>, body: &[u8]) -> Option<Mishap> {
         let mut seen = self.seen();
         let injected_fault = seen.mishaps.pop_front();
-        (seen.requests, seen.headers) = (seen.requests + 1, headers);
+        seen.requests = seen.requests + 1;
+        seen.headers = headers;
         match ExportTraceServiceRequest::decode(body) {
             Err(error) => seen.wrong = Some(error.to_string()),
             // Compare the lengths, because decoding silently skips unknown fields.

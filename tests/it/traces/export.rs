@@ -36,7 +36,8 @@ async fn a_hosted_collector_is_reached_over_tls_with_its_headers() {
     let folder = tempfile::tempdir().unwrap();
     let authority = TestCa::new(folder.path(), "ca");
     let collector = Collector::start(Some(&authority.issue("collector"))).await;
-    let (url, ca) = (format!("{}/otlp", collector.url), authority.file().display().to_string());
+    let url = format!("{}/otlp", collector.url);
+    let ca = authority.file().display().to_string();
     let headers = ["--otlp-headers", "Authorization=Bearer%20s3cret,x-team=a", "--log-level", "debug"];
     let others = ["--otlp", &url, "--otlp-ca", &ca, "--otlp-resource", "service.name=eu,zone=b"];
     let cluster = Cluster::start_with(1, &[&headers[..], &others].concat()).await;
@@ -57,8 +58,10 @@ async fn transient_export_failures_are_retried_and_others_counted() {
     let collector = Collector::start(None).await;
     let arguments = ["--otlp", &collector.url, "--otlp-sample", "0", "--log-format", "json"];
     let mut cluster = Cluster::start_with(1, &arguments).await;
-    let (http, busy) = (cluster.nodes[0].http().clone(), Mishap::Status(503));
-    let (began, mut before) = (Instant::now(), 0);
+    let http = cluster.nodes[0].http().clone();
+    let busy = Mishap::Status(503);
+    let began = Instant::now();
+    let mut before = 0;
     for (number, (mishaps, requests, sent, dropped)) in (1..).zip([
         (&[Mishap::HangUp, Mishap::Status(429), busy][..], 4, 1, 0),
         (&[Mishap::Status(401)], 1, 1, 1),

@@ -66,7 +66,8 @@ async fn every_node_reports_the_trace_that_caused_an_event() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_request_has_one_line_and_a_problem_names_its_trace() {
     let cluster = Cluster::start_with(1, &["--log-level", "debug", "--log-format", "json"]).await;
-    let (node, trace) = (&cluster.nodes[0], traceparent(1));
+    let node = &cluster.nodes[0];
+    let trace = traceparent(1);
     let http = node.http();
     let later = format!("7f{}-what-comes-later", &trace[2..]);
     let missing =
@@ -123,7 +124,8 @@ async fn rust_client_and_cli_propagate_the_trace_context() {
         command.args(["kv", "put", "a", "1"]).env("CORACLE_URL", &url).env("TRACEPARENT", variable);
         assert!(command.output().unwrap().status.success());
     }
-    let (mut watch, mut traces) = (client.events(None).after(0), Vec::new());
+    let mut watch = client.events(None).after(0);
+    let mut traces = Vec::new();
     while traces.len() < 3 {
         if let Update::Change { events, .. } = watch.next().await.unwrap().unwrap() {
             traces.push(events[0].traceparent.clone());

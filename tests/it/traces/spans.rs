@@ -35,7 +35,8 @@ pub async fn somebody_waits(http: &HttpClient) {
 
 /// Returns the names of a span's children, and checks that they are sequential and within the span.
 fn stages<'a>(call: &'a Call, of: &Span) -> Vec<&'a str> {
-    let (children, mut at) = (call.children(of), of.start_time_unix_nano);
+    let children = call.children(of);
+    let mut at = of.start_time_unix_nano;
     for child in &children {
         assert!(
             at <= child.start_time_unix_nano && child.start_time_unix_nano <= child.end_time_unix_nano,
@@ -111,7 +112,8 @@ async fn a_call_is_a_span_of_its_callers_trace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_span_includes_the_leaders_timings() {
     let (mut cluster, collector) = start(3).await;
-    let (end, mut seen) = (Instant::now() + TIMEOUT, BTreeSet::new());
+    let end = Instant::now() + TIMEOUT;
+    let mut seen = BTreeSet::new();
     // Retry, because the leader may change.
     for number in (1..).take_while(|_| Instant::now() < end) {
         let node = if seen.contains("forward") { cluster.leader().await } else { cluster.follower().await };

@@ -102,8 +102,10 @@ async fn mixed_pair(release: Release, old: Version<'_>) -> Cluster {
 async fn converse(release: Release, old: Version<'_>, title: &str, conversation: &str) -> u64 {
     let mut cluster = mixed_pair(release, old).await;
     let_lead(&cluster.nodes[0]).await;
-    let (http, sessions) = (cluster.nodes[0].http().clone(), Sessions::default());
-    let (mut running, mut named) = (JoinSet::new(), BTreeMap::new());
+    let http = cluster.nodes[0].http().clone();
+    let sessions = Sessions::default();
+    let mut running = JoinSet::new();
+    let mut named = BTreeMap::new();
     for block in conversation.split("\n\n") {
         let block = sessions.fill(block);
         let mut lines =

@@ -37,7 +37,8 @@ impl Answers {
             assert!(output.status.success(), "{output:?}");
         }
         let expected = recorded(release, "stopped");
-        let (then, now) = (&expected["hash"]["revision"], node.state().await.unwrap().0);
+        let then = &expected["hash"]["revision"];
+        let now = node.state().await.unwrap().0;
         let mut answers = BTreeMap::new();
         for path in expected["answers"].as_object().unwrap().keys() {
             let path = path.replace(&format!("revision={then}"), &format!("revision={now}"));

@@ -40,8 +40,8 @@ async fn attempt(cluster: &mut Cluster, from: usize, trigger: Trigger) -> Result
     let_lead(&cluster.nodes[from]).await;
     cluster.converged().await;
     ensure!(cluster.leader().await == from, "leadership moved before the transfer");
-    let (term_before, votes_before) =
-        (term(&cluster.nodes[from]).await, votes(&cluster.nodes[from], TRANSFER_VOTE));
+    let term_before = term(&cluster.nodes[from]).await;
+    let votes_before = votes(&cluster.nodes[from], TRANSFER_VOTE);
     match trigger {
         Trigger::Request(to) => {
             let id = cluster.nodes[to].http().get("/v1/cluster").expect(200).await.string("member_id");
@@ -93,7 +93,8 @@ async fn leadership_is_transferred_in_both_directions(release: Release, old: Ver
     cluster.converged().await;
     let count = |cluster: &Cluster, kind| cluster.nodes.iter().map(|node| votes(node, kind)).sum::<usize>();
     let leader = cluster.leader().await;
-    let (flagged, ordinary) = (count(&cluster, TRANSFER_VOTE), count(&cluster, ORDINARY_VOTE));
+    let flagged = count(&cluster, TRANSFER_VOTE);
+    let ordinary = count(&cluster, ORDINARY_VOTE);
     cluster.nodes[leader].kill9();
     cluster.leader().await;
     assert_eq!(count(&cluster, TRANSFER_VOTE), flagged);

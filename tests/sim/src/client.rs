@@ -127,10 +127,14 @@ impl Client {
         time_limit: Duration,
         request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
     ) -> Call<T> {
-        let (request_time, key, request) = (trace::now(), self.key(), Rc::new(request));
-        let (mut time_limit, mut is_in_doubt) = (time_limit, false);
+        let request_time = trace::now();
+        let key = self.key();
+        let request = Rc::new(request);
+        let mut time_limit = time_limit;
+        let mut is_in_doubt = false;
         loop {
-            let (idempotency, request) = (Some(key.clone()), request.clone());
+            let idempotency = Some(key.clone());
+            let request = request.clone();
             let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
             let call = self.call(subject, &what, time_limit, keyed).await;
             is_in_doubt |= matches!(call.result, CallResult::Unknown);
@@ -157,8 +161,8 @@ impl Client {
         let machine = self.cluster.machine_at(self.turn.get());
         self.trace(subject, format_args!("sends to {}: {what}", machine.host.name));
         let (answers, inbox) = unbounded_channel();
-        let (cluster, out) =
-            (self.cluster.clone(), ResponseSender { answers, cluster: self.cluster.clone() });
+        let cluster = self.cluster.clone();
+        let out = ResponseSender { answers, cluster: self.cluster.clone() };
         machine.run(async move |app| {
             sleep(cluster.conditions.client_latency()).await;
             let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());

@@ -96,7 +96,8 @@ pub struct FaultContext {
 impl FaultContext {
     /// Chooses the machine to affect, favoring the leader.
     fn victim(&self) -> Rc<Machine> {
-        let (hits_leader, anybody) = (self.rng.chance(0.4), self.rng.pick(&self.cluster.machines()));
+        let hits_leader = self.rng.chance(0.4);
+        let anybody = self.rng.pick(&self.cluster.machines());
         self.target.clone().or_else(|| self.cluster.leader().filter(|_| hits_leader)).unwrap_or(anybody)
     }
 
@@ -117,7 +118,8 @@ impl FaultContext {
     /// Like [`Self::announce_and_wait`], for a fault that must not cause an election. That is checked if no other fault
     /// has started.
     async fn wait_without_election(&self, what: impl Display) {
-        let (weather, began) = (&self.cluster.conditions, trace::now());
+        let weather = &self.cluster.conditions;
+        let began = trace::now();
         let term = || self.cluster.machines().iter().filter_map(|it| Some(it.status()?.term)).max();
         let before = term();
         self.announce_and_wait(&what).await;

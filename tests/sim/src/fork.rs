@@ -99,7 +99,8 @@ pub async fn run(cluster: &Cluster, Fork { new_entries, has_election }: Fork) ->
 }
 
 async fn write(node: Node, _: App) -> bool {
-    let (principal, action) = (Principal("probe".into()), Action::Noop);
+    let principal = Principal("probe".into());
+    let action = Action::Noop;
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
     node.propose(&command, Instant::now() + Duration::from_millis(300)).await.is_ok()
 }

@@ -44,7 +44,8 @@ pub enum HistoryResult {
 impl HistoryQuery {
     /// Reads all retained changes.
     pub fn everything(ledger: &Ledger) -> Self {
-        let (after, upto) = (ledger.compacted(), ledger.revision());
+        let after = ledger.compacted();
+        let upto = ledger.revision();
         Self { after, upto, keys: Selection::All, max_bytes: 1 << 20, kind: QueryKind::Forward }
     }
 
@@ -57,7 +58,8 @@ impl HistoryQuery {
         let events = &change_at(Revision(rng.draw(after.0 + 1..=ledger.revision().0)))?.events;
         let key = events.get(rng.draw(0..events.len().max(1)))?.key.clone();
         let prefix = Key::new(key.resource_type(), &key.name()[..rng.draw(0..=key.name().len())]);
-        let (one, several) = (Selection::Key(key.clone()), Selection::Prefix(prefix.as_bytes().to_vec()));
+        let one = Selection::Key(key.clone());
+        let several = Selection::Prefix(prefix.as_bytes().to_vec());
         let any = rng.pick(&[Selection::All, one.clone(), several.clone()]);
         let (kind, keys) = match rng.draw(0..7) {
             0 => (QueryKind::RevisionAt(time), Selection::All),
@@ -113,7 +115,8 @@ impl HistoryQuery {
     }
 
     async fn forward(&self, node: &Node) -> Result<Vec<Arc<Change>>, HistoryError> {
-        let (mut changes, mut after) = (Vec::new(), self.after);
+        let mut changes = Vec::new();
+        let mut after = self.after;
         while after < self.upto {
             let run = node
                 .changes_after(after, self.upto, std::slice::from_ref(&self.keys), self.max_bytes)
@@ -126,7 +129,8 @@ impl HistoryQuery {
     }
 
     async fn backward(&self, node: &Node) -> Result<Vec<Arc<Change>>, HistoryError> {
-        let (mut changes, mut next) = (Vec::new(), Some(self.upto));
+        let mut changes = Vec::new();
+        let mut next = Some(self.upto);
         while let Some(newest) = next.filter(|newest| *newest > self.after) {
             let slice = node.changes_up_to(newest, std::slice::from_ref(&self.keys), self.max_bytes).await?;
             assert!(slice.older < next, "a read of the changes up to {newest} made no progress");

@@ -108,8 +108,8 @@ impl Ledger {
                 "",
                 "entry {index} produced a different state on {node} than it did at {at:?}: {command:?}"
             );
-            let (ours, theirs) =
-                ((store.compact_revision(), store.tail_start()), (first.compacted, first.tail_start));
+            let ours = (store.compact_revision(), store.tail_start());
+            let theirs = (first.compacted, first.tail_start);
             ensure!(
                 ours == theirs,
                 "C2",

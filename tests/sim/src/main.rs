@@ -82,7 +82,8 @@ fn run(options: &Run) -> bool {
     let seeds = from..from.saturating_add(options.runs.unwrap_or(u64::MAX));
     let threads = options.threads.get();
     println!("seeds from {from}, threads: {threads}");
-    let (began, mut last_printed) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut last_printed = Instant::now();
     let search = Search { seeds, overrides: options.wishes.clone(), threads, is_twice: options.twice };
     let totals = search.run(|seed, totals| {
         if let Some(violation) = totals.violations.get(&seed) {
@@ -105,8 +106,10 @@ fn run(options: &Run) -> bool {
 }
 
 fn print_rate(Totals { runs: lives, simulated, violations, .. }: &Totals, began: Instant) {
-    let (simulated, real) = (simulated.as_secs_f64(), began.elapsed().as_secs_f64());
-    let (broken, rate) = (violations.len(), simulated / real);
+    let simulated = simulated.as_secs_f64();
+    let real = began.elapsed().as_secs_f64();
+    let broken = violations.len();
+    let rate = simulated / real;
     println!(
         "{lives} runs, {broken} failed, {simulated:.0} simulated seconds in {real:.0} s ({rate:.0}x real time)"
     );

@@ -220,7 +220,8 @@ fn busy_stream_wait_times_out_on_time() {
     script(1, async |cluster| {
         let waited = cluster.machine_at(0).run(async |app: App| {
             let caller = Caller::new(Principal("ann".into()), Instant::now(), app.deadline());
-            let (session, ttl) = (SessionId(1), Duration::from_secs(30));
+            let session = SessionId(1);
+            let ttl = Duration::from_secs(30);
             session::open(&app, caller.clone(), OpenSession::new(session, Millis(30_000))).await?;
             let opened = HoldSession { session, replayed: false, wait: Some(Duration::from_secs(1).into()) };
             let hold = HoldOptions { ttl: ttl.into(), expire_at_once: false };

@@ -40,7 +40,8 @@ impl Search {
     /// # Panics
     /// If a thread cannot be spawned.
     pub fn run(&self, mut progress: impl FnMut(u64, &Totals) -> ControlFlow<()>) -> Totals {
-        let (seeds, is_over) = (Mutex::new(self.seeds.clone()), AtomicBool::new(false));
+        let seeds = Mutex::new(self.seeds.clone());
+        let is_over = AtomicBool::new(false);
         let next = || if is_over.load(Ordering::Relaxed) { None } else { seeds.lock().unwrap().next() };
         let mut totals = Totals::default();
         thread::scope(|scope| {
@@ -69,9 +70,11 @@ impl Search {
         if !self.is_twice {
             return simulate(&plan);
         }
-        let (mut one, other) = (simulate_with_trace(&plan), simulate_with_trace(&plan));
+        let mut one = simulate_with_trace(&plan);
+        let other = simulate_with_trace(&plan);
         if one != other {
-            let (ours, theirs) = (one.trace(true), other.trace(true));
+            let ours = one.trace(true);
+            let theirs = other.trace(true);
             let (ours, theirs) = ours.lines().zip(theirs.lines()).find(|(a, b)| a != b).unwrap_or_default();
             one.trace.violation =
                 Some(Violation::new("twice", "", format!("two runs differ:\n{ours}\n{theirs}")));

@@ -166,7 +166,9 @@ impl ElectionHistory {
 
     #[must_use]
     pub fn summary(&self) -> String {
-        let (terms, spoke, late) = (self.terms.len(), self.guarded_writes.len(), self.stale_writes);
+        let terms = self.terms.len();
+        let spoke = self.guarded_writes.len();
+        let late = self.stale_writes;
         format!("{terms} terms, {spoke} guarded writes, {late} rejected as stale")
     }
 
@@ -323,7 +325,8 @@ mod tests {
             }),
         ];
         for (expected, break_it) in cases {
-            let (mut history, mut log) = (history(), log());
+            let mut history = history();
+            let mut log = log();
             break_it(&mut history, &mut log);
             let wrong = history.violations(&log, "e").join("\n");
             assert!(wrong.contains(expected), "{expected}: {wrong}");

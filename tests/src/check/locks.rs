@@ -26,7 +26,8 @@ fn check_grant_order(log: &EventLog, wrong: &mut Vec<String>) {
             events.iter().any(|event| is_it(&event))
         };
         for event in events.iter().filter(|event| event.token.is_none()) {
-            let (name, session) = (event.name.as_str(), event.session.as_deref().unwrap_or_default());
+            let name = event.name.as_str();
+            let session = event.session.as_deref().unwrap_or_default();
             let line = lines.entry(name).or_default();
             match event.op.as_str() {
                 "waiting" => line.push(session),
@@ -35,7 +36,8 @@ fn check_grant_order(log: &EventLog, wrong: &mut Vec<String>) {
             }
         }
         for event in events.iter().filter(|event| event.op == "acquired") {
-            let (name, session) = (event.name.as_str(), event.session.as_deref().unwrap_or_default());
+            let name = event.name.as_str();
+            let session = event.session.as_deref().unwrap_or_default();
             let line = lines.entry(name).or_default();
             if let Some(first) = line.first().filter(|first| **first != session) {
                 wrong.push(format!("L7: {name} granted to {session} at {} before {first}", change.revision));
@@ -99,7 +101,8 @@ pub fn check(history: &History, log: &EventLog, wrong: &mut Vec<String>) {
     for (lock, mut acquired) in certain {
         acquired.sort_by_key(|(_, call, _)| *call);
         for pair in acquired.windows(2) {
-            let ((before, _, returned), (after, called, _)) = (pair[0], pair[1]);
+            let (before, _, returned) = pair[0];
+            let (after, called, _) = pair[1];
             if returned < called && before >= after {
                 wrong.push(format!("L1: {lock} token {after} was requested after {before} was granted"));
             }

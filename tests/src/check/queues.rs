@@ -76,7 +76,8 @@ impl QueueHistory {
     pub fn log_mismatches(&self, log: &EventLog, queue: &str) -> Vec<String> {
         let mut wrong = Vec::new();
         let mut newest = (0, 0);
-        let (mut seen, mut there) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut there = BTreeSet::new();
         // The queue's length from each revision on.
         let mut lengths = BTreeMap::from([(0, 0)]);
         for change in &log.changes {
@@ -115,7 +116,8 @@ impl QueueHistory {
         by_return.sort_by_key(|(sent, _)| sent.ret);
         let mut by_call = known;
         by_call.sort_by_key(|(sent, _)| sent.call);
-        let (mut before, mut last) = (by_return.into_iter().peekable(), (0, 0));
+        let mut before = by_return.into_iter().peekable();
+        let mut last = (0, 0);
         for (sent, id) in by_call {
             while let Some((_, earlier)) = before.next_if(|(earlier, _)| earlier.ret < sent.call) {
                 last = last.max(earlier);

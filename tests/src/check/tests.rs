@@ -56,7 +56,8 @@ fn valid_history() -> (History, EventLog) {
     let mut ops = Vec::new();
     let mut step = |action, outcome| {
         let at = 10 * (ops.len() as u64 + 1);
-        let (call, ret) = (Duration::from_millis(at), Duration::from_millis(at + 5));
+        let call = Duration::from_millis(at);
+        let ret = Duration::from_millis(at + 5);
         ops.push(Op { client: 0, call, ret, attempts: 1, action, outcome });
     };
     let ok = |revision, answer| Outcome::Ok { revision, answer };
@@ -153,7 +154,9 @@ fn write_with_other_content_is_detected() {
 fn write_applied_twice_is_detected() {
     let found = after(|_, log| {
         let mut again = log[0].events[0].clone();
-        (again.version, again.previous_revision, again.create) = (3, 3, false);
+        again.version = 3;
+        again.previous_revision = 3;
+        again.create = false;
         log.push(Change { revision: 9, events: vec![again] });
     });
     assert!(found.contains("C10"), "{found}");

@@ -49,7 +49,8 @@ impl ElectionLoad {
     pub fn start(nodes: Vec<HttpClient>) -> Self {
         let seed = crate::seed::next();
         eprintln!("election load: seed {seed}");
-        let (terms, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+        let terms = AtomicU64::new(0);
+        let stop = AtomicBool::new(false);
         let shared = Arc::new(Shared { nodes, start: Instant::now(), terms, stop });
         let keys = Arc::new(AtomicU64::new(0));
         let candidate = |number: usize| Candidate {
@@ -120,7 +121,8 @@ impl Candidate {
             return false;
         }
         assert_eq!(reply.status, 201, "{reply:?}");
-        (self.session, self.renewed) = (reply.string("id"), call);
+        self.session = reply.string("id");
+        self.renewed = call;
         true
     }
 
@@ -148,7 +150,8 @@ impl Candidate {
             let Some(reply) = self.caller.post(&path, "here").await else { continue };
             match reply.status {
                 200 => {
-                    let (session, ret) = (self.session.clone(), self.now());
+                    let session = self.session.clone();
+                    let ret = self.now();
                     self.shared.terms.fetch_add(1, Ordering::Relaxed);
                     let token = reply.number("token");
                     let sure = self.lead(token).await;
@@ -199,7 +202,8 @@ impl Candidate {
 
     /// Writes a key that is guarded by the fencing token, and proclaims a value.
     async fn write_as_leader(&mut self, token: u64) {
-        let (session, held) = (&self.session, format!("elections/{ELECTION}; token={token}"));
+        let session = &self.session;
+        let held = format!("elections/{ELECTION}; token={token}");
         let output = format!("/v1/elections/{ELECTION}/proclaim?session={session}&token={token}");
         let written =
             self.caller.call(Method::PUT, "/v1/kv/led", &token.to_string(), &[("if-held", &held)]).await;
@@ -218,7 +222,8 @@ impl Candidate {
 
 /// Collects leadership events from one node, and moves to the next node when the stream fails.
 async fn observe(shared: Arc<Shared>, mut node: usize) -> Vec<LeadershipEvent> {
-    let (mut seen, mut after) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut after = 0;
     while !shared.stop.load(Ordering::Relaxed) {
         let path = format!("/v1/events?family=elections&after={after}&heartbeat=1s");
         node = (node + 1) % shared.nodes.len();

@@ -221,7 +221,8 @@ impl Client {
             self.shared.in_doubt.fetch_add(good.is_none().into(), Ordering::Relaxed);
             self.shared.settled.fetch_add((good == Some(true)).into(), Ordering::Relaxed);
         }
-        let (id, receipt) = (delivery.id.clone(), delivery.receipt.clone());
+        let id = delivery.id.clone();
+        let receipt = delivery.receipt.clone();
         self.history.settled.push(SettleRecord { id, receipt, verb, accepted: good, call, ret: self.now() });
     }
 }

@@ -48,7 +48,8 @@ impl RetryingClient {
         // Trace context is written to the log, where members of every version must be able to skip it.
         let trace = format!("00-{:032x}-00f067aa0ba902b7-01", number + 1);
         let traced = number.is_multiple_of(3).then_some(("traceparent", trace.as_str()));
-        let (end, insists) = (Instant::now() + PERSISTENT_RETRY_TIME, self.persistent);
+        let end = Instant::now() + PERSISTENT_RETRY_TIME;
+        let insists = self.persistent;
         for _ in (0..).take_while(|attempt| *attempt < ATTEMPTS || (insists && Instant::now() < end)) {
             let mut call = self.nodes[self.node].call(method.clone(), path).body(body.to_owned());
             for (name, value) in headers.iter().chain(&traced) {

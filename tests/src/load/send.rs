@@ -48,7 +48,8 @@ pub async fn send(node: &HttpClient, action: &Action, key: Option<&str>) -> Atte
     if reply.status >= 500 || matches!(code.as_str(), "idempotency_in_flight" | "rate_limited") {
         return AttemptResult::NotApplied(code);
     }
-    let (revision, current) = (problem["revision"].as_u64(), problem["current_revision"].as_u64());
+    let revision = problem["revision"].as_u64();
+    let current = problem["current_revision"].as_u64();
     AttemptResult::Known(Outcome::Rejected { code, revision, current })
 }
 

@@ -261,7 +261,8 @@ fn every_guarantee_cites_existing_tests() {
         };
         sources.iter().any(|(path, text)| of_module(path) && text.contains(&format!("fn {name}(")))
     };
-    let (mut wrong, mut documented) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut documented = 0;
     let text = read(page);
     let (_, rules) = text.split_once("\n## Rules\n").expect("the page has rules");
     for row in rules.lines().filter(|line| line.starts_with("| ")) {

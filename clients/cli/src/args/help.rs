@@ -51,7 +51,8 @@ const HELP_ABOUT: &str = "Print the help of a command";
 
 pub(super) fn arrange(root: Command) -> Command {
     // clap has only one heading for subcommands, so the list is written into the help template.
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
     let mut list = String::new();
     for (heading, names) in HEADINGS {

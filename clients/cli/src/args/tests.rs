@@ -18,7 +18,8 @@ fn the_definition_is_consistent() {
 fn no_command_shadows_a_global_option() {
     fn walk(command: &clap::Command, global: &[(String, Option<String>)]) {
         for arg in command.get_arguments().filter(|arg| !arg.is_global_set()) {
-            let (id, long) = (arg.get_id().as_str(), arg.get_long());
+            let id = arg.get_id().as_str();
+            let long = arg.get_long();
             let taken =
                 |(of, by): &&(String, Option<String>)| of == id || (long.is_some() && long == by.as_deref());
             let shadowed = global.iter().find(taken);

@@ -128,7 +128,8 @@ pub async fn run(connection: &Connection, args: ApplyArgs) -> Result<(), Failure
             // A closed pipe must not end the command halfway with success.
             let _ = write!(std::io::stdout(), "{entry} {outcome}{note}\n{}", step.diff());
         }
-        let (section, name) = (entry.section, &entry.name);
+        let section = entry.section;
+        let name = &entry.name;
         results.push(json!({"section": section, "name": name, "result": outcome, "before": step.before, "after": step.after}));
     }
     if is_text {

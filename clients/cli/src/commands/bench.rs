@@ -152,7 +152,8 @@ async fn measure(
     }
     for &work in work {
         let begin = Instant::now();
-        let (mut latencies, mut errors) = (Vec::new(), BTreeMap::new());
+        let mut latencies = Vec::new();
+        let mut errors = BTreeMap::new();
         let tasks: Vec<_> =
             callers.drain(..).map(|caller| tokio::spawn(caller.run_until(work, begin + time))).collect();
         for task in tasks {
@@ -181,7 +182,8 @@ async fn clean_up(callers: Vec<BenchClient>, run: &str) -> Result<(), Error> {
 
 impl BenchClient {
     async fn run_until(self, work: BenchWorkload, end: Instant) -> (Self, Vec<Duration>, Vec<String>) {
-        let (mut took, mut errors) = (Vec::new(), Vec::new());
+        let mut took = Vec::new();
+        let mut errors = Vec::new();
         for iteration in 0.. {
             let begin = Instant::now();
             if begin >= end {

@@ -98,7 +98,8 @@ fn days_parser() -> clap::builder::RangedI64ValueParser<u32> {
 
 impl CertIssueArgs {
     fn issue(&self, side: CaKind, hosts: &[String]) -> Result<(), Failure> {
-        let (dir, name) = (&self.folder.dir, &self.name);
+        let dir = &self.folder.dir;
+        let name = &self.name;
         let until = CertificateAuthority::open(dir, side)?.issue(name, hosts, self.days, self.force)?;
         let [pem, key] = ["pem", "key"].map(|ending| display_path(dir, name, ending));
         let [nodes, clients] =

@@ -102,8 +102,8 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
             "there is no curl command for this: its writes depend on what it reads".into(),
         ));
     }
-    let (source, prefix) =
-        (ImportSource::from_args(&args.source, &args.access, connection)?, bytes(&args.prefix));
+    let source = ImportSource::from_args(&args.source, &args.access, connection)?;
+    let prefix = bytes(&args.prefix);
     let here = GatewayClient::for_coracle(connection.client()?);
     let before = here.revision(prefix).await?;
     let mut contents = source.read(prefix).await?;
@@ -115,7 +115,8 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
         access::read(&source, std::mem::take(&mut contents.access), args.users, &mut left_behind).await?;
     let v2 = v2::read(&source, prefix, args.v2, &mut left_behind).await?;
     let v2 = v2::V2Plan::build(v2, &here).await?;
-    let (keys, source_revision) = (contents.keys.len(), contents.revision);
+    let keys = contents.keys.len();
+    let source_revision = contents.revision;
     let plan = ImportPlan::build(contents, &here, prefix).await?;
 
     report_keys("skipped, because its lease has expired in the source", &plan.lease_ended);
@@ -156,7 +157,8 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     }
     left_behind.add("keys", "they are too large", plan.too_large.iter().map(|key| readable(key)));
     left_behind.report();
-    let (too_large, lease_ended) = (plan.too_large.len(), plan.lease_ended.len());
+    let too_large = plan.too_large.len();
+    let lease_ended = plan.lease_ended.len();
     let summary = EtcdImportSummary {
         keys,
         written: written.keys,

@@ -91,7 +91,8 @@ pub fn exit_with_usage_error(words: &[OsString], error: &clap::Error) -> ! {
     let of_etcd = etcd_flag_error(error).filter(|_| is_serve);
     let error = of_etcd.as_ref().unwrap_or(error);
     if error.use_stderr() && is_serve {
-        let (flag, file) = (value_of("--log-format", words), value_of("--config", words));
+        let flag = value_of("--log-format", words);
+        let file = value_of("--config", words);
         let format = LogFormat::from_settings(flag, std::env::vars_os(), file.as_deref().map(Path::new));
         if format == LogFormat::Json {
             logging::log_fatal(format, error.to_string().trim_start_matches("error: ").trim_end());

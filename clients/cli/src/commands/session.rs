@@ -135,8 +135,10 @@ async fn list(
 
 fn summarize(session: &Session) -> SessionBrief {
     let mut counts = AttachmentCounts::default();
-    (counts.holds, counts.waits) = (session.holds.len() as u64, session.waits.len() as u64);
-    (counts.items, counts.keys) = (session.items.len() as u64, session.keys.len() as u64);
+    counts.holds = session.holds.len() as u64;
+    counts.waits = session.waits.len() as u64;
+    counts.items = session.items.len() as u64;
+    counts.keys = session.keys.len() as u64;
     SessionBrief::new(session.clone(), counts)
 }
 

@@ -73,7 +73,8 @@ fn verify(connection: &Connection, file: &Path) -> Result<(), Failure> {
 pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'static str, String)>) {
     let SnapshotSummary { position, level, head, resource_types: families, bytes } = contents;
     let file = file.display().to_string();
-    let (cluster, hash) = (format!("{:032x}", position.cluster), format!("{:032x}", head.hash()));
+    let cluster = format!("{:032x}", position.cluster);
+    let hash = format!("{:032x}", head.hash());
     let time = head.calendar.as_ref().map_or(head.time, |calendar| calendar.time_at(head.time));
     let written = Instant::from_unix_ms(time.0).to_string();
     let mut settings = SettingsInfo::default();
@@ -98,7 +99,8 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
     fields.extend(settings::fields(&settings));
     let mut counts = Map::new();
     for (family, amount) in families {
-        let (word, records) = (backup::family_word(*family), amount.records);
+        let word = backup::family_word(*family);
+        let records = amount.records;
         let plural = if records == 1 { "" } else { "s" };
         fields.push((word, format!("{records} record{plural}, {}", human_bytes(amount.bytes))));
         counts.insert(word.to_owned(), json!({"records": records, "bytes": amount.bytes}));

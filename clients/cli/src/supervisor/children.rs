@@ -182,7 +182,8 @@ impl ChildProcess {
         if state.wants_terminal && !state.terminal.as_mut().is_some_and(Terminal::lend) && is_lent {
             return false;
         }
-        (state.is_suspended, state.wants_terminal) = (false, false);
+        state.is_suspended = false;
+        state.wants_terminal = false;
         self.signal(SIGCONT);
         true
     }

@@ -95,7 +95,8 @@ impl<'a> RunningCommand<'a> {
         input: BorrowedFd,
     ) -> io::Result<Self> {
         let pid = child.pid().as_raw();
-        let (sigterm, verdict) = (SigtermState::NotRequested, LeaseAction::Continue);
+        let sigterm = SigtermState::NotRequested;
+        let verdict = LeaseAction::Continue;
         let mut group = SupervisedGroup {
             child,
             watchdog,

@@ -157,7 +157,8 @@ impl Connection {
             let urls = urls.split(',').map(|url| url.trim().trim_end_matches('/').to_lowercase());
             urls.filter(|url| !url.is_empty()).collect()
         };
-        let (named, is_secure) = (each(&self.url), |url: &String| url.starts_with("https://"));
+        let named = each(&self.url);
+        let is_secure = |url: &String| url.starts_with("https://");
         each(urls)
             .iter()
             .all(|url| named.contains(url) || named.iter().all(|it| is_secure(it) == is_secure(url)))

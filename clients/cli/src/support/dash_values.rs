@@ -14,7 +14,9 @@ use crate::support::output::OutputFormat;
 pub fn escape_dash_values(root: &Command, words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
     let mut line: Vec<OsString> = words.next().into_iter().collect();
-    let (mut command, mut position, mut value) = (root, 0, None);
+    let mut command = root;
+    let mut position = 0;
+    let mut value = None;
     while let Some(mut word) = words.next_if(|word| word != "--") {
         let text = word.to_string_lossy().into_owned();
         let options: Vec<&Arg> = command.get_arguments().chain(root.get_arguments()).collect();

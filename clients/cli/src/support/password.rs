@@ -50,7 +50,8 @@ pub fn read_stdin_line() -> io::Result<Vec<u8>> {
 
 /// Reads up to and including one of the bytes in `ends`. It is unbuffered, so later input remains for other readers.
 fn read_until(input: impl AsFd, ends: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut line, mut byte) = (Vec::new(), [0]);
+    let mut line = Vec::new();
+    let mut byte = [0];
     while line.len() < LINE_BYTES
         && !line.last().is_some_and(|last| ends.contains(last))
         && rustix::io::retry_on_intr(|| rustix::io::read(&input, &mut byte))? == 1
@@ -67,7 +68,8 @@ pub fn prompt(question: &str, instead: &str) -> Result<Secret, Failure> {
     let mut terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").map_err(absent)?;
     let before = tcgetattr(&terminal).map_err(io::Error::from)?;
     // Make Ctrl-C end the line instead of the process, which would leave the terminal with echo disabled.
-    let (mut quiet, interrupt) = (before.clone(), before.special_codes[SpecialCodeIndex::VINTR]);
+    let mut quiet = before.clone();
+    let interrupt = before.special_codes[SpecialCodeIndex::VINTR];
     quiet.local_modes = (quiet.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
     quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
     tcsetattr(&terminal, OptionalActions::Now, &quiet).map_err(io::Error::from)?;

@@ -40,10 +40,12 @@ impl<T: PartialEq> Reloads<T> {
     pub fn record(&mut self, state: T, code: u8) {
         self.last = Some(state);
         if code == 0 {
-            (self.retry_at, self.delay) = (None, FIRST_DELAY);
+            self.retry_at = None;
+            self.delay = FIRST_DELAY;
         } else if self.retries {
             report!("coracle: the command failed code={code} retry_in={}", Span::from(self.delay));
-            (self.retry_at, self.delay) = (Some(Instant::now() + self.delay), MAX_DELAY.min(self.delay * 2));
+            self.retry_at = Some(Instant::now() + self.delay);
+            self.delay = MAX_DELAY.min(self.delay * 2);
         } else {
             report!("coracle: the command failed code={code}");
         }

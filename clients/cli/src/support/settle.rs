@@ -35,7 +35,8 @@ pub async fn next_settled<U>(
         }
     }
     let settle = Duration::from(settle);
-    let (mut quiet_at, latest) = (Instant::now() + settle, Instant::now() + settle * MAX_DELAY_FACTOR);
+    let mut quiet_at = Instant::now() + settle;
+    let latest = Instant::now() + settle * MAX_DELAY_FACTOR;
     // A timeout polls the stream first, so it takes the updates that are ready even after its deadline.
     while let Ok(Some(update)) = timeout_at(quiet_at.min(latest), updates.next()).await {
         if apply(update)? {

@@ -25,7 +25,8 @@ fn start(temporary: &Path) -> (Child, String) {
     let address = address.unwrap_or_else(|| panic!("{line}")).to_owned();
     assert!(address.starts_with("127.0.0.1:"), "{address}");
 
-    let (mut connection, mut response) = (TcpStream::connect(&address).unwrap(), String::new());
+    let mut connection = TcpStream::connect(&address).unwrap();
+    let mut response = String::new();
     write!(connection, "PUT /v1/kv/a HTTP/1.0\r\nContent-Length: 1\r\n\r\n1").unwrap();
     connection.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.0 201"), "{response}");
@@ -47,8 +48,8 @@ fn assert_stops(mut child: Child) {
 #[test]
 fn a_fixture_stops_and_removes_its_data_at_the_end_of_input_or_on_sigterm() {
     let temporary = tempfile::tempdir().unwrap();
-    let ((mut first, first_address), (second, second_address)) =
-        (start(temporary.path()), start(temporary.path()));
+    let (mut first, first_address) = start(temporary.path());
+    let (second, second_address) = start(temporary.path());
     assert_ne!(first_address, second_address);
     drop(first.stdin.take());
     assert_stops(first);

@@ -97,7 +97,8 @@ impl Driver {
             } }),
             "pick" => json!({ "instance": self.resolver(&command.service).await?.pick().map(|it| it.id) }),
             "picks" => {
-                let (resolver, mut counts) = (self.resolver(&command.service).await?, BTreeMap::new());
+                let resolver = self.resolver(&command.service).await?;
+                let mut counts = BTreeMap::new();
                 for instance in (0..command.count).filter_map(|_| resolver.pick()) {
                     *counts.entry(instance.id).or_insert(0) += 1;
                 }
@@ -108,7 +109,8 @@ impl Driver {
     }
 
     async fn execute_without_result(&self, command: &Command) -> Result<()> {
-        let (own, target) = (self.target(command.id), self.target(command.target));
+        let own = self.target(command.id);
+        let target = self.target(command.target);
         match command.op.as_str() {
             "connect" => *lock(&self.client) = Some(Coracle::from_env()?),
             "close" => self.client()?.close().await?,
@@ -236,7 +238,8 @@ impl Target {
     }
 
     async fn work(&self, client: &Coracle, command: &Command) -> Result<(), Error> {
-        let (visibility, stop) = (command.visibility_ms.map(Duration::from_millis), self.cancel.notified());
+        let visibility = command.visibility_ms.map(Duration::from_millis);
+        let stop = self.cancel.notified();
         if let Some(queue) = &command.queue {
             let mut worker = client
                 .queue(queue)

@@ -21,7 +21,8 @@ fn main() -> anyhow::Result<()> {
     let driver = Arc::new(Driver::default());
     emit(&json!({ "hello": "rust", "capabilities": ["cancel_acquire", "health_check"] }));
     for line in std::io::stdin().lines() {
-        let (command, driver): (Command, _) = (serde_json::from_str(&line?)?, Arc::clone(&driver));
+        let command: Command = serde_json::from_str(&line?)?;
+        let driver = Arc::clone(&driver);
         RUNNING.fetch_add(1, Ordering::SeqCst);
         runtime.spawn(async move {
             let reply = match driver.execute(&command).await {

@@ -60,7 +60,8 @@ impl Command {
 
     /// Emits an event of this command.
     pub fn emit(&self, event: &str, mut fields: Json) {
-        (fields["id"], fields["event"]) = (self.id.into(), event.into());
+        fields["id"] = self.id.into();
+        fields["event"] = event.into();
         emit(&fields);
     }
 }
@@ -113,7 +114,8 @@ pub fn error_json(error: &anyhow::Error) -> Json {
     let mut fields =
         json!({ "kind": kind, "effect": error.effect(), "message": format!("{error} {error:?}") });
     if let Some(problem) = error.problem() {
-        (fields["code"], fields["members"]) = (problem.code_name().into(), json!(problem.extra));
+        fields["code"] = problem.code_name().into();
+        fields["members"] = json!(problem.extra);
     }
     fields
 }

@@ -33,7 +33,8 @@ pub(crate) async fn send_or_undo(
         let _guard = sender.lifecycle.guard();
         let mut unanswered =
             UndoOnCancel { client: &sender, call: &call, end, runtime: Handle::current(), pending: None };
-        let (client, call) = (sender.clone(), call.clone());
+        let client = sender.clone();
+        let call = call.clone();
         let (response, _) = unanswered
             .pending
             .insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
@@ -59,8 +60,10 @@ struct UndoOnCancel<'a> {
 impl Drop for UndoOnCancel<'_> {
     fn drop(&mut self) {
         let Some((response, undo)) = self.pending.take() else { return };
-        let (end, mark) = (self.end, self.client.pending_cleanups.register(self.call));
-        let (client, mut call) = (self.client.clone(), self.call.clone());
+        let end = self.end;
+        let mark = self.client.pending_cleanups.register(self.call);
+        let client = self.client.clone();
+        let mut call = self.call.clone();
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
             let mut response = tokio::time::timeout_at(end, response).await;

@@ -27,8 +27,8 @@ pub(super) struct PendingCleanupGuard {
 
 impl PendingCleanups {
     pub(super) fn register(self: &Arc<Self>, call: &ApiCall) -> PendingCleanupGuard {
-        let (path, number) =
-            (call.path_without_query().to_owned(), self.next.fetch_add(1, Ordering::Relaxed));
+        let path = call.path_without_query().to_owned();
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.marks().entry(path.clone()).or_default().insert(number, watch::Sender::new(()));
         PendingCleanupGuard { all: Arc::clone(self), path, number }
     }

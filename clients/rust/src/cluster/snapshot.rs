@@ -31,9 +31,11 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) async fn open(client: &Coracle) -> Result<Self, Error> {
         client.lifecycle.check_open()?;
-        let (transport, call) = (&client.transport, ApiCall::get("/v1/snapshot"));
+        let transport = &client.transport;
+        let call = ApiCall::get("/v1/snapshot");
         let end = Instant::now() + client.deadline();
-        let (mut backoff, mut connect_failures) = (Backoff::default(), ConnectFailures::default());
+        let mut backoff = Backoff::default();
+        let mut connect_failures = ConnectFailures::default();
         let mut others = transport.routes.endpoints.len() - 1;
         loop {
             let route = transport.routes.in_use();
@@ -74,7 +76,8 @@ impl Snapshot {
 
     fn from_response(client: Coracle, route: Route, response: reqwest::Response) -> Self {
         let number = |name| response.headers().get(name)?.to_str().ok()?.parse().ok();
-        let (revision, raw_bytes) = (number("coracle-revision"), number("coracle-raw-bytes"));
+        let revision = number("coracle-revision");
+        let raw_bytes = number("coracle-raw-bytes");
         let pieces =
             futures::stream::try_unfold((client, response), move |(client, mut response)| async move {
                 let silence = client.deadline().max(client.transport.attempt_timeout);

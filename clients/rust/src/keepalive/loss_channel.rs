@@ -133,7 +133,8 @@ impl Report {
 /// Keeps a stream open that covers all members, until none is left.
 async fn read_changes(client: Coracle, _reader: Arc<()>) {
     let channel = &client.loss_channel;
-    let (mut scope, mut reports) = (None, stream::pending().boxed());
+    let mut scope = None;
+    let mut reports = stream::pending().boxed();
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -144,7 +145,8 @@ async fn read_changes(client: Coracle, _reader: Arc<()>) {
                 // A client that once had several sessions is likely to have them again.
                 if scope != Some(needed) && scope != Some(Scope::All) {
                     channel.state().position = None;
-                    (scope, reports) = (Some(needed), open(&client, needed));
+                    scope = Some(needed);
+                    reports = open(&client, needed);
                 }
             }
             Some(report) = reports.next() => match report {
@@ -200,7 +202,8 @@ fn reopen(client: &Coracle, scope: Option<Scope>, error: &Error) -> Reports {
         || error.retry_after().is_some()
         || (error.auth_rejection().is_some() && client.transport.has_replaceable_identity());
     if let Some(scope) = scope.filter(|_| may_pass) {
-        let (pause, reports) = (error.retry_delay(ROTATION_POLL), open(client, scope));
+        let pause = error.retry_delay(ROTATION_POLL);
+        let reports = open(client, scope);
         return stream::once(tokio::time::sleep(pause)).filter_map(async |()| None).chain(reports).boxed();
     }
     if !matches!(error, Error::Closed { .. }) && !super::is_gone(error) {
@@ -246,7 +249,8 @@ impl LossChannel {
                 doubtful_renewals += 1;
                 session.renew_now.notify_one();
             }
-            (member.changed, member.doubtful) = (0, 0);
+            member.changed = 0;
+            member.doubtful = 0;
         }
         let mut ids = state.members.keys();
         match (ids.next(), ids.next()) {

@@ -159,7 +159,8 @@ impl IntoFuture for History {
             {
                 let older: KvHistory = self.client.request_json(page(left).query("cursor", cursor)).await?;
                 all.items.extend(older.items.into_iter().rev());
-                (all.next_cursor, all.compact_revision) = (older.next_cursor, older.compact_revision);
+                all.next_cursor = older.next_cursor;
+                all.compact_revision = older.compact_revision;
             }
             all.items.reverse();
             Ok(all)

@@ -55,7 +55,9 @@ impl Barrier {
     /// Prepares to enter the barrier as participant `id`. With [`Enter::session`] or [`Enter::ttl`], the arrival is
     /// attached to a session. Otherwise it lasts until its generation ends.
     pub fn enter(&self, id: impl Into<String>) -> Enter {
-        let (session, ttl, generation) = (None, None, None);
+        let session = None;
+        let ttl = None;
+        let generation = None;
         Enter { barrier: self.clone(), id: id.into(), session, ttl, wait: Duration::ZERO, generation }
     }
 

@@ -177,10 +177,12 @@ impl Acquire {
     /// If the object is unavailable, an error such as `lock_held` without a wait, and [`Error::NotAcquired`] after one.
     /// [`Error::SessionLost`] if a given session ends first. See [`Error`] for other failures.
     pub async fn acquire(self) -> Result<ClaimGuard, Error> {
-        let (transport, mut backoff) = (&self.client.transport, Backoff::default());
+        let transport = &self.client.transport;
+        let mut backoff = Backoff::default();
         // A leader that has lost its term in an outage campaigns again before it can open a session.
         let is_candidate = self.claim.routes.name == "elections" && transport.affinity.chosen().is_some();
-        let (rotation, mut waiting_since) = (&transport.rotation, is_candidate.then(Instant::now));
+        let rotation = &transport.rotation;
+        let mut waiting_since = is_candidate.then(Instant::now);
         loop {
             let generation = rotation.generation();
             let error = match self.attempt(&mut waiting_since).await {
@@ -214,7 +216,8 @@ impl Acquire {
             Some(session) => (session.clone(), false),
             None => (self.open_session().await?, true),
         };
-        let (name, release) = (ClaimName::generate(&self.client), self.claim.release(session.id()));
+        let name = ClaimName::generate(&self.client);
+        let release = self.claim.release(session.id());
         let mut handle =
             ClaimHandle::new(&self.client, name, vec![release], RetryLimit::WhileAlive(session.liveness()))
                 .await;

@@ -157,7 +157,8 @@ impl Queue {
     /// Like [`Self::messages`], but returns at most the first `limit` messages.
     pub async fn peek(&self, state: Option<MessageState>, limit: u64) -> Result<Vec<Message>, Error> {
         let call = ApiCall::get(self.path("/messages")).query_some("state", state.map(state_name));
-        let (mut messages, mut cursor) = (Vec::new(), None);
+        let mut messages = Vec::new();
+        let mut cursor = None;
         // A page of large messages can end before `limit` is reached.
         loop {
             let missing = limit.saturating_sub(messages.len() as u64);

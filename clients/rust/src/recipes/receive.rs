@@ -150,7 +150,8 @@ impl DeliverySource {
                 call = call.waiting(left.min(MAX_RECEIVE_POLL));
             }
             wait_for_pending_cleanups(&self.client, &call).await;
-            let (inbox, unseen) = (self.clone(), unseen.clone());
+            let inbox = self.clone();
+            let unseen = unseen.clone();
             let undo = move |response: &ApiResponse| {
                 inbox.requeue(response.json::<T>().inspect(unseen).ok()?.receipts())
             };

@@ -128,7 +128,8 @@ impl RegisterRequest {
         });
         let due = shared.register().await?;
         let rejections = RejectionTracker::new(&shared.client, give_up_after);
-        let (kept, guard) = (Arc::clone(&shared), shared.client.lifecycle.guard());
+        let kept = Arc::clone(&shared);
+        let guard = shared.client.lifecycle.guard();
         let keeper = tokio::spawn(async move {
             // Dropping the set stops the check.
             let mut checks = JoinSet::new();
@@ -222,8 +223,10 @@ impl Registration {
     /// control characters become spaces. The cluster ignores the note below feature level 8.
     pub fn set_status_with_note(&self, status: Status, note: &str) {
         let (mut body, mut updates) = (lock(&self.shared.body), lock(&self.shared.updates));
-        (body.status, body.note) = (Some(status), health::to_note(note));
-        (updates.status, updates.note) = (body.status, body.note.clone());
+        body.status = Some(status);
+        body.note = health::to_note(note);
+        updates.status = body.status;
+        updates.note = body.note.clone();
         self.shared.updated.notify_one();
     }
 
@@ -310,7 +313,8 @@ impl RegistrationShared {
     fn apply_check(&self, status: &mut Option<Status>, note: &mut Option<String>) {
         if let Some(check) = self.check.as_ref().filter(|_| !status.is_some_and(overrides_check)) {
             let check = check.borrow();
-            (*status, *note) = (Some(check.status()), check.health.as_ref().and_then(Health::note));
+            *status = Some(check.status());
+            *note = check.health.as_ref().and_then(Health::note);
         }
     }
 

@@ -47,7 +47,8 @@ impl Schedule {
     pub async fn queue(&self) -> Result<Queue, Error> {
         let api::ScheduleConfig { queue, topic, .. } = self.show().await?.config;
         queue.map(|queue| self.client.queue(queue)).ok_or_else(|| {
-            let (name, topic) = (&self.name, topic.unwrap_or_default());
+            let name = &self.name;
+            let topic = topic.unwrap_or_default();
             Error::Invalid(format!(
                 "the schedule publishes to a topic, so it has no queue; subscribe to the topic schedule={name} topic={topic}"
             ))

@@ -96,7 +96,8 @@ impl State {
         seen: (ClusterIdentity, &HeaderValue),
         now: Instant,
     ) -> AffinityDecision {
-        let (identity, endpoint) = (seen.0, route.index(self.endpoints.len()));
+        let identity = seen.0;
+        let endpoint = route.index(self.endpoints.len());
         let chosen = self.chosen.as_ref().map(|(chosen, _)| *chosen);
         let mut verdict = AffinityDecision::Same;
         if let Some(chosen) = chosen.filter(|chosen| chosen.conflicts_with(&identity)) {
@@ -115,7 +116,9 @@ impl State {
         {
             self.chosen = Some((identity, seen.1.clone()));
         }
-        (self.endpoints[endpoint], self.missing_since, self.conflict) = (EndpointCluster::Chosen, None, None);
+        self.endpoints[endpoint] = EndpointCluster::Chosen;
+        self.missing_since = None;
+        self.conflict = None;
         verdict
     }
 
@@ -146,8 +149,8 @@ impl State {
             *seen = EndpointCluster::Other(route);
         }
         let is_replaced = has_tried_all && !self.endpoints.contains(&EndpointCluster::Chosen);
-        let (is_older, was_left) =
-            (other.epoch < chosen.epoch, self.left.iter().any(|it| !it.conflicts_with(other)));
+        let is_older = other.epoch < chosen.epoch;
+        let was_left = self.left.iter().any(|it| !it.conflicts_with(other));
         match (is_older, was_left) {
             // The chosen cluster is its successor.
             (true, true) => is_replaced && missing >= UNDONE_RESTORE_DELAY,
@@ -220,7 +223,10 @@ mod tests {
 
     #[test]
     fn behind_a_load_balancer_the_client_does_not_alternate() {
-        let (affinity, start, first, second) = (ClusterAffinity::new(1), Instant::now(), (1, 0), (2, 0));
+        let affinity = ClusterAffinity::new(1);
+        let start = Instant::now();
+        let first = (1, 0);
+        let second = (2, 0);
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
         assert!(accepts(first, 0) && accepts(second, 1));
         assert!(!accepts(first, 2) && accepts(second, 6) && !accepts(first, 8));
@@ -229,7 +235,10 @@ mod tests {
 
     #[test]
     fn an_older_epoch_is_followed_late_and_a_replaced_one_much_later() {
-        let (affinity, start, wiped, restored) = (ClusterAffinity::new(1), Instant::now(), (1, 0), (2, 7));
+        let affinity = ClusterAffinity::new(1);
+        let start = Instant::now();
+        let wiped = (1, 0);
+        let restored = (2, 7);
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
         assert!(accepts(restored, 0) && !accepts(wiped, 1) && accepts(wiped, 6));
         assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 67));

@@ -245,7 +245,8 @@ impl Transport {
         route: Route,
         login: &Login,
     ) -> Result<(Secret, Option<BootInstant>), AttemptError> {
-        let (sent, timeout) = (BootInstant::now(), self.attempt_timeout);
+        let sent = BootInstant::now();
+        let timeout = self.attempt_timeout;
         let late = |_| Err(timed_out(self.routes.endpoint(route), timeout));
         let done = tokio::time::timeout(timeout, self.log_in(route, login)).await.unwrap_or_else(late);
         let LoggedIn { token, valid_for } = done.map_err(without_effect)?;

@@ -84,7 +84,8 @@ impl ConnectFailures {
             *self = Self::default();
             return Ok(pause);
         }
-        let (contact, endpoints) = (&transport.contact, transport.routes.endpoints.len());
+        let contact = &transport.contact;
+        let endpoints = transport.routes.endpoints.len();
         if self.last.len() == endpoints {
             self.last.remove(0);
         }

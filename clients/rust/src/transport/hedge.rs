@@ -29,7 +29,8 @@ impl Transport {
         timeout: Duration,
     ) -> Result<Result<ApiResponse, AttemptError>, Error> {
         let hedge_delay = (ttl / 3 / MAX_ATTEMPTS).max(MIN_HEDGE_DELAY);
-        let (mut route, mut next) = (self.routes.in_use(), Instant::now() + hedge_delay);
+        let mut route = self.routes.in_use();
+        let mut next = Instant::now() + hedge_delay;
         let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
         let mut begun = 1;
         loop {
@@ -44,7 +45,9 @@ impl Transport {
                 }
                 () = sleep_until(next), if begun < MAX_ATTEMPTS && left >= hedge_delay => {
                     self.routes.fail_over(route);
-                    (route, next, begun) = (self.routes.in_use(), Instant::now() + hedge_delay, begun + 1);
+                    route = self.routes.in_use();
+                    next = Instant::now() + hedge_delay;
+                    begun = begun + 1;
                     attempts.push(self.send_once(call, left));
                 }
             }

@@ -63,8 +63,10 @@ impl Liveness {
     }
 
     pub(crate) fn note_heard(&self) {
-        let (mut activity, now) = (self.activity(), Instant::now());
-        (activity.heard, activity.quiet_since) = (Some(now), now);
+        let mut activity = self.activity();
+        let now = Instant::now();
+        activity.heard = Some(now);
+        activity.quiet_since = now;
     }
 
     pub(crate) fn was_heard_since(&self, start: Instant) -> bool {
@@ -115,7 +117,8 @@ impl Transport {
         drop(activity);
         if needs_monitor {
             // A task of its own, because the caller may stop polling its request.
-            let (routes, affinity) = (Arc::clone(&self.routes), Arc::clone(&self.affinity));
+            let routes = Arc::clone(&self.routes);
+            let affinity = Arc::clone(&self.affinity);
             tokio::spawn(Monitor { routes, affinity, node: Arc::clone(node), is_running: true }.run());
         }
         OpenRequest(node)
@@ -141,7 +144,8 @@ impl Drop for Monitor {
 
 impl Monitor {
     async fn run(mut self) {
-        let (node, mut own_pool) = (Arc::clone(&self.node), None);
+        let node = Arc::clone(&self.node);
+        let mut own_pool = None;
         loop {
             let idle = node.idle.notified();
             let Some(due) = self.next_probe() else { return };
@@ -158,7 +162,8 @@ impl Monitor {
                 verdict = timeout(PROBE_TIMEOUT, self.judge(pool)) => verdict,
             };
             if let Ok(Some((endpoint, pool))) = verdict {
-                let (from, to) = (self.routes.endpoint(node.route), &self.routes.endpoints[endpoint]);
+                let from = self.routes.endpoint(node.route);
+                let to = &self.routes.endpoints[endpoint];
                 tracing::warn!(from, to, "a node is silent, so its requests move");
                 self.routes.leave_silent(node.route, endpoint, pool);
                 node.is_silent.send_replace(true);

@@ -85,7 +85,8 @@ impl PendingAttempt<'_> {
         self.started = None;
         let mut current = self.routes.current();
         if current.route == self.route {
-            (current.last_finished, current.silent_since) = (Some(Instant::now()), None);
+            current.last_finished = Some(Instant::now());
+            current.silent_since = None;
         }
     }
 }
@@ -181,7 +182,8 @@ impl Routes {
 
     /// Returns what is known about a route's node. Requests on the current route share it.
     pub(crate) fn liveness(&self, route: Route) -> Arc<Liveness> {
-        let (mut current, new) = (self.current(), || Arc::new(Liveness::new(route)));
+        let mut current = self.current();
+        let new = || Arc::new(Liveness::new(route));
         if current.route == route { Arc::clone(current.liveness.get_or_insert_with(new)) } else { new() }
     }
 
@@ -195,7 +197,8 @@ impl Routes {
     /// connects and then reads.
     pub(super) async fn probe_tls_rejection(&self, route: Route) -> Option<Refusal> {
         let url = url::Url::parse(self.endpoint(route)).ok().filter(|url| url.scheme() == "https")?;
-        let (host, port) = (url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?);
+        let host = url.host_str()?.trim_matches(['[', ']']);
+        let port = url.port_or_known_default()?;
         let name = ServerName::try_from(host.to_owned()).ok()?;
         let connector = TlsConnector::from(Arc::new(self.tls().config.clone()));
         let listen = async {

@@ -44,7 +44,8 @@ impl ReloadableTls {
         let Some(before) = self.fingerprint else { return false };
         let Some(now) = fingerprint(&self.options).filter(|now| *now != before) else { return false };
         let Ok(config) = config(&self.options, true) else { return false };
-        (self.config, self.fingerprint) = (config, Some(now));
+        self.config = config;
+        self.fingerprint = Some(now);
         true
     }
 }

@@ -151,7 +151,8 @@ async fn rate_limit_error_reports_how_long_to_wait() {
 #[tokio::test]
 async fn each_openapi_auth_operation_has_a_client_method() {
     let server = Fake::start(|_| Reply::problem(ErrorCode::PermissionDenied)).await;
-    let (auth, secret) = (builder(&server).build().unwrap().auth(), Secret("s".into()));
+    let auth = builder(&server).build().unwrap().auth();
+    let secret = Secret("s".into());
     let _ = (auth.me().await, auth.status().await, auth.set_closed(true).await, auth.init(&secret).await);
     let _ = (
         auth.login("a", &secret).await,

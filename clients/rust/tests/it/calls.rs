@@ -30,10 +30,8 @@ macro_rules! each {
 #[tokio::test]
 async fn queue_and_topic_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
-    let (queue, nack) = (
-        client.queue("a b"),
-        Nack { delay: Some(SECOND), uncounted: true, fatal: true, reason: Some("x".into()) },
-    );
+    let queue = client.queue("a b");
+    let nack = Nack { delay: Some(SECOND), uncounted: true, fatal: true, reason: Some("x".into()) };
     let session = ID.parse().unwrap();
     let fence = Fence::new("locks/boss", 7);
     let send = queue.send("x").group("g").priority(1).delay(SECOND).ttl(SECOND).dedup_id("d").id("i");
@@ -131,8 +129,11 @@ async fn barrier_latch_counter_group_and_fence_calls_match_the_openapi_document(
         timeout: None,
         members: Vec::new(),
     };
-    let (barrier, latch, counter) = (client.barrier("b"), client.latch("l"), client.counter("c"));
-    let (group, fence) = (client.group("g"), client.fence("f"));
+    let barrier = client.barrier("b");
+    let latch = client.latch("l");
+    let counter = client.counter("c");
+    let group = client.group("g");
+    let fence = client.fence("f");
     each![
         barrier.create(&config),
         barrier.show(),
@@ -178,7 +179,8 @@ async fn barrier_latch_counter_group_and_fence_calls_match_the_openapi_document(
 #[tokio::test]
 async fn rate_schedule_and_flow_control_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
-    let (rate, schedule) = (client.rate("r", "100/1m".parse().unwrap()), client.schedule("s"));
+    let rate = client.rate("r", "100/1m".parse().unwrap());
+    let schedule = client.schedule("s");
     each![
         rate.clone().burst(20).take().tokens(2).wait(5 * 60 * SECOND),
         rate.take(),
@@ -207,7 +209,8 @@ async fn rate_schedule_and_flow_control_calls_match_the_openapi_document() {
 #[tokio::test]
 async fn service_and_cluster_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
-    let (service, cluster) = (client.service("s"), client.cluster());
+    let service = client.service("s");
+    let cluster = client.cluster();
     let added = MemberAdd { name: "n".into(), peer: "h:1".into(), client_url: "http://h:2".into() };
     each![
         service.configure(&ServiceConfig::default()),

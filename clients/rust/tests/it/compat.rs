@@ -15,9 +15,12 @@ fn empty<T: Default>() -> T {
 async fn superseded_methods_call_the_same_endpoints() {
     let server = Fake::start(|_| Reply::problem(ErrorCode::QueueNotFound)).await;
     let client = Coracle::builder().endpoints([server.url.as_str()]).build().unwrap();
-    let (auth, cluster, keys) = (client.auth(), client.cluster(), client.kv().list("k"));
-    let (queue, service, subscription) =
-        (client.queue("q"), client.service("s"), client.topic("t").subscription("s"));
+    let auth = client.auth();
+    let cluster = client.cluster();
+    let keys = client.kv().list("k");
+    let queue = client.queue("q");
+    let service = client.service("s");
+    let subscription = client.topic("t").subscription("s");
     macro_rules! same {
         ($($current:expr => $($superseded:expr),+;)*) => {$(
             assert_eq!($current.await.unwrap_err().error_code(), Some(ErrorCode::QueueNotFound));
@@ -74,7 +77,8 @@ fn instance_caches_accept_superseded_updates() {
         let items = serde_json::from_value(serde_json::json!([InstanceV2::default()])).unwrap();
         Update::Snapshot { revision: 1, items, first: true, more: false }
     }
-    let (mut seen, mut seen_v2) = (Seen::default(), SeenV2::default());
+    let mut seen = Seen::default();
+    let mut seen_v2 = SeenV2::default();
     assert!(seen.update(&snapshot()).unwrap() && seen_v2.update(&snapshot()).unwrap());
     assert_eq!((seen.instances().count(), seen_v2.instances().count()), (1, 1));
 }

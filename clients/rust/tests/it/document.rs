@@ -51,7 +51,8 @@ fn fits(template: &str, path: &str) -> bool {
     if template == "/v1/kv/{key}" {
         return path.len() > "/v1/kv/".len() && path.starts_with("/v1/kv/");
     }
-    let (mut ours, mut theirs) = (path.split('/'), template.split('/'));
+    let mut ours = path.split('/');
+    let mut theirs = template.split('/');
     loop {
         match (ours.next(), theirs.next()) {
             (None, None) => return true,

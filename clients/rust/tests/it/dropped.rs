@@ -57,7 +57,8 @@ async fn give_up(server: &Fake, part: &str, call: impl Future) -> String {
 #[tokio::test]
 async fn dropped_claim_is_released_by_its_name() {
     let (server, client) = start(|request| request.target.contains("wait=").then_some(Reply::Hang)).await;
-    let (session, wait) = (client.session().open().await.unwrap(), Duration::from_mins(1));
+    let session = client.session().open().await.unwrap();
+    let wait = Duration::from_mins(1);
     let one = give_up(&server, "/acquire", client.lock("x").session(&session).acquire()).await;
     let entry = give_up(&server, "/enter", client.barrier("b").enter("w").wait(wait).wait_for_all()).await;
     let locks = serde_json::from_str(r#"{"items":[{"name":"y"},{"name":"z"}]}"#).unwrap();
@@ -129,7 +130,8 @@ async fn release_omits_the_claim_name_if_any_response_lacked_it() {
         })
         .await;
         client.lock("x").wait(Duration::MAX).acquire().await.unwrap().release().await.unwrap();
-        let (first, release) = (request(&server, "/acquire").await, request(&server, "token=811").await);
+        let first = request(&server, "/acquire").await;
+        let release = request(&server, "token=811").await;
         assert_eq!(release.header(NAME), first.header(NAME).filter(|_| old_step.is_none()), "{old_step:?}");
     }
 }

@@ -58,7 +58,8 @@ async fn start() -> (Fake, Arc<Mutex<Says>>) {
             ("POST", _) => Reply::json(200, format!(r#"{{"valid_for":"900ms"{}}}"#, behavior.lost)),
             ("PUT", _) if request.body.len() > 4096 => Reply::problem(ErrorCode::TooLarge),
             ("PUT", _) => {
-                let (view, session) = (behavior.opened, id(behavior.opened));
+                let view = behavior.opened;
+                let session = id(behavior.opened);
                 let member = format!(r#""id":"w/1","session":"{session}","valid_for":"900ms""#);
                 Reply::json(201, format!(r#"{{{member},"size":1,"view":{view},"revision":9}}"#))
             }
@@ -187,7 +188,8 @@ async fn a_rejected_value_does_not_block_rejoining() {
     let member = joined(&server).await;
     {
         let mut behavior = behavior.lock().unwrap();
-        (behavior.expired, behavior.refusals) = (Some(id(1)), u64::MAX);
+        behavior.expired = Some(id(1));
+        behavior.refusals = u64::MAX;
     }
     until("the session is lost", || member.joined().is_none()).await;
     let oversized = "x".repeat(5000);

@@ -39,7 +39,8 @@ fn renewed(status: &str, more: &str) -> Reply {
 
 /// Scripts a server: registrations get increasing generations, and `renew` answers the n-th renewal.
 fn service(mut renew: impl FnMut(usize) -> Reply + Send + 'static) -> impl FnMut(&Request) -> Reply + Send {
-    let (registered, queries) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let registered = AtomicUsize::new(0);
+    let queries = AtomicUsize::new(0);
     move |request| {
         if request.target.contains("/renew") {
             renew(queries.fetch_add(1, Ordering::Relaxed))

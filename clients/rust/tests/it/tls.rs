@@ -70,7 +70,8 @@ async fn start(authority: &Authority) -> String {
 
 #[tokio::test]
 async fn mutual_tls_verifies_server_and_client() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let foreign = Authority::new();
     let url = start(&ours).await;
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: String| {
@@ -114,7 +115,8 @@ async fn mutual_tls_verifies_server_and_client() {
 
 #[tokio::test]
 async fn replaced_files_are_loaded_once_they_fit_together() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let foreign = Authority::new();
     let url = start(&ours).await;
     let folder = tempfile::tempdir().unwrap();
     let [ca, cert, key] = ["ca", "cert", "key"].map(|name| folder.path().join(name));
@@ -138,7 +140,8 @@ async fn replaced_files_are_loaded_once_they_fit_together() {
 #[ignore = "slow tier: cleanup at shutdown has one second of real time"]
 fn cleanup_at_runtime_shutdown_does_not_reread_certificate_files() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();
-    let (of_server, of_client) = (runtime(), runtime());
+    let of_server = runtime();
+    let of_client = runtime();
     let session = format!(r#"{{"id":"{}","ttl":"10m","valid_for":"10m","revision":1}}"#, crate::sessions::ID);
     let server = of_server.block_on(Fake::start_in_real_time(move |_| Reply::json(200, &session)));
     let file = tempfile::NamedTempFile::new().unwrap();

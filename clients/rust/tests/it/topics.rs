@@ -54,7 +54,9 @@ async fn told(messages: &mut Messages, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn stream_resumes_after_the_last_message_without_duplicates() {
-    let (one, two, three) = (change(1), change(2), change(3));
+    let one = change(1);
+    let two = change(2);
+    let three = change(3);
     let (head, _) = three.split_at(30);
     let server = Fake::start(in_turn(vec![
         stream(&[&one, "{\"type\":\"synced\",\"revision\":1,\"after\":1}\n", &two, head], Then::Cut),

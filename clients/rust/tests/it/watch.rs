@@ -58,7 +58,8 @@ async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn disconnect_within_a_frame_loses_no_event() {
-    let (three, four) = (change(3), change(4));
+    let three = change(3);
+    let four = change(4);
     let (head, _) = four.split_at(20);
     let server = Fake::start(in_turn(vec![
         stream(&["{\"type\":\"synced\",\"revision\":2}\n", &three, head], Then::Cut),
@@ -109,7 +110,8 @@ async fn interrupted_snapshot_is_restarted() {
             r#"{{"type":"snapshot","revision":5,"items":[{{"key":"{key}","create_revision":1,"mod_revision":1,"version":1}}]{more}}}"#
         ) + "\n"
     };
-    let (first, last) = (chunk("a", r#","more":true"#), chunk("b", ""));
+    let first = chunk("a", r#","more":true"#);
+    let last = chunk("b", "");
     let server = Fake::start(in_turn(vec![
         stream(&[&first], Then::Cut),
         stream(&[&first, &last, "{\"type\":\"synced\",\"revision\":5}\n"], Then::End),

@@ -213,7 +213,8 @@ async fn a_search_continues_after_an_empty_page() {
 #[tokio::test]
 async fn barrier_controls_pass_the_token_of_the_guard() {
     let server = Fake::start(|_| Reply::problem(ErrorCode::QueueNotFound)).await;
-    let (queue, fence) = (client(&[&server.url]).queue("q"), coracle_client::Fence::new("locks/boss", 7));
+    let queue = client(&[&server.url]).queue("q");
+    let fence = coracle_client::Fence::new("locks/boss", 7);
     queue.open_with(Some(&fence)).await.unwrap_err();
     queue.release(Some(&fence)).await.unwrap_err();
     queue.signal("go", Some(&fence)).await.unwrap_err();

@@ -75,7 +75,8 @@ async fn a_permanent_error_lets_running_handlers_finish() {
 
 #[tokio::test]
 async fn a_cancelled_handler_requeues_its_message_uncounted() {
-    let (expected, started) = (["nack?delay=0s&count=false"], Notify::new());
+    let expected = ["nack?delay=0s&count=false"];
+    let started = Notify::new();
     let handler = |_| {
         started.notify_one();
         pending::<Result<(), Error>>()
@@ -94,7 +95,8 @@ async fn a_cancelled_handler_requeues_its_message_uncounted() {
 
 #[tokio::test]
 async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
-    let (mut message, mut failed_acks) = (Some(Reply::json(200, MESSAGE)), 0);
+    let mut message = Some(Reply::json(200, MESSAGE));
+    let mut failed_acks = 0;
     let fake = Fake::start(move |request| match request.target.rsplit('/').next().unwrap() {
         "mail" => Reply::problem(ErrorCode::QueueNotFound),
         "sessions" => Reply::json(201, SESSION),
@@ -141,7 +143,8 @@ async fn close_requeues_the_messages_of_a_worker_that_is_no_longer_polled() {
     // With a second slot, a receive is also in flight.
     for concurrency in [1, 2] {
         let (fake, _) = one_message(|| Reply::Hang).await;
-        let (client, started) = (Coracle::builder().endpoints([&fake.url]).build().unwrap(), Notify::new());
+        let client = Coracle::builder().endpoints([&fake.url]).build().unwrap();
+        let started = Notify::new();
         let mut worker = pin!(client.queue("mail").worker().concurrency(concurrency).run(|_| {
             started.notify_one();
             pending::<Result<(), Error>>()

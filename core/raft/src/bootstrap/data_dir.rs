@@ -242,7 +242,8 @@ pub async fn open(
     key: &MemberKey,
     program: fn() -> Box<dyn Program>,
 ) -> Result<(Wal, Arc<StateStorage>, AppliedState, Archive), StartError> {
-    let (data, segment_bytes) = (options.data.clone(), options.segment_bytes);
+    let data = options.data.clone();
+    let segment_bytes = options.segment_bytes;
     let OpenStorage { wal, disk, applied, .. } =
         open_storage(&data, identity, segment_bytes, program).await?;
     let owner = archive_owner(identity, key);
@@ -270,7 +271,8 @@ pub async fn open_storage(
     segment_bytes: Option<u64>,
     program: fn() -> Box<dyn Program>,
 ) -> Result<OpenStorage, StartError> {
-    let (path, identity) = (data.to_owned(), identity.clone());
+    let path = data.to_owned();
+    let identity = identity.clone();
     let open = move || open_storage_blocking(&path, &identity, segment_bytes, program);
     let opened =
         runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))??;
@@ -326,7 +328,8 @@ fn open_archive(
 /// Returns the number that ties archive files to this data directory. It includes the member's key, because a cluster
 /// that is bootstrapped again with the same flags has the same IDs, but another history.
 fn archive_owner(identity: &NodeIdentity, key: &MemberKey) -> u64 {
-    let (cluster, node) = (identity.cluster.to_le_bytes(), identity.node.to_le_bytes());
+    let cluster = identity.cluster.to_le_bytes();
+    let node = identity.node.to_le_bytes();
     xxhash_rust::xxh3::xxh3_64(&[&cluster[..], &node, &key.public()[..]].concat())
 }
 

@@ -40,7 +40,8 @@ impl EmptyNode {
     /// # Errors
     /// If the node's key cannot be written, or the list is invalid.
     pub fn new(options: Options, replaces: bool) -> Result<Self, StartError> {
-        let (name, key) = (&options.member.name, read_or_create_key(&options.data)?.public());
+        let name = &options.member.name;
+        let key = read_or_create_key(&options.data)?.public();
         let mut report = DirectoryReport {
             name: name.clone(),
             directory: (&key).into(),
@@ -86,12 +87,14 @@ impl EmptyNode {
     async fn poll_initial_members(&self) -> Vec<Fingerprint> {
         let Some(others) = &self.others else { return std::future::pending().await };
         let Options { keyring, timing, .. } = &self.options;
-        let (logged, mut unchanged) = (KeyedLogThrottle::default(), (Vec::new(), Instant::now()));
+        let logged = KeyedLogThrottle::default();
+        let mut unchanged = (Vec::new(), Instant::now());
         loop {
             let began = Instant::now();
             let reports =
                 join_all(others.iter().map(|(name, peer)| inquiry::inquire(keyring, name, peer))).await;
-            let (mut empty, mut obstacles) = (vec![self.report.directory], Vec::new());
+            let mut empty = vec![self.report.directory];
+            let mut obstacles = Vec::new();
             for ((name, peer), report) in others.iter().zip(reports) {
                 match report {
                     Ok(report) if self.is_listed_in(&report) => return report.initial_directories,

@@ -120,7 +120,8 @@ pub async fn on_elected(node: &NodeInner) {
 
 /// Adjusts log time, or corrects calendar time, after a poll.
 async fn follow(node: &NodeInner, poll: &Poll, may_advance: bool) {
-    let (clock, can_correct) = (&node.shared.clock, can_correct(node));
+    let clock = &node.shared.clock;
+    let can_correct = can_correct(node);
     // What looks like a downtime may be the end of slow clocks. In doubt, timers run late instead of early.
     let is_running = clock.is_set();
     let most = if is_running { i64::MAX } else { poll.offset.saturating_neg().max(0) };
@@ -166,14 +167,17 @@ fn membership(node: &NodeInner) -> Arc<StoredMembership> {
 
 /// Polls all voters, or with `in_haste` only until a majority agrees. Returns `None` if no majority responded.
 async fn poll_clocks(node: &NodeInner, membership: &StoredMembership, in_haste: bool) -> Option<Poll> {
-    let (began, deadline) = (Instant::now(), deadline(node));
+    let began = Instant::now();
+    let deadline = deadline(node);
     let mut responses: FuturesUnordered<_> = membership
         .voter_ids()
         .filter(|voter| *voter == node.id || !InjectedBug::LeaderClockAlone.is_on())
         .map(|voter| async move { (voter, read_clock(node, voter, deadline).await) })
         .collect();
-    let (mut silent, minority) = (responses.len(), responses.len().saturating_sub(1) / 2);
-    let (mut walls, mut until) = (BTreeMap::new(), deadline);
+    let mut silent = responses.len();
+    let minority = responses.len().saturating_sub(1) / 2;
+    let mut walls = BTreeMap::new();
+    let mut until = deadline;
     while let Ok(Some((voter, response))) = tokio::time::timeout_at(until, responses.next()).await {
         let Ok(wall) = response else { continue };
         silent -= 1;

@@ -52,7 +52,8 @@ pub async fn run(node: Arc<NodeInner>) {
 
 /// Compacts the history up to `target`.
 pub async fn propose(node: &Arc<NodeInner>, target: Revision) -> Result<(), Unavailable> {
-    let (principal, action) = (Principal("cluster".into()), Action::Compact(target));
+    let principal = Principal("cluster".into());
+    let action = Action::Compact(target);
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
     node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await.map(drop)
 }
@@ -60,7 +61,8 @@ pub async fn propose(node: &Arc<NodeInner>, target: Revision) -> Result<(), Unav
 /// Returns the end of the next slice of history to compact, if any exceeds the limits at `revision` and `now`. On a
 /// full disk little is kept, because deleted values stay in the history and would keep their space.
 fn next_compaction(store: &Store, revision: Revision, now: Timestamp, is_full: bool) -> Option<Revision> {
-    let (size, settings) = (store.history(), store.settings());
+    let size = store.history();
+    let settings = store.settings();
     let age = if is_full { settings.history_age.min(HISTORY_AGE_WHEN_FULL) } else { settings.history_age };
     let horizon = now.0.saturating_sub(age.0);
     // Revisions are dense, and etcd's compact revision itself stays readable.

@@ -39,7 +39,9 @@ pub async fn on_elected(node: &NodeInner) -> bool {
                 );
             }
         } else if pending().is_some() {
-            let (principal, idempotency, guards) = (Principal("cluster".into()), None, Vec::new());
+            let principal = Principal("cluster".into());
+            let idempotency = None;
+            let guards = Vec::new();
             let command = Command { principal, idempotency, guards, action: Action::BeginEpoch(epoch) };
             // Log time stays that of the backup, so that the result is the one that the restore command has reported.
             let payload = Payload { time: node.shared.read().store.now(), command: command.encode().into() };

@@ -86,7 +86,9 @@ async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     if peers(node) != queried_peers {
         return RaiseOutcome::NotYet;
     }
-    let (principal, idempotency, guards) = (Principal("cluster".into()), None, Vec::new());
+    let principal = Principal("cluster".into());
+    let idempotency = None;
+    let guards = Vec::new();
     let command = Command { principal, idempotency, guards, action: Action::RaiseLevel(common) };
     let payload = Payload { time: node.shared.clock.stamp(), command: command.encode().into() };
     if node.raft.client_write(payload).await.is_err() {

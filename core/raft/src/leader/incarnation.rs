@@ -49,7 +49,9 @@ fn is_missing(node: &NodeInner) -> bool {
 
 /// Returns whether the entry was committed.
 async fn propose(node: &NodeInner) -> bool {
-    let (principal, idempotency, guards) = (Principal("cluster".into()), None, Vec::new());
+    let principal = Principal("cluster".into());
+    let idempotency = None;
+    let guards = Vec::new();
     let action = Action::SetIncarnation(Incarnation(runtime::random()));
     let command = Command { principal, idempotency, guards, action };
     let payload = Payload { time: node.shared.clock.stamp(), command: command.encode().into() };

@@ -29,7 +29,8 @@ const WARN_INTERVAL: Duration = Duration::from_mins(10);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut lost, mut warned_at) = (LostHistory::default(), None::<Instant>);
+    let mut lost = LostHistory::default();
+    let mut warned_at = None::<Instant>;
     while !node.shared.stopping() {
         tick.tick().await;
         let Some(limits) = limits(&node).filter(|_| node.is_leader()) else {
@@ -67,7 +68,8 @@ pub async fn run(node: Arc<NodeInner>) {
 /// Returns the current limits, or `None` if no history is on disk.
 fn limits(node: &NodeInner) -> Option<RetentionLimits> {
     let applied = node.shared.read();
-    let (store, settings) = (&applied.store, applied.store.settings());
+    let store = &applied.store;
+    let settings = applied.store.settings();
     let horizon = Timestamp(node.shared.clock.stamp().0.saturating_sub(settings.history_age.0));
     let bytes = settings.history_bytes;
     let is_default_size = bytes == Settings::default_at(store.level()).history_bytes
@@ -135,14 +137,16 @@ mod tests {
             ..RetentionReport::default()
         };
         let reports: Vec<_> = members.iter().map(|holes| holes.map(report)).collect();
-        let (mut lost, start) = (LostHistory::default(), Instant::now());
+        let mut lost = LostHistory::default();
+        let start = Instant::now();
         assert_eq!(lost.observe(&reports, start), None);
         lost.observe(&reports, start + duration).map(|revision| revision.0)
     }
 
     #[test]
     fn only_history_that_every_member_lacks_is_given_up() {
-        let (one, other) = (Some(&[(0, 10), (20, 30)][..]), Some(&[(5, 20)][..]));
+        let one = Some(&[(0, 10), (20, 30)][..]);
+        let other = Some(&[(5, 20)][..]);
         assert_eq!(given_up(&[one], LOST_AFTER), Some(30));
         assert_eq!(given_up(&[one], LOST_AFTER / 2), None);
         assert_eq!(given_up(&[one, other], LOST_AFTER), Some(10));

@@ -138,7 +138,8 @@ fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
     let applied = node.shared.read();
     let mut guard = node.deadlines();
     let Some(table) = guard.as_mut() else { return seen };
-    let (now, (count, news)) = (Instant::now(), applied.store.lease_events_after(seen));
+    let now = Instant::now();
+    let (count, news) = applied.store.lease_events_after(seen);
     let Some(news) = news else {
         applied.store.sessions().for_each(|session| table.arm(session, now));
         return count;

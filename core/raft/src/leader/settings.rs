@@ -31,7 +31,9 @@ const WARN_AFTER: Duration = Duration::from_secs(3);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut last_logged, mut seen, mut since) = (Vec::new(), Vec::new(), Instant::now());
+    let mut last_logged = Vec::new();
+    let mut seen = Vec::new();
+    let mut since = Instant::now();
     let mut has_logged_inherited = false;
     while !node.shared.stopping() {
         tick.tick().await;
@@ -46,7 +48,8 @@ pub async fn run(node: Arc<NodeInner>) {
         }
         let now = differences(&node);
         if now != seen {
-            (seen, since) = (now, Instant::now());
+            seen = now;
+            since = Instant::now();
         } else if now != last_logged
             && since.elapsed() >= node.timing.scale(WARN_AFTER)
             // A node that has not caught up does not know the current settings.
@@ -106,7 +109,9 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
     if is_settled() {
         return Ok(());
     }
-    let (principal, idempotency, guards) = (Principal("cluster".into()), None, Vec::new());
+    let principal = Principal("cluster".into());
+    let idempotency = None;
+    let guards = Vec::new();
     let command = Command { principal, idempotency, guards, action: Action::Configure(wanted()) };
     propose(node, guard, &command, deadline).await.map(drop)
 }
@@ -141,7 +146,8 @@ struct VoterFlags {
 }
 
 async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
-    let (deadline, query) = (Instant::now() + max_wait, PeerRequest::Query(PeerQuery::Settings(None)));
+    let deadline = Instant::now() + max_wait;
+    let query = PeerRequest::Query(PeerQuery::Settings(None));
     let membership = node.raft.server_metrics().borrow_watched().membership_config.clone();
     let responses = join_all(membership.voter_ids().map(async |voter| {
         if voter == node.id {

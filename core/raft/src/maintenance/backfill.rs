@@ -43,7 +43,10 @@ pub async fn run(node: Arc<NodeInner>) {
             Instant::now()
         });
         match fill_newest(&node, &holes, source).await {
-            Ok(peer) => (source, *active_at) = (Some(peer), Instant::now()),
+            Ok(peer) => {
+                source = Some(peer);
+                *active_at = Instant::now();
+            }
             Err(reason) => {
                 if active_at.elapsed() >= WARN_INTERVAL {
                     tracing::warn!(changes, reason, "cannot fetch missing history");
@@ -62,7 +65,8 @@ async fn fill_newest(
     holes: &[RevisionRange],
     source: Option<NodeId>,
 ) -> Result<NodeId, String> {
-    let (archive, budget) = (&node.shared.archive, node.history_budget.get());
+    let archive = &node.shared.archive;
+    let budget = node.history_budget.get();
     // The leader compacts what does not fit, and the holes with it.
     if node.is_full() || archive.stats().disk_bytes > budget.available {
         return Err("the disk is low on space".to_owned());
@@ -85,11 +89,13 @@ async fn fill_newest(
 /// Returns consecutive changes that end where `hole` does, oldest first, or none if the peer cannot provide them.
 async fn fetch_batch(node: &NodeInner, peer: NodeId, mut hole: RevisionRange) -> Vec<Arc<Change>> {
     let max_bytes = node.shared.archive.segment_bytes().min(MAX_BATCH_BYTES);
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while hole.after < hole.upto && bytes < max_bytes && !node.shared.stopping() {
         let Some(changes) = fetch(node, peer, hole).await else { break };
         let size: u64 = changes.iter().map(|change| change.bytes() as u64).sum();
-        (bytes, hole.upto) = (bytes + size, Revision(hole.upto.0 - changes.len() as u64));
+        bytes = bytes + size;
+        hole.upto = Revision(hole.upto.0 - changes.len() as u64);
         batch.extend(changes.into_iter().rev().map(Arc::new));
         sleep(Duration::from_micros(size * 1_000_000 / BYTES_PER_SECOND)).await;
     }

@@ -45,7 +45,8 @@ pub async fn run(node: Arc<NodeInner>) {
         // When space is low, checkpoint often: deleted data and the log free their space only after a checkpoint.
         let full = node.is_full() || node.disk.is_low_on_space();
         let interval = if full { node.checkpoint_interval.min(FULL_RETRY) } else { node.checkpoint_interval };
-        let (waits, over) = (unwritten || log.unsaved > 0, last.elapsed() >= interval);
+        let waits = unwritten || log.unsaved > 0;
+        let over = last.elapsed() >= interval;
         if !waits {
             node.checkpoint_metrics.mark_complete(Instant::now());
         }
@@ -113,7 +114,9 @@ impl UnsavedLog {
 
 /// Returns the number of voters, and the position of `id` among them.
 fn rank(id: NodeId, voters: impl Iterator<Item = NodeId>) -> (u64, Option<u64>) {
-    let (mut count, mut before, mut found) = (0, 0, false);
+    let mut count = 0;
+    let mut before = 0;
+    let mut found = false;
     for voter in voters {
         count += 1;
         before += u64::from(voter < id);
@@ -177,8 +180,10 @@ async fn sync_archive(node: &NodeInner, tail_start: Revision) -> Result<(), chec
 /// nearly all of it.
 async fn purge(node: &NodeInner, full: bool, retention: &mut LogRetention) {
     let stamp = node.wal.stamp();
-    let (first, last) = (stamp.purged.map_or(0, |id| id.index), stamp.last.map_or(0, |id| id.index));
-    let (entries, bytes) = (last.saturating_sub(first), node.wal.log_bytes());
+    let first = stamp.purged.map_or(0, |id| id.index);
+    let last = stamp.last.map_or(0, |id| id.index);
+    let entries = last.saturating_sub(first);
+    let bytes = node.wal.log_bytes();
     // Do not purge at every checkpoint: a purge frees only whole segments.
     node.wal.set_low_on_space(full);
     let keep_bytes = if full { node.keep_bytes.min(KEEP_BYTES_WHEN_FULL) } else { node.keep_bytes };

@@ -46,7 +46,8 @@ pub async fn run(node: Arc<NodeInner>) {
             }
         }
         let voters: Vec<_> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
-        let (differ, doubted) = (findings.difference().is_some(), findings.lacks_majority(node.id, &voters));
+        let differ = findings.difference().is_some();
+        let doubted = findings.lacks_majority(node.id, &voters);
         if !node.shared.lacks_hash_majority.swap(doubted, Ordering::AcqRel) && doubted {
             tracing::error!("this node's state is not confirmed by a majority of the voters");
         }
@@ -117,7 +118,8 @@ mod tests {
     /// revision, and the peers report theirs in the given order.
     fn alarms(voters: &[NodeId], told: &[(NodeId, &[(u64, u64)])]) -> (bool, bool) {
         let at = |&(revision, low): &(u64, u64)| RevisionHash { revision: Revision(revision), high: 0, low };
-        let (ours, mut findings) = ([(1, 0), (2, 0), (3, 0)].each_ref().map(at), PeerComparisons::default());
+        let ours = [(1, 0), (2, 0), (3, 0)].each_ref().map(at);
+        let mut findings = PeerComparisons::default();
         for (peer, theirs) in told {
             if let Some(finding) = HashComparison::compare(&ours, &theirs.iter().map(at).collect::<Vec<_>>())
             {
@@ -129,7 +131,9 @@ mod tests {
 
     #[test]
     fn node_is_confirmed_only_by_a_majority_since_the_divergence() {
-        let (same, other, early) = (&[(1, 0), (2, 0)][..], &[(1, 0), (2, 7)][..], &[(1, 0)][..]);
+        let same = &[(1, 0), (2, 0)][..];
+        let other = &[(1, 0), (2, 7)][..];
+        let early = &[(1, 0)][..];
         let three = &[1, 2, 3];
         assert_eq!(alarms(three, &[]), (false, false));
         assert_eq!(alarms(three, &[(2, same), (3, other)]), (true, false));

@@ -122,7 +122,8 @@ mod tests {
         let seconds = phases.iter().flat_map(|&(seconds, free)| (0..seconds).map(move |_| free));
         let budgets = seconds.map(|free| {
             now += Duration::from_secs(1);
-            let (disk, is_full) = (DiskSpace { size: 10 * GIB, free }, free == 0);
+            let disk = DiskSpace { size: 10 * GIB, free };
+            let is_full = free == 0;
             let measured = Measurement {
                 disk,
                 history_bytes: 2 * GIB,
@@ -139,7 +140,8 @@ mod tests {
     #[test]
     fn a_slow_checkpoint_after_space_was_freed_costs_no_more_history() {
         let available = |is_retrying| {
-            let (now, disk) = (Instant::now(), DiskSpace { size: 10 * GIB, free: GIB });
+            let now = Instant::now();
+            let disk = DiskSpace { size: 10 * GIB, free: GIB };
             let measured = Measurement {
                 disk,
                 history_bytes: 2 * GIB,
@@ -169,7 +171,8 @@ mod tests {
     #[test]
     fn only_a_full_leader_gives_up_all_history() {
         for (is_leader, available) in [(true, 0), (false, MAX_FLOOR_BYTES)] {
-            let (start, disk) = (Instant::now(), DiskSpace { size: 10 * GIB, free: 0 });
+            let start = Instant::now();
+            let disk = DiskSpace { size: 10 * GIB, free: 0 };
             let measured = Measurement {
                 disk,
                 history_bytes: GIB,

@@ -75,7 +75,8 @@ impl NodeInner {
         let is_worse = |new: &str, old: &str| {
             new.is_empty() || (!old.is_empty() && is_loopback(&host(new)) && !is_loopback(&host(old)))
         };
-        let (mut peer, mut client) = (now.peer.clone(), now.client.clone());
+        let mut peer = now.peer.clone();
+        let mut client = now.client.clone();
         if is_worse(&client, &known.client) {
             client.clone_from(&known.client);
         }

@@ -103,8 +103,8 @@ impl NodeInner {
     /// first.
     async fn try_write_members(&self, change: &MembershipEdit) -> Result<(), MemberError> {
         let state = self.raft.with_raft_state(|state| {
-            let (effective, committed) =
-                (state.membership_state.effective(), state.membership_state.committed());
+            let effective = state.membership_state.effective();
+            let committed = state.membership_state.committed();
             (effective.clone(), effective.log_id() != committed.log_id())
         });
         let (current, is_pending) = state.await.map_err(|_| MemberError::Unavailable(Unavailable::Lost))?;
@@ -184,7 +184,8 @@ impl NodeInner {
         member: Member,
         deadline: Instant,
     ) -> Result<NodeId, MemberError> {
-        let (old, id) = (&known.member, known.id);
+        let old = &known.member;
+        let id = known.id;
         let is_same = old.key.is_some() && old.key == member.key;
         let is_unused = old.key.is_none()
             && !known.voter

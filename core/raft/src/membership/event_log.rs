@@ -33,9 +33,13 @@ struct MemberOutage {
 impl MemberEventLog {
     pub fn log_changes(&mut self, node: &NodeInner) {
         let mut before = std::mem::take(&mut self.0);
-        let (is_first, now) = (before.is_empty(), Instant::now());
+        let is_first = before.is_empty();
+        let now = Instant::now();
         for status in node.members() {
-            let (id, voter, name, peer) = (status.id, status.voter, status.member.name, status.member.peer);
+            let id = status.id;
+            let voter = status.voter;
+            let name = status.member.name;
+            let peer = status.member.peer;
             let seen = before.remove(&id);
             match &seen {
                 None if !is_first => tracing::info!(id, voter, "member {name} at {peer} has joined"),

@@ -53,7 +53,9 @@ async fn watch(node: &NodeInner, leader: Option<NodeId>) {
 impl NodeInner {
     async fn campaign_if_leader_exited(&self) {
         let server = self.raft.server_metrics().borrow_watched().clone();
-        let (vote, term, membership) = (server.vote, server.vote.leader_id.term, &server.membership_config);
+        let vote = server.vote;
+        let term = server.vote.leader_id.term;
+        let membership = &server.membership_config;
         let has_resigned = self.availability.resigned_within(self.timing.scale(RESIGNATION_MEMORY)).is_some();
         if has_resigned || !membership.voter_ids().any(|id| id == self.id) {
             return;

@@ -46,7 +46,8 @@ impl NodeInner {
 pub async fn save(node: Arc<NodeInner>, data: PathBuf) {
     let mut saved = Vec::new();
     while !node.shared.stopping() {
-        let (hints, mut pause) = (node.peers.hints(), SAVE_INTERVAL);
+        let hints = node.peers.hints();
+        let mut pause = SAVE_INTERVAL;
         if hints != saved {
             let lines: Vec<_> = hints.iter().map(|(id, ip)| format!("{id} {ip}\n")).collect();
             let data = data.clone();

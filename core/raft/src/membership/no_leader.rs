@@ -42,7 +42,8 @@ impl NodeInner {
         let distant = voters
             .clone()
             .filter_map(|voter| Some((self.too_long_round_trip(voter.id)?, &voter.member.name)));
-        let (all, there) = (voters.clone().count(), voters.count() - absent.len());
+        let all = voters.clone().count();
+        let there = voters.count() - absent.len();
         Some(if members.is_empty() {
             "no leader: this node has not heard from its cluster yet".to_owned()
         } else if there > 1 && !self.notices.is_reached_by_any() {
@@ -76,13 +77,15 @@ impl NodeInner {
 
 /// Logs membership events, and logs periodically why there is no leader.
 pub async fn run(node: Arc<NodeInner>) {
-    let (mut since, mut last_logged) = (Instant::now(), None::<Instant>);
+    let mut since = Instant::now();
+    let mut last_logged = None::<Instant>;
     let mut roll = MemberEventLog::default();
     while !node.shared.stopping() {
         sleep(TICK).await;
         roll.log_changes(&node);
         let Some(why) = node.why_no_leader() else {
-            (since, last_logged) = (Instant::now(), None);
+            since = Instant::now();
+            last_logged = None;
             continue;
         };
         if since.elapsed() > node.timing.scale(WARN_AFTER)

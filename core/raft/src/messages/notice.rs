@@ -65,7 +65,8 @@ impl AddressNotice {
 
     /// Returns the member with this notice applied, or `None` if the notice is outdated or changes nothing.
     pub fn updated_member(&self, member: &Member) -> Option<Member> {
-        let (peer, client) = (self.peer.clone(), self.client.clone());
+        let peer = self.peer.clone();
+        let client = self.client.clone();
         let now = Member { peer, client, key: Some(self.key), since: Some(self.since), ..member.clone() };
         let says_the_same = (&now.peer, &now.client, &now.key) == (&member.peer, &member.client, &member.key);
         (!says_the_same && member.since < now.since).then_some(now)
@@ -79,10 +80,8 @@ mod tests {
     #[test]
     fn only_own_signature_is_accepted_and_latest_notice_wins() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (own, other) = (
-            MemberKey::read_or_generate(own.path()).unwrap(),
-            MemberKey::read_or_generate(other.path()).unwrap(),
-        );
+        let own = MemberKey::read_or_generate(own.path()).unwrap();
+        let other = MemberKey::read_or_generate(other.path()).unwrap();
         let sign = |key: &MemberKey, peer: &str, before| {
             AddressNotice::sign(key, 7, 2, (peer.to_owned(), "http://h".to_owned()), before)
         };

@@ -180,7 +180,8 @@ impl NodeInner {
     /// Measures the disk, because the disk monitor of an idle node does not notice when another program fills it.
     /// Returns `None` if the disk does not respond by the deadline.
     async fn measure_disk(&self, deadline: Instant) -> Option<DiskHealth> {
-        let (disk, state_bytes) = (self.disk.clone(), self.shared.read().bytes());
+        let disk = self.disk.clone();
+        let state_bytes = self.shared.read().bytes();
         let measure = async {
             let turn = self.host.disk_measurement.clone().lock_owned().await;
             let measured = runtime::spawn_blocking(move || {

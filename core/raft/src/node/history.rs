@@ -191,7 +191,9 @@ fn select<'a>(
     selections: &[Selection],
     max_bytes: usize,
 ) -> ChangeRun {
-    let (mut run, mut events, mut bytes) = (ChangeRun { changes: Vec::new(), scanned_to: after }, 0, 0);
+    let mut run = ChangeRun { changes: Vec::new(), scanned_to: after };
+    let mut events = 0;
+    let mut bytes = 0;
     for change in changes.take_while(|change| change.revision <= upto) {
         run.scanned_to = change.revision;
         events += change.events.len();
@@ -208,7 +210,8 @@ fn select<'a>(
 
 /// Returns the newest revision in the tail whose time is at most `time`, or the tail start.
 fn revision_in_tail(store: &Store, time: Timestamp) -> Revision {
-    let (mut low, mut high) = (store.tail_start().0, store.revision().0);
+    let mut low = store.tail_start().0;
+    let mut high = store.revision().0;
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if store.change(Revision(middle)).is_some_and(|change| change.time <= time) {

@@ -33,7 +33,8 @@ pub async fn stop_node_on_panic(task: impl Future<Output = ()>, stop: impl FnOnc
 /// Keeps the cached leader and the transport's peer list in sync with openraft, and runs a new leader's first steps.
 pub async fn mirror_raft_state(node: Arc<NodeInner>) {
     let mut metrics = node.raft.server_metrics();
-    let (mut known, mut addressed) = (None, BTreeSet::new());
+    let mut known = None;
+    let mut addressed = BTreeSet::new();
     loop {
         let mut server = metrics.borrow_watched().clone();
         if server.current_leader != known && server.current_leader == Some(node.id) {

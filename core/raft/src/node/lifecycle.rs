@@ -178,7 +178,8 @@ impl NodeInner {
         let node = self.clone();
         tasks.push(async move { node.barrier.serve(|| node.fetch_read_index()).await }.boxed());
         tasks.push(maintenance::rejection::run(self.clone(), data.to_owned()).boxed());
-        let (wal, shared) = (self.wal.clone(), self.shared.clone());
+        let wal = self.wal.clone();
+        let shared = self.shared.clone();
         tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
         let shared = self.shared.clone();
         tasks.push(async move { shared.fail(&shared.archive.failed().await) }.boxed());
@@ -212,7 +213,8 @@ impl NodeInner {
             tracing::warn!(%error, "cannot write the final checkpoint; the log will be replayed at the next start");
         }
         self.shared.archive.close().await;
-        let (disk, seen) = (self.disk.clone(), self.peer_tracker.clone());
+        let disk = self.disk.clone();
+        let seen = self.peer_tracker.clone();
         let _ = runtime::spawn_blocking(move || (disk.close(), seen.save())).await;
     }
 }

@@ -53,7 +53,9 @@ impl RaftService for RaftRpcHandler {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (raft, seen, log) = (self.raft.clone(), self.seen.clone(), self.log.clone());
+        let raft = self.raft.clone();
+        let seen = self.seen.clone();
+        let log = self.log.clone();
         Box::pin(async move {
             seen.check_member(&request.vote)?;
             if seen.has_resigned(request.vote) {
@@ -74,7 +76,8 @@ impl RaftService for RaftRpcHandler {
         mut request: VoteRequest<RaftTypes>,
         is_transfer: bool,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
-        let (raft, seen) = (self.raft.clone(), self.seen.clone());
+        let raft = self.raft.clone();
+        let seen = self.seen.clone();
         Box::pin(async move {
             seen.check_member(&request.vote)?;
             if is_transfer {
@@ -91,7 +94,8 @@ impl RaftService for RaftRpcHandler {
         &self,
         request: VoteRequest<RaftTypes>,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
-        let (raft, seen) = (self.raft.clone(), self.seen.clone());
+        let raft = self.raft.clone();
+        let seen = self.seen.clone();
         Box::pin(async move {
             seen.check_member(&request.vote)?;
             raft.pre_vote(request).await.map_err(raft_unavailable)
@@ -112,7 +116,9 @@ impl RaftService for RaftRpcHandler {
         _announced: SnapshotMeta,
         snapshot: RaftSnapshotData,
     ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
-        let (raft, seen, log) = (self.raft.clone(), self.seen.clone(), self.log.clone());
+        let raft = self.raft.clone();
+        let seen = self.seen.clone();
+        let log = self.log.clone();
         Box::pin(async move {
             seen.check_member(&vote)?;
             // Use the position in the received file. It may be later than the announced one, because the leader writes
@@ -310,7 +316,8 @@ impl NodeInner {
 
     fn remaining_ttls(&self, sessions: &[SessionId]) -> Vec<Option<Millis>> {
         let applied = self.shared.read();
-        let (deadlines, now) = (self.deadlines(), Instant::now());
+        let deadlines = self.deadlines();
+        let now = Instant::now();
         let left = |id: &SessionId| deadlines.as_ref()?.remaining(applied.store.session(*id)?, now);
         sessions.iter().map(|id| left(id).map(millis)).collect()
     }

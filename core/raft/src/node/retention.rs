@@ -52,7 +52,8 @@ impl NodeInner {
         // Changes that were removed meanwhile count in `extents` but not in a cut, which then goes too far.
         let start = |extents: &[Extent]| extents.first().map(|extent| extent.after);
         if start(&self.shared.archive.extents()) != start(&extents) {
-            (by_size, crowded_out) = (Revision(0), Revision(0));
+            by_size = Revision(0);
+            crowded_out = Revision(0);
         }
         RetentionReport { expired: by_age.max(by_size), crowded_out, missing: self.missing_history() }
     }
@@ -78,7 +79,8 @@ fn history_that_fits(extents: &[Extent], disk_bytes: u64) -> u64 {
     let written = extents.iter().filter(|extent| extent.disk_bytes > 0);
     let (all_bytes, all_on_disk) =
         written.fold((1, 1), |(bytes, on_disk), it| (bytes + it.bytes, on_disk + it.disk_bytes));
-    let (mut fitting, mut left) = (0, disk_bytes);
+    let mut fitting = 0;
+    let mut left = disk_bytes;
     for (age, extent) in extents.iter().rev().enumerate() {
         let is_unwritten = age == 0 && extent.disk_bytes == 0;
         let size = if is_unwritten {

@@ -178,7 +178,8 @@ impl NodeInner {
 
     /// Builds this node's response in a quorum round.
     pub fn report_voted_term(&self) -> PeerResponse {
-        let (committed, vote) = (self.committed_log().last(), self.wal.stamp().vote);
+        let committed = self.committed_log().last();
+        let vote = self.wal.stamp().vote;
         let leader = vote.filter(|vote| vote.committed).map(|vote| *vote.leader_id.node_id());
         let log = committed.map(|id| VoterLog { committed: (id.leader_id.term, id.index), leader });
         PeerResponse::VotedTerm(vote.map_or(0, |vote| vote.leader_id.term), log)

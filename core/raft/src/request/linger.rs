@@ -38,7 +38,8 @@ impl LingerPolicy {
             self.backoff /= 2;
         } else {
             self.backoff = (2 * self.backoff + 1).min(MAX_BACKOFF_BATCHES);
-            (self.batches_to_skip, self.tried) = (self.backoff, 0);
+            self.batches_to_skip = self.backoff;
+            self.tried = 0;
         }
     }
 }

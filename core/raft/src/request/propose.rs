@@ -164,7 +164,8 @@ impl NodeInner {
             return done(Err(cause), None);
         }
         self.proposed.fetch_add(1, Ordering::Relaxed);
-        let (done, answering) = (CallbackGuard(Some(done)), CompletionGuard(self.completed.clone()));
+        let done = CallbackGuard(Some(done));
+        let answering = CompletionGuard(self.completed.clone());
         let stopwatch = Trace::seems_sampled(&command)
             .then(|| Box::new(EntryStopwatch::start(self.wal.stats(), self.shared.clone())));
         let respond = WriteResponder::new(move |result: WriteResult| {
@@ -188,7 +189,8 @@ impl NodeInner {
             let alone = self.peers.is_empty();
             let batch =
                 self.proposals.next_batch(if alone { SINGLE_NODE_BATCH } else { expected_batch }).await;
-            let (began, count) = (Instant::now(), batch.len());
+            let began = Instant::now();
+            let count = batch.len();
             handed += count as u64;
             for (payload, respond) in batch {
                 // The channel is larger than the bound on pending proposals, so this never has to wait. Unconstrained,

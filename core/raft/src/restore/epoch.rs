@@ -32,7 +32,8 @@ pub(crate) fn choose(
     written: Timestamp,
     earliest: Epoch,
 ) -> Result<Epoch, String> {
-    let (now, known) = (next_second(now), next_second(written).max(earliest));
+    let now = next_second(now);
+    let known = next_second(written).max(earliest);
     match requested {
         Some(epoch) if epoch < earliest => Err(format!(
             "this state already has revisions of epoch {epoch} or later: use --epoch {}",
@@ -67,7 +68,8 @@ mod tests {
 
     #[test]
     fn epoch_defaults_to_now_unless_clock_is_behind() {
-        let (hour_ago, in_an_hour) = (Timestamp(NOW.0 - 3_600_000), Timestamp(NOW.0 + 3_600_000));
+        let hour_ago = Timestamp(NOW.0 - 3_600_000);
+        let in_an_hour = Timestamp(NOW.0 + 3_600_000);
         assert_eq!(choose(None, NOW, hour_ago, Epoch(1)), Ok(NEXT));
         assert_eq!(choose(None, NOW, NOW, Epoch(NEXT.0 + 1)), Ok(Epoch(NEXT.0 + 1)), "restored a moment ago");
         assert!(choose(None, NOW, in_an_hour, Epoch(1)).unwrap_err().contains("3600 s behind"));

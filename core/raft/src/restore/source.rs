@@ -200,7 +200,9 @@ fn copy_directory(from: &Path, to: &Path, with_log: bool) -> Result<NodeIdentity
     let lock = has_lock_file.then(|| wal::lock(&*files, &from.join(LOG))).transpose();
     let _lock = lock.map_err(|error| data_error(from, &error))?;
     let copy = |folder: &str, is_needed: fn(&str) -> bool| {
-        let (names, source, target) = (list(folder)?, from.join(folder), to.join(folder));
+        let names = list(folder)?;
+        let source = from.join(folder);
+        let target = to.join(folder);
         let copy_all = || {
             files.create_dir(&target)?;
             for name in names.iter().filter(|name| is_needed(name)) {

@@ -22,7 +22,8 @@ pub(crate) struct TargetDir<'a> {
 impl<'a> TargetDir<'a> {
     /// Locks, marks and clears a directory that is absent, empty or unfinished. Fails without changing any other.
     pub(crate) fn acquire(data: &'a Path) -> Result<Self, StartError> {
-        let (files, mark) = (files::current(), data.join(RESTORING));
+        let files = files::current();
+        let mark = data.join(RESTORING);
         data_dir::create_private(data).map_err(|error| data_error(data, &error))?;
         check_empty(data)?;
         let lock = files.lock(&mark).map_err(|error| match error.kind() {

@@ -45,7 +45,8 @@ impl<T> BatchQueue<T> {
     /// Runs `round` on each batch, forever. A batch waits for the previous round to end, but for at most `spacing` from its
     /// start. So short rounds run one at a time, and long ones overlap.
     pub async fn run_rounds<F: Future<Output = ()>>(&self, spacing: Duration, round: impl Fn(Vec<T>) -> F) {
-        let (mut running, mut due) = (FuturesUnordered::new(), Instant::now());
+        let mut running = FuturesUnordered::new();
+        let mut due = Instant::now();
         loop {
             let is_busy = !running.is_empty();
             let next = async move {
@@ -156,7 +157,8 @@ mod tests {
     #[tokio::test]
     async fn wait_for_count_respects_deadline() {
         let gather = Arc::new(BatchQueue::default());
-        let (future_deadline, over) = (Instant::now() + Duration::from_mins(1), Instant::now());
+        let future_deadline = Instant::now() + Duration::from_mins(1);
+        let over = Instant::now();
         push_in_chain(gather.clone(), 0);
         assert!(gather.wait_for_count(4, future_deadline).await);
         assert!(!gather.wait_for_count(5, over).await, "no fifth item arrives");

@@ -128,7 +128,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_change_is_read_once_for_all_parts_and_then_freed() {
-        let (source, change) = (HistorySource::default(), large_change());
+        let source = HistorySource::default();
+        let change = large_change();
         let range = RevisionRange { after: Revision(0), upto: Revision(1) };
         let first = source.part(range, 0, async { Some(vec![change.clone()]) }).await.unwrap();
         let unread = || async { None };

@@ -185,7 +185,8 @@ mod tests {
         let clock = leads_at(10 * DAY);
         let right = |elapsed| 10 * DAY + 2 * SECOND + elapsed;
         for second in 1..=30 {
-            let (elapsed, before) = (second * SECOND, clock.at((second - 1) * SECOND));
+            let elapsed = second * SECOND;
+            let before = clock.at((second - 1) * SECOND);
             clock.adjust_at(clock.ahead_at(time(right(elapsed)), elapsed), elapsed);
             let step = clock.at(elapsed).0 - before.0;
             assert!((1000..=1100).contains(&step), "{step}");

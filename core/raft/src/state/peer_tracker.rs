@@ -338,7 +338,8 @@ impl LocalNode for PeerTracker {
         if (relation != ClusterRelation::Unknown || is_earlier_restore) && peer.last_log > 0 {
             self.succession.met_predecessor(peer.cluster, peer.from);
         }
-        let (cluster, root) = (self.cluster, LineageRoot::of(store, self.cluster));
+        let cluster = self.cluster;
+        let root = LineageRoot::of(store, self.cluster);
         let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
         let declared_at = store.predecessors().last().and_then(|it| it.declared_at);
         is_restored.then(|| RestoredCluster {

@@ -47,7 +47,8 @@ impl<E: Clone + Send + 'static> ReadBarrier<E> {
 
     /// Runs rounds forever. The closure obtains the read index for the reads queued before it was called.
     pub async fn serve<F: Future<Output = RoundResult<E>>>(&self, query: impl Fn() -> F) {
-        let (query, has_bug) = (&query, InjectedBug::ReadByOldRound.is_on());
+        let query = &query;
+        let has_bug = InjectedBug::ReadByOldRound.is_on();
         let round = |mut batch: Vec<RoundCallback<E>>| async move {
             let result = query().await;
             if has_bug {
@@ -75,7 +76,9 @@ mod tests {
         let rounds = Arc::new(AtomicU64::new(0));
         let gate = Arc::new(Notify::new());
         let server = tokio::spawn({
-            let (barrier, rounds, gate) = (barrier.clone(), rounds.clone(), gate.clone());
+            let barrier = barrier.clone();
+            let rounds = rounds.clone();
+            let gate = gate.clone();
             async move {
                 barrier
                     .serve(|| async {

@@ -158,7 +158,8 @@ impl SessionDeadlines {
     pub fn arm(&mut self, session: &Session, now: Instant) {
         let ttl = Duration::from_millis(session.ttl.0);
         let at = now + ttl;
-        let (id, suspect) = (session.id, session.suspect.is_some());
+        let id = session.id;
+        let suspect = session.suspect.is_some();
         // A different TTL means that this is a new etcd lease that reuses the ID.
         if self.sessions.get(&id).is_some_and(|known| known.ttl != ttl) {
             self.remove(id);
@@ -240,7 +241,8 @@ impl SessionDeadlines {
     /// renewal, or that the ID was granted again.
     #[must_use]
     pub fn remaining(&self, session: &Session, now: Instant) -> Option<Duration> {
-        let (known, ttl) = (self.sessions.get(&session.id)?, Duration::from_millis(session.ttl.0));
+        let known = self.sessions.get(&session.id)?;
+        let ttl = Duration::from_millis(session.ttl.0);
         let is_behind = known.ttl != ttl || known.generation < session.generation;
         Some(if is_behind { ttl } else { known.at.saturating_duration_since(now) })
     }

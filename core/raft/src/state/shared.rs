@@ -103,7 +103,8 @@ impl NodeShared {
     #[must_use]
     pub fn new(applied: AppliedState, archive: Archive) -> Self {
         let index = applied.position.map_or(0, |id| id.index);
-        let (revision, now) = (applied.store.revision().0, applied.store.now());
+        let revision = applied.store.revision().0;
+        let now = applied.store.now();
         Self {
             is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
             calendar: watch::Sender::new(applied.store.view().calendar().clone()),

@@ -82,7 +82,8 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
         }
         let (replies, changes) = {
             let mut applied = self.shared.write();
-            let (before, locked) = (applied.store.revision(), tokio::time::Instant::now());
+            let before = applied.store.revision();
+            let locked = tokio::time::Instant::now();
             let leases_before = applied.store.lease_events_after(u64::MAX).0;
             let mut replies = Vec::with_capacity(batch.len());
             for (entry, responder) in batch {

@@ -231,7 +231,9 @@ impl Archive {
         if left.is_zero() {
             return Err(HistoryError::Missing);
         }
-        let (shared, began, mut queued) = (self.shared.clone(), Instant::now(), Duration::ZERO);
+        let shared = self.shared.clone();
+        let began = Instant::now();
+        let mut queued = Duration::ZERO;
         let pauses = class == ReadClass::Background || used > SHORT_READ;
         let work = async {
             let slot = self.reads[class as usize].enter(used).await.ok()?;

@@ -66,7 +66,8 @@ pub fn create_private(data: &Path) -> std::io::Result<()> {
 /// # Errors
 /// The file cannot be written or synced.
 pub fn write_atomically(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let (files, new) = (files::current(), data.join(format!("{name}.new")));
+    let files = files::current();
+    let new = data.join(format!("{name}.new"));
     let file = files.open_as(&new, OpenMode::Truncate)?;
     file.write_at(&[bytes], 0)?;
     file.sync_all()?;

@@ -120,10 +120,8 @@ mod tests {
     fn key_persists_and_verifies_only_its_own_signatures() {
         let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let signature = MemberKey::read_or_generate(here.path()).unwrap().sign(b"n1 is at h:1");
-        let (key, other) = (
-            MemberKey::read_or_generate(here.path()).unwrap(),
-            MemberKey::read_or_generate(there.path()).unwrap(),
-        );
+        let key = MemberKey::read_or_generate(here.path()).unwrap();
+        let other = MemberKey::read_or_generate(there.path()).unwrap();
         assert!(verify_signature(&key.public(), b"n1 is at h:1", &signature));
         assert!(!verify_signature(&key.public(), b"n1 is at h:2", &signature));
         assert!(!verify_signature(&other.public(), b"n1 is at h:1", &signature));

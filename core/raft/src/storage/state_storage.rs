@@ -84,7 +84,8 @@ impl StateStorage {
         };
         let checkpoint = Arc::new(checkpoint);
         let thread = Checkpointer::start(checkpoint.clone()).map_err(|error| error.to_string())?;
-        let (thread, figures) = (Mutex::new(Some(thread)), Arc::default());
+        let thread = Mutex::new(Some(thread));
+        let figures = Arc::default();
         let (installing, waiting, short, tight, room) = Default::default();
         let disk = Self {
             checkpoint,
@@ -172,7 +173,8 @@ impl StateStorage {
 
     /// Compares the available disk space with what the next checkpoint needs, given its size. Blocks.
     pub(crate) fn measure_space(&self, extent: CheckpointSize) {
-        let (need, room) = (new_file_bytes(extent.state), self.checkpoint.available_bytes());
+        let need = new_file_bytes(extent.state);
+        let room = self.checkpoint.available_bytes();
         self.available_bytes.store(room, Ordering::Release);
         // Deleted data frees its space only with the next checkpoint, so start that checkpoint early.
         self.low_on_space.store(room < need + 3 * extent.log + 2 * self.reserve, Ordering::Release);
@@ -203,7 +205,8 @@ impl StateStorage {
         stopping: impl Fn() -> bool,
     ) -> io::Result<(Store, CheckpointPosition)> {
         loop {
-            let (disk, snapshot) = (self.clone(), snapshot.clone());
+            let disk = self.clone();
+            let snapshot = snapshot.clone();
             let install = move || priority::in_background("install", || disk.install_blocking(&snapshot))?;
             let installed = runtime::spawn_blocking(install).await.map_err(io::Error::other)?;
             let full = installed.as_ref().is_err_and(files::is_full);

@@ -35,7 +35,8 @@ impl ReadCosts {
 
 impl Drop for ReadCostGuard<'_> {
     fn drop(&mut self) {
-        let (rows, took) = (work_counter::taken().rows - self.1, self.2.elapsed());
+        let rows = work_counter::taken().rows - self.1;
+        let took = self.2.elapsed();
         let mut longest = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
         *longest = LongestRead { rows: longest.rows.max(rows), took: longest.took.max(took) };
     }

@@ -148,7 +148,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_name_is_outdated_if_dns_never_follows_the_member() {
-        let (name, moved) = (PeerAddress::new("name.invalid:1"), "127.0.0.2:1".parse().unwrap());
+        let name = PeerAddress::new("name.invalid:1");
+        let moved = "127.0.0.2:1".parse().unwrap();
         name.name.send_modify(|name| name.running = MAX_DNS_LOOKUPS);
         name.mark_working(moved);
         assert!(!name.is_outdated());
@@ -162,10 +163,14 @@ mod tests {
     #[tokio::test]
     async fn cached_addresses_are_used_while_dns_is_unresponsive() {
         let peer_address = PeerAddress::new("name.invalid:1");
-        peer_address.name.send_modify(|name| (name.running, name.began) = (MAX_DNS_LOOKUPS, None));
+        peer_address.name.send_modify(|name| {
+            name.running = MAX_DNS_LOOKUPS;
+            name.began = None;
+        });
         assert!(peer_address.resolve().await.unwrap_err().to_string().contains("not responded yet"));
         // The result arrives after its caller has given up.
-        let (one, two) = ("127.0.0.1:1".parse().unwrap(), "127.0.0.2:1".parse().unwrap());
+        let one = "127.0.0.1:1".parse().unwrap();
+        let two = "127.0.0.2:1".parse().unwrap();
         peer_address.finish_lookup(Ok(vec![one, two]), Duration::from_secs(5));
         peer_address.name.send_modify(|name| name.running = MAX_DNS_LOOKUPS);
         assert_eq!(peer_address.resolve().await.unwrap(), [one, two]);

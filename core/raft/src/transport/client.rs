@@ -312,7 +312,8 @@ impl PeerClient {
         }
         let sent = Instant::now();
         for link in links {
-            let (is_open, counters) = (link.is_connected() == Some(true), link.counters.clone());
+            let is_open = link.is_connected() == Some(true);
+            let counters = link.counters.clone();
             // A ping that had to wait for the handshake is no measurement.
             let done = Box::new(move |pong: Result<Bytes, CallError>| {
                 if is_open && pong.is_ok() {

@@ -259,7 +259,8 @@ pub async fn try_sockets<T, F: Future<Output = Result<T, DialError>>>(
 async fn first_success<T>(
     mut attempts: impl ExactSizeIterator<Item = impl Future<Output = Result<T, Vec<DialError>>>>,
 ) -> Result<T, Vec<DialError>> {
-    let (mut trying, mut failures) = (FuturesUnordered::new(), Vec::new());
+    let mut trying = FuturesUnordered::new();
+    let mut failures = Vec::new();
     loop {
         trying.extend(attempts.next());
         tokio::select! {

@@ -79,7 +79,9 @@ pub(crate) async fn serve(
     report: impl Fn() -> DirectoryReport,
     met_data: impl Fn(),
 ) -> Infallible {
-    let (acceptor, report, met_data) = (&Acceptor::new(keyring.clone()).for_peers(None), &report, &met_data);
+    let acceptor = &Acceptor::new(keyring.clone()).for_peers(None);
+    let report = &report;
+    let met_data = &met_data;
     let handle = |socket: Socket| async move {
         let stream = socket.secure(|tcp| async { Ok(keyring.watch(acceptor.accept(tcp).await?)) }).await?;
         let mut reader = FrameReader::new(stream);

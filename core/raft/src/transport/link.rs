@@ -41,7 +41,8 @@ pub struct Link {
 
 impl Link {
     pub fn new(to: Arc<PeerAddresses>, class: ConnectionClass, timing: Timing) -> Arc<Self> {
-        let (wake, hurry) = (Notify::new(), Notify::new());
+        let wake = Notify::new();
+        let hurry = Notify::new();
         Arc::new(Self {
             to,
             class,

@@ -116,7 +116,9 @@ impl LinkState {
             return false;
         }
         self.phase = LinkPhase::Open(stop.clone(), peer_address.clone());
-        (self.heard, self.heard_at, self.pinged) = (Instant::now(), bytes, None);
+        self.heard = Instant::now();
+        self.heard_at = bytes;
+        self.pinged = None;
         self.failures = 0;
         self.last_error = None;
         true
@@ -157,7 +159,9 @@ impl LinkState {
             return Ok(LinkTick { next, ping: false, expired });
         }
         if bytes.0 != self.heard_at.0 {
-            (self.heard, self.heard_at, self.pinged) = (now, bytes, None);
+            self.heard = now;
+            self.heard_at = bytes;
+            self.pinged = None;
         }
         let max_wait = if self.pending.is_empty() { IDLE_PING_INTERVAL } else { PING_AFTER };
         let mut ping = false;
@@ -212,7 +216,8 @@ mod tests {
 
     /// Returns an open connection and the time it opened. Its requests have these deadlines, in seconds from then.
     fn open(deadlines: &[u64]) -> (LinkState, Instant) {
-        let (mut state, stop) = (LinkState::new(Timing::DEFAULT), Arc::new(Notify::new()));
+        let mut state = LinkState::new(Timing::DEFAULT);
+        let stop = Arc::new(Notify::new());
         state.phase = LinkPhase::Connecting(stop.clone());
         assert!(state.opened(&stop, &PeerAddress::new("there"), (0, 0)));
         let now = state.heard;
@@ -220,7 +225,9 @@ mod tests {
             let deadline = now + Duration::from_secs(*seconds);
             state.pending.insert(id, PendingRequest { deadline, done: Box::new(|_| {}) });
         }
-        (state.earliest, state.next, state.sent_below) = (now, 100, 100);
+        state.earliest = now;
+        state.next = 100;
+        state.sent_below = 100;
         (state, now)
     }
 

@@ -123,7 +123,8 @@ impl<S: SnapshotSource> RaftClient<S> {
         decode: fn(&[u8]) -> Result<T, Malformed>,
     ) -> impl Future<Output = Rpc<T>> + Send + use<S, T> {
         let response = self.peers.request(self.target, class, kind, Instant::now() + max_wait, encode);
-        let (peers, target) = (self.peers.clone(), self.target);
+        let peers = self.peers.clone();
+        let target = self.target;
         async move {
             let body =
                 response.await.map_err(|error| rpc_error(&error, (&peers, target), action, max_wait))?;

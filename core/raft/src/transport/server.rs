@@ -146,7 +146,8 @@ async fn accept<S: PeerService>(
             tracing::warn!(%address, "too many connections from peers");
             continue;
         };
-        let (shared, mut close) = (shared.clone(), close.clone());
+        let shared = shared.clone();
+        let mut close = close.clone();
         runtime::spawn(async move {
             let end = tokio::select! {
                 biased;
@@ -172,7 +173,8 @@ impl Drop for CloseOnDrop {
 
 impl<S: PeerService> PeerServerShared<S> {
     async fn serve(&self, socket: Socket, address: SocketAddr) -> io::Result<()> {
-        let (deadline, late) = (Instant::now() + self.limits.handshake, |_| io::ErrorKind::TimedOut);
+        let deadline = Instant::now() + self.limits.handshake;
+        let late = |_| io::ErrorKind::TimedOut;
         let opened = timeout_at(deadline, self.handshake.open(socket)).await;
         let Some((reader, first)) = opened.map_err(late)?? else { return Ok(()) };
         if first.kind == FrameKind::Join {

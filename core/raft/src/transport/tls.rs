@@ -146,7 +146,8 @@ impl TlsCredentials {
     ) -> Result<Self, TlsError> {
         let mut all = Self::default();
         if let Some(tls) = tls {
-            let (own, trust) = (tls.own(Role::Server)?, tls.trust(Role::Client)?);
+            let own = tls.own(Role::Server)?;
+            let trust = tls.trust(Role::Client)?;
             let mut config = server(&own, Some((&trust, true)), |_| false)?;
             // Peers request no ALPN protocol. Setting one tells an HTTP client that its port is wrong, not its
             // certificate.

@@ -118,7 +118,8 @@ pub fn put_frame(
 
 /// Keeps only the frames whose ID `keep` accepts. Used to drop queued requests that must no longer be sent.
 pub fn retain_frames(out: &mut Vec<u8>, mut keep: impl FnMut(u64) -> bool) {
-    let (mut read, mut written) = (0, 0);
+    let mut read = 0;
+    let mut written = 0;
     while read < out.len() {
         let prefix: [u8; PREFIX] = out[read..read + PREFIX].try_into().expect("own frames are whole");
         let id: [u8; 8] = out[read + PREFIX + 1..][..8].try_into().expect("own frames are whole");

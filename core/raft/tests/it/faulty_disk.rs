@@ -44,8 +44,8 @@ impl Operation {
         match self {
             Self::Length(length) => bytes.resize(usize::try_from(*length).unwrap(), 0),
             Self::Write(offset, data) => {
-                let (start, data) =
-                    (usize::try_from(*offset).unwrap(), &data[..data.len().min(sectors.saturating_mul(512))]);
+                let start = usize::try_from(*offset).unwrap();
+                let data = &data[..data.len().min(sectors.saturating_mul(512))];
                 if bytes.len() < start + data.len() {
                     bytes.resize(start + data.len(), 0);
                 }

@@ -31,8 +31,8 @@ fn step(files: &dyn FileSystem, root: &Path, seed: u64) -> std::io::Result<()> {
         OpenMode::OpenOrCreate,
         OpenMode::Truncate,
     ][random.random_range(0..5)];
-    let (at, bytes) =
-        (random.random_range(0..20_000), vec![random.random_range(0..3); random.random_range(0..9000)]);
+    let at = random.random_range(0..20_000);
+    let bytes = vec![random.random_range(0..3); random.random_range(0..9000)];
     match random.random_range(0..20) {
         0 => files.remove(&path),
         1 => files.rename(&other, &root.join("a")),

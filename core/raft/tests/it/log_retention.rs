@@ -85,7 +85,8 @@ impl RaftService for Learner {
         meta: SnapshotMeta,
         _: Vec<u8>,
     ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
-        let (has, mut awake) = (self.has.clone(), self.awake.clone());
+        let has = self.has.clone();
+        let mut awake = self.awake.clone();
         let _ = self.came.send(Came::Snapshot);
         Box::pin(async move {
             let _ = awake.wait_for(|awake| *awake).await;
@@ -122,12 +123,14 @@ async fn write(node: &Node, checkpoints: u64) {
 /// Regression test: the log was purged past a snapshot in transit, so the member needed one snapshot after another.
 #[tokio::test]
 async fn log_is_retained_for_a_member_that_is_receiving_a_snapshot() {
-    let (ours, theirs) = (listen().await, listen().await);
+    let ours = listen().await;
+    let theirs = listen().await;
     let member = |name: &str, at: &tokio::net::TcpListener| {
         let peer = at.local_addr().unwrap().to_string();
         Member::new(name, peer, "")
     };
-    let (leader, learner) = (member("n1", &ours), member("n2", &theirs));
+    let leader = member("n1", &ours);
+    let learner = member("n2", &theirs);
     drop(ours);
     let data = TempDir::new().unwrap();
     let start = StartMode::Bootstrap { members: vec![leader.clone()], token: "test".into() };
@@ -136,7 +139,8 @@ async fn log_is_retained_for_a_member_that_is_receiving_a_snapshot() {
     assert!(node.status().purged > 0);
 
     let id = node.add_learner(learner, soon()).await.unwrap();
-    let ((sender, mut came), (waker, awake)) = (mpsc::unbounded_channel(), watch::channel(false));
+    let (sender, mut came) = mpsc::unbounded_channel();
+    let (waker, awake) = watch::channel(false);
     let learner = Learner { has: Arc::default(), came: sender, awake };
     let myself = Myself::of_cluster(id, node.status().cluster);
     let myself = PeerClient::new(myself, Keyring::default());

@@ -113,7 +113,8 @@ async fn unreachable_learner_cannot_be_promoted() {
 async fn removal_probes_the_remaining_voters_and_keeps_quorum() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
+    let dead = (leader + 1) % 3;
+    let alive = (leader + 2) % 3;
     cluster.stop(dead).await;
     let removed = cluster.node(leader).remove(alive as u64 + 1, soon()).await;
     assert_eq!(removed, Err(MemberError::WouldLoseQuorum));

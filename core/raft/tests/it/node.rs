@@ -187,7 +187,8 @@ async fn every_node_accepts_writes_and_reads_all_acknowledged_ones() {
     let mut cluster = Cluster::start(3).await;
     cluster.leader().await;
     for round in 0..30 {
-        let (writer, reader) = (cluster.node(round % 3), cluster.node((round + 1) % 3));
+        let writer = cluster.node(round % 3);
+        let reader = cluster.node((round + 1) % 3);
         let text = round.to_string();
         let reply = writer.propose(&put("a", &text), soon()).await.unwrap();
         assert_eq!(reply.revision, Revision(round as u64 + 1));

@@ -60,7 +60,8 @@ impl RaftService for Follower {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (mood, ignored) = (self.mood.clone(), self.ignored.clone());
+        let mood = self.mood.clone();
+        let ignored = self.ignored.clone();
         Box::pin(async move {
             let written = request.entries.iter().any(|e| matches!(e.payload, EntryPayload::Normal(_)));
             let before = *mood.borrow();
@@ -140,7 +141,8 @@ struct Pair {
 }
 
 async fn pair() -> Pair {
-    let (address, theirs) = (addresses(1)[0], listen().await);
+    let address = addresses(1)[0];
+    let theirs = listen().await;
     let member = |name: &str, peer: std::net::SocketAddr| Member::new(name, peer.to_string(), "");
     let members = vec![member("n1", address), member("n2", theirs.local_addr().unwrap())];
     let data = TempDir::new().unwrap();
@@ -194,7 +196,8 @@ async fn response_to_an_earlier_heartbeat_does_not_confirm_a_read() {
 async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
     let Pair { node, mood, .. } = &pair().await;
     mood.send_replace(Mood::Silent);
-    let (deadline, time_limit) = (Instant::now() + Duration::from_millis(50), Duration::from_millis(400));
+    let deadline = Instant::now() + Duration::from_millis(50);
+    let time_limit = Duration::from_millis(400);
     let answers = tokio::join!(
         timeout(time_limit, node.read_barrier(deadline)),
         timeout(time_limit, node.renew(SessionId(1), deadline))

@@ -50,7 +50,8 @@ impl EntryContext<'_> {
 
     fn put(&mut self, mut put: Put) -> Result<Outcome, Rejection> {
         if !self.txn.level().key_deadlines() {
-            (put.deadline, put.keeps_value) = (None, None);
+            put.deadline = None;
+            put.keeps_value = None;
         }
         let Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value } =
             put;
@@ -76,7 +77,8 @@ impl EntryContext<'_> {
         let draft = RecordDraft { value, content_type, lifetime };
         let version = self.txn.write(key.clone(), draft, Cause::Command);
         let previous = if return_previous { clone_record(current.as_ref()) } else { None };
-        let (session, deadline) = (lifetime.session(), lifetime.deadline());
+        let session = lifetime.session();
+        let deadline = lifetime.deadline();
         Ok(Outcome::Put(PutOutcome { key, version, session, previous, deadline }))
     }
 

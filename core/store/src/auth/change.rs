@@ -155,10 +155,8 @@ impl Txn<'_> {
         // The store cannot know who has a client certificate. It assumes one only if the caller is using one now, or if
         // the cluster already depended on certificates alone.
         let policy = &self.state.policy;
-        let (uses_certificate, was_certificate_only) = (
-            policy.is_certificate_only(principal),
-            policy.is_auth_enabled() && !policy.has_admin_credential(),
-        );
+        let uses_certificate = policy.is_certificate_only(principal);
+        let was_certificate_only = policy.is_auth_enabled() && !policy.has_admin_credential();
         changes.into_iter().try_for_each(|change| apply(self, principal, change))?;
         let policy = &self.state.policy;
         let by_certificate = || {

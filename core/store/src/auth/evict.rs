@@ -55,7 +55,8 @@ impl EntryContext<'_> {
 
     /// Checks the waiters whose credentials are due to expire by the current log time.
     pub(crate) fn evict_expired(&mut self) {
-        let (requesters, now) = (self.txn.state.waiters.0.keys(), self.txn.now());
+        let requesters = self.txn.state.waiters.0.keys();
+        let now = self.txn.now();
         let due: Vec<_> = requesters.take_while(|it| it.check_at <= now).cloned().collect();
         self.evict(&due, Vec::new());
     }
@@ -79,7 +80,8 @@ impl EntryContext<'_> {
 
     /// Attribute each position without a record to its session's owner. Returns the positions that have no owner.
     fn record_owners(&mut self) -> Vec<Key> {
-        let (view, mut etcd) = (self.txn.view(), EtcdQueues::default());
+        let view = self.txn.view();
+        let mut etcd = EtcdQueues::default();
         let of_recipes = view.sessions(None).flat_map(|session| {
             let before = view.attached(session.id).take_while(|key| key.resource_type() < ResourceType::KV);
             before.chain(

@@ -49,7 +49,8 @@ pub(super) fn rotate(
     new: Digest,
     overlap: Millis,
 ) -> Result<(), Denial> {
-    let (policy, now) = (&txn.state.policy, txn.now());
+    let policy = &txn.state.policy;
+    let now = txn.now();
     let bearer = policy
         .token(&current)
         .filter(|it| it.principal == *principal && it.expires.is_none_or(|end| now < end));
@@ -93,7 +94,8 @@ pub(super) fn issue(
         .user_name()
         .filter(|_| txn.state.policy.has_principal(principal))
         .ok_or(Denial::Unauthenticated)?;
-    let (key, made) = (own_key(user, label), txn.now());
+    let key = own_key(user, label);
+    let made = txn.now();
     revoke_where(txn, user, |token| token.expires <= Some(made));
     match read(txn, &key) {
         Some(token) if token.digest == digest && token.issuer.as_deref() == Some(user) => return Ok(()),

@@ -118,7 +118,8 @@ impl Txn<'_> {
     /// end, or if it loses a permission that [`crate::Program::awaited`] names.
     pub fn record_waiter(&mut self, position: &Key) {
         if self.state.level.evicts_waiters() && self.principal.is_authenticated() {
-            let (principal, credential) = (self.principal.clone(), self.state.credential);
+            let principal = self.principal.clone();
+            let credential = self.state.credential;
             let check_at = self.state.valid_until(&principal, credential.as_ref()).unwrap_or(self.now());
             self.set_waiter_credentials(position, &WaiterCredentials { check_at, principal, credential });
         }

@@ -116,7 +116,8 @@ impl State {
     /// Charges a change of `bytes` to the principal's roles. If it is rejected, no role is charged.
     pub(crate) fn charge_write_rates(&mut self, principal: &Principal, bytes: u64) -> Result<(), Denial> {
         let Self { policy, write_rates: rates, now, .. } = self;
-        let (now, is_limited) = (nanos(*now), rates.treatment == Treatment::Limited);
+        let now = nanos(*now);
+        let is_limited = rates.treatment == Treatment::Limited;
         let roles =
             policy.write_rates(principal).map(|(role, rate)| (rates.ahead(role, rate, now), role, rate));
         if let Some((ahead, role, rate)) = roles.max().filter(|(ahead, ..)| is_limited && *ahead >= BURST) {

@@ -170,9 +170,11 @@ fn decode_filtered(
     };
     let mut d = Decoder::new(bytes);
     let mut latest: BTreeMap<Key, Option<Arc<Record>>> = BTreeMap::new();
-    let (mut changes, mut pool) = (Vec::new(), AnnotationPool::default());
+    let mut changes = Vec::new();
+    let mut pool = AnnotationPool::default();
     while d.position() < bytes.len() {
-        let (revision, time) = (Revision(d.u64()?), Timestamp(d.u64()?));
+        let revision = Revision(d.u64()?);
+        let time = Timestamp(d.u64()?);
         let count = d.array()?.ok_or_else(|| Error::message("the event list has no length"))?;
         let mut events = Vec::new();
         for _ in 0..count {

@@ -74,8 +74,12 @@ pub struct Loader {
 impl Loader {
     #[must_use]
     pub fn new(program: Box<dyn Program>) -> Self {
-        let (legacy_replies, replies, claims) = (Vec::new(), ReplyCache::default(), ClaimTable::default());
-        let (keys, chunks, tombstones) = (Records::default(), Vec::new(), Tombstones::default());
+        let legacy_replies = Vec::new();
+        let replies = ReplyCache::default();
+        let claims = ClaimTable::default();
+        let keys = Records::default();
+        let chunks = Vec::new();
+        let tombstones = Tombstones::default();
         Self { program, head: None, keys, chunks, tombstones, legacy_replies, replies, claims }
     }
 

@@ -38,12 +38,14 @@ pub(super) fn grant(
     let session = Session::opened(&OpenSession::new(id, ttl), principal.clone(), txn.now(), false);
     // Clients choose lease IDs and can reuse them. Start the generation at the current time, so that a pending expiry
     // of an earlier lease with this ID does not match.
-    let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
+    let key = session::key(id);
+    let value = Session { generation: txn.now().0, ..session }.encode();
     txn.check_quota(
         Purpose::Lease,
         usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX),
     )?;
-    let (none, content_type) = (Revision(0), ContentType::Binary);
+    let none = Revision(0);
+    let content_type = ContentType::Binary;
     let row = Record {
         value,
         content_type,

@@ -74,7 +74,10 @@ impl RangeQuery {
     /// A query for the current records of all these keys, in key order.
     #[must_use]
     pub fn all(keys: EtcdKeyRange) -> Self {
-        let (at, limit, created, modified) = (None, None, None, None);
+        let at = None;
+        let limit = None;
+        let created = None;
+        let modified = None;
         Self {
             keys,
             at,

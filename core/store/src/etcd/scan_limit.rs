@@ -96,7 +96,8 @@ impl ScanCounter<'_> {
     fn check(&self) -> Result<(), Rejection> {
         if self.scanned > TRANSACTION_SCAN_KEYS + self.state.keys.len() {
             // It names the published limit: the caller may not be allowed to know how many keys there are.
-            let (max, actual) = (TRANSACTION_SCAN_KEYS as u64, self.scanned as u64);
+            let max = TRANSACTION_SCAN_KEYS as u64;
+            let actual = self.scanned as u64;
             return Err(Rejection::OutOfBounds { what: "transaction_scan_keys".into(), limit: max, actual });
         }
         Ok(())

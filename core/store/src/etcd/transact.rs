@@ -173,7 +173,8 @@ fn delete(
     return_previous: bool,
     budget: &mut ResponseBudget,
 ) -> Result<EtcdOpResult, Rejection> {
-    let (mut gone, mut previous) = (Vec::new(), Vec::new());
+    let mut gone = Vec::new();
+    let mut previous = Vec::new();
     for (key, record) in keys.records(txn.view()) {
         gone.push(key.clone());
         if return_previous {

@@ -76,8 +76,11 @@ pub(crate) fn row_without_values(key: &[u8], row: &[u8], compacted: Revision) ->
     if let ReplyRowId::Long(_) = ReplyRowId::from_key(key)? {
         return without_values(row);
     }
-    let (old, mut new, mut out) = (ReplyBlock::decode(row)?, ReplyBlock::default(), Vec::new());
-    (new.age, new.newest_key_time) = (old.age, old.newest_key_time);
+    let old = ReplyBlock::decode(row)?;
+    let mut new = ReplyBlock::default();
+    let mut out = Vec::new();
+    new.age = old.age;
+    new.newest_key_time = old.newest_key_time;
     for (number, key_hash) in (0..).zip(old.key_hashes()) {
         let (fingerprint, reply) = old.get(number);
         new.push(key_hash, fingerprint, without_values(reply).as_deref().unwrap_or(reply));

@@ -223,7 +223,8 @@ impl History {
 
     /// The events of one key, newest first.
     pub fn events_of<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a Change, &'a Event)> + use<'a> {
-        let (loose, of_block) = (key.clone(), key.clone());
+        let loose = key.clone();
+        let of_block = key.clone();
         let of_block = move |number| {
             let touches = self.block_index(number);
             let begin = touches.partition_point(|(other, _)| *other < of_block);

@@ -114,7 +114,8 @@ impl<K: Ord + Clone, V> PackedMap<K, V> {
             }
             // The range ends in the leaf in which it starts.
             _ => {
-                let (middle, back) = (btree_map::Range::default(), [].iter());
+                let middle = btree_map::Range::default();
+                let back = [].iter();
                 return Range { front: up_to(front, end).iter(), middle, back };
             }
         };
@@ -266,7 +267,8 @@ mod tests {
     fn behaves_like_a_btree_map() {
         for (seed, keys) in [(1, 20), (2, 70), (3, 300), (4, 900)] {
             let mut random = numbers(seed);
-            let (mut map, mut model) = (PackedMap::default(), BTreeMap::new());
+            let mut map = PackedMap::default();
+            let mut model = BTreeMap::new();
             for step in 0..12 * keys {
                 // The map fills and empties twice.
                 let inserts = if step / (3 * keys) % 2 == 0 { 19 } else { 1 };

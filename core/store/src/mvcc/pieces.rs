@@ -19,7 +19,8 @@ impl Change {
     pub fn split(&self, bytes: usize) -> impl Iterator<Item = Range<usize>> {
         let mut next = 0;
         std::iter::from_fn(move || {
-            let (first, mut size) = (next, 0);
+            let first = next;
+            let mut size = 0;
             while let Some(event) = self.events.get(next) {
                 size += event_bytes(event);
                 if size > bytes && next > first {

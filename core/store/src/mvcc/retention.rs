@@ -103,10 +103,12 @@ impl State {
     /// Compacts the history up to `target`, but not beyond the current revision. One call removes any number of
     /// archived changes, and at most one batch from the tail.
     pub(crate) fn compact(&mut self, target: Revision) {
-        let (mut changes, mut events) = (0, 0);
+        let mut changes = 0;
+        let mut events = 0;
         while self.history.start() < target && changes.max(events) < COMPACT_BATCH {
             let Some(change) = self.pop_change() else { break };
-            (changes, events) = (changes + 1, events + change.events.len());
+            changes = changes + 1;
+            events = events + change.events.len();
         }
         self.compacted = self.compacted.max(target.min(self.history.start()));
         let compacted = self.evicted.partition_point(|change| change.revision <= self.compacted);
@@ -129,7 +131,9 @@ impl State {
     pub(crate) fn jump_to(&mut self, revision: Revision) {
         self.evicted.clear();
         self.history = History::after(revision);
-        (self.revision, self.compacted, self.tombstones.since) = (revision, revision, revision);
+        self.revision = revision;
+        self.compacted = revision;
+        self.tombstones.since = revision;
     }
 
     /// Removes the oldest change from the tail.

@@ -154,7 +154,8 @@ fn merge(
     if group.len() <= budget {
         return emit(group, None);
     }
-    let (first, last) = (&group[0].0, &group[group.len() - 1].0);
+    let first = &group[0].0;
+    let last = &group[group.len() - 1].0;
     let common = first.as_bytes().iter().zip(last.as_bytes()).take_while(|(a, b)| a == b).count();
     let mut branches: Vec<_> =
         group.chunk_by(|(a, _), (b, _)| a.as_bytes().get(common) == b.as_bytes().get(common)).collect();

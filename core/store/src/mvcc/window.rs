@@ -96,7 +96,8 @@ impl Window {
     /// Creates a window that loads at most `rows` rows at a time, and at least one.
     #[must_use]
     pub fn with_max_load_rows(at: Revision, rows: usize) -> Self {
-        let (attached, max_load_rows) = (BTreeMap::new(), rows.max(1));
+        let attached = BTreeMap::new();
+        let max_load_rows = rows.max(1);
         Self {
             at,
             rows: Rows::default(),
@@ -131,7 +132,8 @@ impl Window {
             self.rows = Rows::default();
         }
         if self.attached_bytes > RETAINED_BYTES / 2 {
-            (self.attached, self.attached_bytes) = (BTreeMap::new(), 0);
+            self.attached = BTreeMap::new();
+            self.attached_bytes = 0;
         }
     }
 

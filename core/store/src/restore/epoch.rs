@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn revisions_of_earlier_epochs_are_recognized() {
-        let (long, short) = (Epoch(1_800_000_000), Epoch(1_790_000_000));
+        let long = Epoch(1_800_000_000);
+        let short = Epoch(1_790_000_000);
         let mut state = State::default();
         state.lineage.short_epochs = Some(vec![short]);
         for (epoch, start) in [(long, 1_800_000_000_000_000), (short, 9_000_000_000_000)] {

@@ -141,7 +141,8 @@ impl<'a> Versions<'a> {
         from: Revision,
         to: Revision,
     ) -> Result<Option<Difference>, Rejection> {
-        let (before, after) = (self.record_at(key, from)?, self.record_at(key, to)?);
+        let before = self.record_at(key, from)?;
+        let after = self.record_at(key, to)?;
         let is_same = match (&before, &after) {
             (Some(before), Some(after)) => {
                 before.mod_revision == after.mod_revision || same_contents(before, after)

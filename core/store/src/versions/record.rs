@@ -29,7 +29,9 @@ impl Txn<'_> {
             }
             let Some((prefix, policy)) = self.state.version_policies.covering(&event.key) else { continue };
             has_written |= event.record.is_some() && event.cause == Cause::Command;
-            let (event, prefix, policy) = (event.clone(), prefix.clone(), policy.clone());
+            let event = event.clone();
+            let prefix = prefix.clone();
+            let policy = policy.clone();
             self.record_event(&event, &prefix, &policy);
         }
         has_written
@@ -52,11 +54,16 @@ impl Txn<'_> {
                 .into_iter()
                 .for_each(|((at, _), it)| self.keep_value(key, at, it));
         }
-        let (revision, now) = (self.revision(), self.now());
-        let (mut number, mut first, mut absent_since) = (0, revision, policy.complete_since);
+        let revision = self.revision();
+        let now = self.now();
+        let mut number = 0;
+        let mut first = revision;
+        let mut absent_since = policy.complete_since;
         let mut has_been_permanent = record.as_ref().is_some_and(|it| it.session().is_none());
         if let Some((replaced, row)) = newest {
-            (number, first, absent_since) = (row.number + 1, row.first, row.absent_since);
+            number = row.number + 1;
+            first = row.first;
+            absent_since = row.absent_since;
             has_been_permanent |= row.has_been_permanent;
             if let Some(previous) = previous {
                 self.keep_value(key, replaced, previous);

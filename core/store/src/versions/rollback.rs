@@ -47,7 +47,10 @@ impl Txn<'_> {
         let versions = self.state.versions();
         versions.check_revision(scope, revision)?;
         if_unchanged_since.map_or(Ok(()), |since| versions.check_exists(since))?;
-        let (mut differences, mut skipped, mut keys, mut bytes) = (Vec::new(), 0, 0, 0);
+        let mut differences = Vec::new();
+        let mut skipped = 0;
+        let mut keys = 0;
+        let mut bytes = 0;
         // Of the keys whose version is gone, the one that reaches back the least.
         let mut gone = None;
         let mut from = scope.first().clone();

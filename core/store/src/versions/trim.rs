@@ -39,7 +39,8 @@ impl Txn<'_> {
                 && state.removal_due(prefix, policy).is_some_and(|at| at <= state.now)
         };
         let Some((prefix, policy)) = state.version_policies.0.iter().find(is_due) else { return };
-        let (prefix, policy) = (prefix.clone(), policy.clone());
+        let prefix = prefix.clone();
+        let policy = policy.clone();
         match policy.trim_from.clone() {
             Some(from) => self.continue_trim(&prefix, policy, &from),
             None => self.expire_deleted(&prefix, policy),
@@ -75,7 +76,9 @@ impl Txn<'_> {
     /// Reduces one batch of keys to `keep` versions each, starting at `from`. Returns the number of versions removed,
     /// and the key at which the next batch starts.
     pub(super) fn trim(&mut self, scope: &Scope, from: &Key, keep: u64) -> (u64, Option<Key>) {
-        let (end, mut removed, mut examined) = (self.cost() + DELETE_BATCH, 0, 0);
+        let end = self.cost() + DELETE_BATCH;
+        let mut removed = 0;
+        let mut examined = 0;
         let mut next = self.state.versions().next_key(scope, from);
         while let Some(key) = next {
             let (_, row) = self.state.versions().newest(&key).expect("the key has versions");

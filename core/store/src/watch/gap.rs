@@ -106,7 +106,8 @@ impl GapCheck {
     /// Reads the next keys. It has no side effects, so it can run again when a view of the archive lacked rows.
     #[must_use]
     pub fn scan(&self, view: View<'_>) -> ScannedKeys {
-        let (at, events) = (view.revision(), Vec::new());
+        let at = view.revision();
+        let events = Vec::new();
         let mut scanned = ScannedKeys { at, is_changed: false, is_empty: true, events, next_key: None };
         let mut work = 0;
         for (key, record) in view.span(self.next_key.as_ref().unwrap_or(&self.start), Some(&self.end)) {

@@ -55,7 +55,8 @@ impl IntervalNode {
     fn set_children(&mut self, left: Subtree, right: Subtree) {
         let below = left.iter().chain(&right).map(|node| &node.max_end);
         self.max_end = below.chain([&self.end]).max().expect("the node has an end").clone();
-        (self.left, self.right) = (left, right);
+        self.left = left;
+        self.right = right;
     }
 }
 
@@ -74,7 +75,8 @@ fn containing(tree: &Subtree, key: &Key, found: &mut dyn FnMut(WatcherId)) -> us
 /// Splits a tree into the nodes that sort before `(start, id)` and the rest.
 fn split(tree: Subtree, start: &Key, id: WatcherId) -> (Subtree, Subtree) {
     let Some(mut node) = tree else { return (None, None) };
-    let (left, right) = (node.left.take(), node.right.take());
+    let left = node.left.take();
+    let right = node.right.take();
     if (&node.start, node.id) < (start, id) {
         let (near, far) = split(right, start, id);
         node.set_children(left, near);
@@ -92,11 +94,13 @@ fn join(first: Subtree, second: Subtree) -> Subtree {
         (None, tree) | (tree, None) => tree,
         (Some(mut one), Some(mut other)) => {
             if one.priority() > other.priority() {
-                let (left, right) = (one.left.take(), one.right.take());
+                let left = one.left.take();
+                let right = one.right.take();
                 one.set_children(left, join(right, Some(other)));
                 Some(one)
             } else {
-                let (left, right) = (other.left.take(), other.right.take());
+                let left = other.left.take();
+                let right = other.right.take();
                 other.set_children(join(Some(one), left), right);
                 Some(other)
             }

@@ -137,7 +137,8 @@ proptest! {
 
     #[test]
     fn name_set_is_allowed_only_if_each_name_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
-        let (rights, universe) = (Rights::from_roles(&roles.iter().collect::<Vec<_>>()), universe());
+        let rights = Rights::from_roles(&roles.iter().collect::<Vec<_>>());
+        let universe = universe();
         for (names, verb) in asked.iter().zip([Verb::Read, Verb::Write].into_iter().cycle()) {
             let mut each = universe.iter().filter(|key| has(names, key));
             let expected = each.all(|key| roles.iter().any(|role| allows(role, verb, key)));
@@ -149,7 +150,8 @@ proptest! {
 
     #[test]
     fn entries_are_authorized_and_counted_by_the_rules_at_their_revision(steps in vec(step(), 0..40)) {
-        let (mut store, mut roles) = (closed(FeatureLevel::NEWEST).0, [Role::default(), Role::default()]);
+        let mut store = closed(FeatureLevel::NEWEST).0;
+        let mut roles = [Role::default(), Role::default()];
         let set = |which: usize, role| AuthChange::Role { name: which.to_string().into(), role, precondition: Precondition::None };
         for step in steps {
             match step {
@@ -163,11 +165,13 @@ proptest! {
                 }
                 Step::Write(key, length) => {
                     let may = roles.iter().any(|role| allows(role, Verb::Write, &key));
-                    let (precondition, return_previous) = (Precondition::None, false);
+                    let precondition = Precondition::None;
+                    let return_previous = false;
                     let action = Action::One(match length {
                         None => Operation::Delete(Delete { key, precondition, return_previous }),
                         Some(length) => {
-                            let (value, content_type) = (vec![0; length].into(), ContentType::Binary);
+                            let value = vec![0; length].into();
+                            let content_type = ContentType::Binary;
                             Operation::Put(Put { key, value, content_type, attach: Attach::None, precondition, return_previous, deadline: None, keeps_value: None })
                         }
                     });

@@ -94,7 +94,8 @@ proptest! {
     #[test]
     fn authors_survive_a_reload_and_need_no_allocation_of_their_own(entries in entries(80)) {
         let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
-        let (mut now, mut shared) = (0, None);
+        let mut now = 0;
+        let mut shared = None;
         for mut entry in entries {
             let is_authenticated = &*entry.command.principal.0 == "ann";
             if is_authenticated {
@@ -123,10 +124,12 @@ proptest! {
             store.apply(Timestamp(1_000), &entry.command.encode());
         }
         let start = Revision(store.revision().0.saturating_sub(skipped));
-        let (one, prefix) = (Selection::Key(one), Selection::Prefix(prefix.as_bytes().to_vec()));
+        let one = Selection::Key(one);
+        let prefix = Selection::Prefix(prefix.as_bytes().to_vec());
         let sessions = Selection::Prefix(vec![ResourceType::SESSION.0]);
         for selections in [vec![one.clone()], vec![one, prefix, sessions], vec![Selection::All]] {
-            let (mut found, mut next) = (Vec::new(), Some(start));
+            let mut found = Vec::new();
+            let mut next = Some(start);
             while let Some(newest) = next {
                 let slice = store.changes_up_to(newest, &selections);
                 found.extend(slice.changes.iter().map(|change| change.revision));

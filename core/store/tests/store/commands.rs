@@ -104,7 +104,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     let progress = prop_oneof![0..=100_u8, Just(50), Just(100)];
     let update = (session(), option::of(progress), option::of(Just("note")), option::of(Just("{}")))
         .prop_map(|(id, progress, note, meta)| {
-            let (note, meta) = (note.map(Into::into), meta.map(Into::into));
+            let note = note.map(Into::into);
+            let meta = meta.map(Into::into);
             Operation::UpdateSession(UpdateSession { id, progress, note, meta })
         });
     prop_oneof![

@@ -78,7 +78,8 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
 fn historical_reads_count_created_and_deleted_keys_toward_the_scan_limit() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     apply(&mut store, Action::One(put("a", 1))).unwrap();
-    let (before, all) = (store.revision(), EtcdKeyRange::Range(kv("j"), None));
+    let before = store.revision();
+    let all = EtcdKeyRange::Range(kv("j"), None);
     for number in 0..1_000 {
         apply(&mut store, Action::One(put(&format!("j{number}"), 1))).unwrap();
     }

@@ -110,7 +110,9 @@ proptest! {
         let mut node = Node::new();
         let mut model: BTreeMap<String, (String, Option<u64>)> = BTreeMap::new();
         for (number, (name, step)) in steps.into_iter().enumerate() {
-            let (name, value, now) = (name.to_string(), number.to_string(), node.now);
+            let name = name.to_string();
+            let value = number.to_string();
+            let now = node.now;
             let before = model.get(&name).cloned();
             let kept = before.as_ref().and_then(|(_, deadline)| *deadline);
             match step {

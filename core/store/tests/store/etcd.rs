@@ -213,7 +213,8 @@ impl Model {
 
     /// Returns `None` if the transaction is rejected.
     fn transact(&mut self, transaction: &EtcdTxn, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
-        let (succeeded, next) = (transaction.compares.iter().all(|it| self.holds(it)), self.revision() + 1);
+        let succeeded = transaction.compares.iter().all(|it| self.holds(it));
+        let next = self.revision() + 1;
         all.push(Seen::Branch(succeeded));
         for step in if succeeded { &transaction.then } else { &transaction.otherwise } {
             match step {
@@ -248,7 +249,8 @@ impl Model {
     }
 
     fn ask(&mut self, command: &EtcdCommand) -> Option<Vec<Seen>> {
-        let (mut now, mut all) = (self.now().clone(), Vec::new());
+        let mut now = self.now().clone();
+        let mut all = Vec::new();
         self.has_put = false;
         match command {
             EtcdCommand::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
@@ -314,7 +316,8 @@ fn any_ask() -> impl Strategy<Value = EtcdCommand> {
         SortField::Modified,
         SortField::Value,
     ]);
-    let (at, modified) = (option::weighted(0.2, 1..12_u64), option::weighted(0.2, (0..6_i64, 3..20_i64)));
+    let at = option::weighted(0.2, 1..12_u64);
+    let modified = option::weighted(0.2, (0..6_i64, 3..20_i64));
     let range = (any_keys(), at, option::of(0..3_u64), sort, any::<bool>(), modified).prop_map(
         |(keys, at, limit, sort, descending, modified)| {
             EtcdOp::Range(RangeQuery {
@@ -351,9 +354,11 @@ proptest! {
 
     #[test]
     fn etcd_responses_and_revisions_agree_with_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
-        let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: false });
+        let mut node = Node::new();
+        let mut model = Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: false };
         for (command, then) in asks {
-            let (expected, reply) = (model.ask(&command), node.ask(command.clone()));
+            let expected = model.ask(&command);
+            let reply = node.ask(command.clone());
             let answered = reply.result.as_ref().ok().map(|outcome| {
                 let mut all = Vec::new();
                 if let Outcome::Etcd(done) = outcome {
@@ -374,7 +379,8 @@ proptest! {
 
 #[test]
 fn lease_operations_change_neither_revision_nor_hash() {
-    let (mut node, id) = (Node::new(), SessionId(7));
+    let mut node = Node::new();
+    let id = SessionId(7);
     let before = (node.store.revision(), node.store.hash());
     node.ask(EtcdCommand::Grant(id, Millis(2_000))).result.unwrap();
     let update = UpdateSession { id, progress: Some(5), note: None, meta: None };
@@ -392,7 +398,8 @@ fn lease_operations_change_neither_revision_nor_hash() {
 
 #[test]
 fn lease_expiry_does_not_affect_a_new_lease_with_the_same_id() {
-    let (mut node, id) = (Node::new(), SessionId(7));
+    let mut node = Node::new();
+    let id = SessionId(7);
     node.ask(EtcdCommand::Grant(id, Millis(2_000)));
     let late = Expiry { session: id, generation: node.store.session(id).unwrap().generation };
     node.ask(EtcdCommand::Revoke(id));
@@ -426,7 +433,8 @@ fn revision_bump_only_raises_the_revision_and_compacts_the_history() {
 
 #[test]
 fn huge_delete_is_one_revision_whose_change_and_reply_are_not_stored() {
-    let (mut node, value) = (Node::new(), vec![0xff; 1 << 20]);
+    let mut node = Node::new();
+    let value = vec![0xff; 1 << 20];
     let count = (CHANGE_BYTES >> 20) as u64 + 1;
     for number in 0..count {
         node.step(put(&number.to_string(), &value, None));

@@ -69,8 +69,11 @@ proptest! {
     #[test]
     fn archive_and_tail_together_are_the_history(entries in entries(40), memory in 0..1_500_u64, every in 1..8_usize) {
         let mut whole = store(FeatureLevel::NEWEST, u64::MAX);
-        let (mut small, mut restarted) = (store(FeatureLevel::NEWEST, memory), store(FeatureLevel::NEWEST, memory));
-        let (mut archive, mut disk, mut time) = (Vec::new(), Disk::new(), Timestamp(0));
+        let mut small = store(FeatureLevel::NEWEST, memory);
+        let mut restarted = store(FeatureLevel::NEWEST, memory);
+        let mut archive = Vec::new();
+        let mut disk = Disk::new();
+        let mut time = Timestamp(0);
         let entries = entries.iter().filter(|entry| !matches!(entry.command.action, Action::Configure(_)));
         for (count, Entry { pass, command }) in (1..).zip(entries) {
             time.0 += pass;
@@ -95,7 +98,9 @@ proptest! {
     #[test]
     fn failed_checkpoints_merge_without_losing_evicted_writes(entries in entries(40), memory in 0..1_500_u64, steps in prop::collection::vec(0..6_u8, 40)) {
         let mut store = store(FeatureLevel::NEWEST, memory);
-        let (mut disk, mut failed, mut time) = (Disk::new(), None, Timestamp(0));
+        let mut disk = Disk::new();
+        let mut failed = None;
+        let mut time = Timestamp(0);
         let entries = entries.iter().filter(|entry| !matches!(entry.command.action, Action::Configure(_)));
         for (Entry { pass, command }, step) in entries.zip(steps) {
             time.0 += pass;
@@ -199,7 +204,8 @@ fn changes_without_events_are_evicted() {
 #[test]
 fn a_session_learns_from_where_its_evicted_losses_are_complete() {
     let mut store = store(FeatureLevel::NEWEST, 0);
-    let (busy, quiet) = (SessionId(1), SessionId(2));
+    let busy = SessionId(1);
+    let quiet = SessionId(2);
     for id in [busy, quiet] {
         apply(&mut store, Action::One(Operation::OpenSession(OpenSession::new(id, Millis(1_000)))));
     }

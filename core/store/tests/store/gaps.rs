@@ -75,7 +75,8 @@ proptest! {
 
     #[test]
     fn a_check_agrees_with_the_complete_history(entries in entries(60), kept in 0..5_u64) {
-        let (mut store, mut all) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), BTreeMap::<_, Change>::new());
+        let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
+        let mut all = BTreeMap::<_, Change>::new();
         for entry in &entries {
             let before = store.revision();
             store.apply(Timestamp(store.now().0 + entry.pass), &entry.command.encode());
@@ -108,7 +109,8 @@ proptest! {
 #[test]
 #[ignore = "slow tier: needs a large state"]
 fn busy_prefixes_are_merged_without_hiding_a_deletion_or_ending_a_quiet_watch() {
-    let (mut store, mut disk) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), Disk::new());
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
+    let mut disk = Disk::new();
     put(&mut store, "app/prod/eu/config/a");
     put(&mut store, "jobs/8-live");
     let from = put(&mut store, "other");
@@ -159,8 +161,8 @@ fn a_change_that_is_compacted_during_the_scan_is_not_skipped() {
 
 #[test]
 fn nothing_is_proven_before_level_7_a_revision_bump_or_a_compaction_by_a_client() {
-    let (mut store, quiet) =
-        (Store::new(Box::new(NoProgram), FeatureLevel::ACCESS_CONTROL), prefix("quiet/"));
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::ACCESS_CONTROL);
+    let quiet = prefix("quiet/");
     let at_six = put(&mut store, "other");
     put_and_delete(&mut store, "quiet/a");
     compact_all(&mut store);

@@ -6,14 +6,16 @@ use coracle_store::{
 };
 
 fn set(store: &mut Store, id: u64) -> Reply {
-    let (principal, action) = (Principal("cluster".into()), Action::SetIncarnation(Incarnation(id)));
+    let principal = Principal("cluster".into());
+    let action = Action::SetIncarnation(Incarnation(id));
     store.apply(Timestamp(1), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode())
 }
 
 #[test]
 fn the_first_incarnation_stays_until_a_restore() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::WAITER_EVICTION);
-    let (revision, hash) = (store.revision(), store.hash());
+    let revision = store.revision();
+    let hash = store.hash();
     assert_eq!(store.incarnation(), None);
     set(&mut store, 7);
     set(&mut store, 8);

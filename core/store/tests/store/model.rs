@@ -185,7 +185,8 @@ impl Model {
 
 /// Returns when a session will stall, if it can.
 fn stalls_at(session: &Session) -> Option<Timestamp> {
-    let (moved, stall_limit) = (session.progressed_at?, session.stall_after?);
+    let moved = session.progressed_at?;
+    let stall_limit = session.stall_after?;
     (session.stalled.is_none() && session.progress != Some(100)).then_some(Timestamp(moved.0 + stall_limit.0))
 }
 

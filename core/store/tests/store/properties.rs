@@ -81,7 +81,8 @@ fn all_keys(store: &Store) -> Keys {
 
 /// Compares every kind of historical read with the model.
 fn assert_history(store: &Store, model: &Model) {
-    let (compacted, newest) = (model.compacted, model.revision().0);
+    let compacted = model.compacted;
+    let newest = model.revision().0;
     let names: BTreeSet<&Key> = model.at.iter().flat_map(BTreeMap::keys).collect();
     for at in (0..newest + 2).map(Revision) {
         let gone = HistoryError::Compacted(Revision(compacted));
@@ -170,7 +171,8 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
             let behind = of(&|key| key.resource_type() == family && *key >= start);
             assert_eq!(view.seek(&start).map(owned).collect::<Vec<_>>(), behind);
             // Iterate from both ends at once. Each key must be returned by exactly one end.
-            let (mut ends, mut met) = (view.seek(&start), Vec::new());
+            let mut ends = view.seek(&start);
+            let mut met = Vec::new();
             while let Some(first) = ends.next() {
                 met.push(owned(first));
                 met.extend(ends.next_back().map(owned));
@@ -205,7 +207,8 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
 /// Asserts that a change lists exactly the keys that differ between two revisions, once each.
 fn assert_change(change: &coracle_store::Change, model: &Model, revision: u64) {
     let now = usize::try_from(revision).unwrap();
-    let (before, after) = (&model.at[now - 1], &model.at[now]);
+    let before = &model.at[now - 1];
+    let after = &model.at[now];
     assert_eq!(change.revision.0, revision);
     assert_eq!(change.time, model.times[now]);
     let keys: BTreeSet<&Key> = before.keys().chain(after.keys()).collect();

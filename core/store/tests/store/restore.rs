@@ -6,7 +6,8 @@ use coracle_store::{
 };
 
 fn begin(store: &mut Store, epoch: u64) {
-    let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(Epoch(epoch)));
+    let principal = Principal("cluster".into());
+    let action = Action::BeginEpoch(Epoch(epoch));
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
     store.apply(store.now(), &command.encode()).result.unwrap();
 }

@@ -61,7 +61,8 @@ impl Script {
     fn read(&mut self, words: &mut Words) -> Option<String> {
         Some(match words.verb.as_str() {
             "get" if words.has("rev") => {
-                let (key, at) = (kv(&words.text("key")), words.number("rev").map(Revision));
+                let key = kv(&words.text("key"));
+                let at = words.number("rev").map(Revision);
                 match self.store.get_at(&key, at.unwrap_or_default()) {
                     Ok(record) => record.map_or("absent".into(), |record| self.record(&record)),
                     Err(error) => history_error(error),
@@ -196,8 +197,12 @@ impl Script {
         // A stanza's first line cannot contain a colon.
         let user = words.maybe("user").map(|name| format!("user:{name}"));
         let principal = Principal(user.or(words.maybe("as")).unwrap_or("anonymous".into()).into());
-        let (retry, comment) = (words.maybe("retry"), words.maybe("comment"));
-        let (mut guards, mut conditions, mut then, mut otherwise) = (vec![], vec![], vec![], vec![]);
+        let retry = words.maybe("retry");
+        let comment = words.maybe("comment");
+        let mut guards = vec![];
+        let mut conditions = vec![];
+        let mut then = vec![];
+        let mut otherwise = vec![];
         for line in input.lines().filter(|line| !line.trim().is_empty()) {
             let (kind, rest) = line.trim().split_once(' ').expect("a line of if, then, else or guard");
             match kind {
@@ -449,7 +454,8 @@ impl Script {
         let since = |what: &str, at: Option<Timestamp>| at.map(|at| format!(" {what}={}ms", at.0));
         let stalled = since("stalled", session.stalled).unwrap_or_default();
         let suspect = since("suspect", session.suspect).unwrap_or_default();
-        let (name, generation) = (self.who(session.id), session.generation);
+        let name = self.who(session.id);
+        let generation = session.generation;
         format!("{name} generation={generation}{progress}{note}{private}{stalled}{suspect}")
     }
 

@@ -16,7 +16,8 @@ proptest! {
         let mut now = 0;
         for (number, entry) in (0..).zip(entries) {
             now += entry.pass;
-            let (mut bytes, before) = (entry.command.encode(), plain.revision());
+            let mut bytes = entry.command.encode();
+            let before = plain.revision();
             let reply = plain.apply(Timestamp(now), &bytes);
             let trace = (number % 3 > 0).then_some(Trace([number; 25]));
             if let Some(trace) = trace {

@@ -39,7 +39,8 @@ fn open(id: u64) -> Operation {
 }
 
 fn transaction(then: Vec<Operation>) -> Action {
-    let (conditions, otherwise) = (Vec::new(), Vec::new());
+    let conditions = Vec::new();
+    let otherwise = Vec::new();
     Action::Transaction(coracle_store::command::Transaction { conditions, then, otherwise })
 }
 
@@ -243,7 +244,8 @@ fn listing_and_discarding_a_delta_yield_after_each_item() {
         apply(&mut store, transaction(vec![put(kv(&number.to_string()), Attach::None)]));
     }
     let delta = Box::new(store.take_delta().after(failed));
-    let (mut found, mut let_go) = (0, 0);
+    let mut found = 0;
+    let mut let_go = 0;
     drop(delta.rows(&mut || found += 1));
     assert!(found >= CHANGES, "{found}");
     delta.discard(&mut || let_go += 1);

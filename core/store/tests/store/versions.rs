@@ -76,7 +76,8 @@ fn rows(store: &Store) -> usize {
 fn advance(store: &mut Store, time: Timestamp) -> usize {
     let mut entries = 0;
     while store.due().is_some_and(|due| due <= time) {
-        let (principal, before) = (Principal::cluster(), rows(store));
+        let principal = Principal::cluster();
+        let before = rows(store);
         let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Advance };
         let revision = store.revision();
         assert!(store.apply(time, &command.encode()).revision > revision, "the leader would spin");
@@ -94,7 +95,8 @@ fn large_removals_are_spread_over_entries() {
     assert!(advance(&mut store, Timestamp(0)) > 0);
     assert_eq!(rows(&store), 1 + 1_500 * 5);
 
-    let (mut from, mut counts) = (None, Vec::new());
+    let mut from = None;
+    let mut counts = Vec::new();
     while counts.is_empty() || from.is_some() {
         let purge = versions(VersionCommand::Purge { scope: Scope::Prefix(kv("c/")), from });
         let Ok(Outcome::Versions(outcome)) = apply(&mut store, purge) else { panic!("rejected") };
@@ -152,7 +154,8 @@ fn limits_reject_the_whole_command() {
 #[test]
 fn keys_outside_a_versioned_prefix_store_nothing_more() {
     let mut store = filled(3, 2);
-    let (before, revision) = (rows(&store), store.revision());
+    let before = rows(&store);
+    let revision = store.revision();
     for name in ["c", "b/a", "c0", "d/a"] {
         apply(&mut store, Action::One(put(&kv(name), b"1"))).unwrap();
         apply(&mut store, Action::One(delete(&kv(name)))).unwrap();

@@ -40,7 +40,8 @@ impl Stores {
             assert!(reply.result.is_ok(), "{reply:?}");
             store
         };
-        let (evicting, reference) = (store(history_memory), store(1 << 30));
+        let evicting = store(history_memory);
+        let reference = store(1 << 30);
         Self { evicting, archive: Vec::new(), reference, pending: pending.into_iter(), loads: 0 }
     }
 
@@ -88,7 +89,8 @@ impl Stores {
         let archived = |upto| self.archive.iter().filter(move |it| it.revision > at && it.revision <= upto);
         match load {
             Load::Rows(load) => {
-                let (bounds, mut first) = (load.bounds(), BTreeMap::new());
+                let bounds = load.bounds();
+                let mut first = BTreeMap::new();
                 let events = archived(load.upto).flat_map(|change| &change.events);
                 for event in events.filter(|event| bounds.contains(&event.key)) {
                     first.entry(event.key.clone()).or_insert_with(|| event.previous.clone());

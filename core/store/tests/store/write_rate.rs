@@ -105,7 +105,8 @@ fn principals_share_the_rate_and_a_burst_of_one_second() {
 fn large_write_is_accepted_and_delays_the_next_by_the_reported_time() {
     let mut store = cluster(FeatureLevel::NEWEST);
     assert_eq!(apply(&mut store, 0, "ann", put("a", 50_000)), Ok(()));
-    let (revision, hash) = (store.revision(), store.hash());
+    let revision = store.revision();
+    let hash = store.hash();
     assert_eq!(apply(&mut store, 1, "ann", put("b", 50_000)), exceeded("slow", 1000, 49_000));
     assert_eq!(apply(&mut store, 49_000, "ann", put("b", 50_000)), exceeded("slow", 1000, 1));
     assert_eq!((store.revision(), store.hash()), (revision, hash));
@@ -149,10 +150,12 @@ fn rejection_is_not_stored_and_a_replay_is_not_rejected() {
 
 #[test]
 fn restarted_replica_decides_like_the_others() {
-    let (mut running, mut restarting) = (cluster(FeatureLevel::NEWEST), cluster(FeatureLevel::NEWEST));
+    let mut running = cluster(FeatureLevel::NEWEST);
+    let mut restarting = cluster(FeatureLevel::NEWEST);
     let mut rejected = 0;
     for step in 0..200_usize {
-        let (at, user) = (step as u64 * 137, ["ann", "cat", "dan"][step % 3]);
+        let at = step as u64 * 137;
+        let user = ["ann", "cat", "dan"][step % 3];
         let action = || put("k", 200 + step * 31 % 900);
         let result = apply(&mut running, at, user, action());
         assert_eq!(apply(&mut restarting, at, user, action()), result);

@@ -123,8 +123,10 @@ impl QueueTxn<'_, '_> {
             self.delete(&self.keys.finalizer());
             let slot = self.head.filling;
             self.delete(&self.keys.generation(slot));
-            (self.head.declared, self.head.generation) = (0, 0);
-            (self.head.front, self.head.filling) = (0, 0);
+            self.head.declared = 0;
+            self.head.generation = 0;
+            self.head.front = 0;
+            self.head.filling = 0;
             return Ok(());
         };
         let request: std::collections::BTreeSet<_> =

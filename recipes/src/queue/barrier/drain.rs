@@ -52,7 +52,8 @@ impl QueueTxn<'_, '_> {
 
     /// Returns the first slot after `slot` that still has a generation, or else the filling slot.
     fn next_slot(&self, slot: u64) -> u64 {
-        let (from, end) = (self.keys.generation(slot), self.keys.generation(self.head.filling));
+        let from = self.keys.generation(slot);
+        let end = self.keys.generation(self.head.filling);
         let next = self.txn.view().span(&from, Some(&end)).next();
         next.and_then(|(key, _)| QueueKeys::slot_of(key)).unwrap_or(self.head.filling)
     }

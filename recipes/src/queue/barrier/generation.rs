@@ -230,7 +230,8 @@ impl QueueTxn<'_, '_> {
                 }
                 if generation.live == 0 {
                     self.stop_deadline(slot, &mut generation);
-                    (generation.since, generation.arrivals) = (None, 0);
+                    generation.since = None;
+                    generation.arrivals = 0;
                     self.clear_holes(slot);
                 } else {
                     self.add_hole(slot, arrival.number);

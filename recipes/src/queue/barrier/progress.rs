@@ -108,7 +108,8 @@ pub fn own_item_state(view: View<'_>, queue: &str, id: MessageId) -> OwnItemStat
             OwnItemState::Filling { generation: found.number, items: found.live }
         }
         (GenerationStage::Released, Some(released)) => {
-            let (head, config) = (head(view, &keys), read::config(view, &keys, queue));
+            let head = head(view, &keys);
+            let config = read::config(view, &keys, queue);
             OwnItemState::Released {
                 generation: found.number,
                 ordinal: super::ordinal(view, &keys, arrival.slot, arrival.number),
@@ -184,7 +185,8 @@ pub fn broadcast(view: View<'_>, queue: &str, after: u64) -> Option<(Generation,
 #[must_use]
 pub fn slot_of(view: View<'_>, queue: &str, number: u64) -> Option<u64> {
     let keys = QueueKeys::current(view, queue);
-    let (mut from, mut end) = (0, number);
+    let mut from = 0;
+    let mut end = number;
     while from < end {
         let middle = from + (end - from) / 2;
         let next = view.span(&keys.generation(middle), Some(&keys.generation(end))).next();

@@ -83,7 +83,8 @@ impl GoldenCommands for Commands {
                     "double" => Kind::Double,
                     other => panic!("{other} is no kind"),
                 };
-                let (exact, timeout) = (words.flag("exact"), words.number("timeout").map(Millis));
+                let exact = words.flag("exact");
+                let timeout = words.number("timeout").map(Millis);
                 let config = Config { kind, parties, exact, timeout };
                 barrier::Operation::Create(Create {
                     barrier: name,
@@ -99,7 +100,8 @@ impl GoldenCommands for Commands {
                     Attach::None
                 };
                 let id = words.text("id").into();
-                let (wait, generation) = (!words.flag("try"), words.number("generation"));
+                let wait = !words.flag("try");
+                let generation = words.number("generation");
                 barrier::Operation::Enter(Enter { barrier: name, id, attach, wait, generation })
             }
             "leave" => barrier::Operation::Leave(claim(script, words, name)),

@@ -36,7 +36,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let (id, session) = (0..IDS.len(), 1..=SESSIONS);
+    let id = 0..IDS.len();
+    let session = 1..=SESSIONS;
     let live = prop_oneof![
         1 => Just(None),
         5 => (session.clone(), prop::bool::weighted(0.4)).prop_map(Some),
@@ -110,7 +111,9 @@ impl Model {
         } else if self.line.len() >= parties {
             self.end(true);
         }
-        let (line, inside, out) = (&self.line, &self.inside, &self.out);
+        let line = &self.line;
+        let inside = &self.inside;
+        let out = &self.out;
         self.sessions.retain(|id, private| {
             !*private || line.iter().chain(inside).chain(out).any(|(_, session)| *session == Some(*id))
         });
@@ -119,7 +122,8 @@ impl Model {
     fn drop(&mut self, ended: &BTreeSet<u64>) {
         self.sessions.retain(|id, _| !ended.contains(id));
         let survives = |(_, session): &Party| session.is_none_or(|session| !ended.contains(&session));
-        let (waiting, was_inside) = (self.line.len(), !self.inside.is_empty());
+        let waiting = self.line.len();
+        let was_inside = !self.inside.is_empty();
         self.line.retain(survives);
         self.inside.retain(survives);
         self.out.retain(survives);
@@ -267,7 +271,8 @@ fn take(driver: &mut Driver, step: &Step) -> (ExpectedResult, Option<PartyPositi
         Step::Open(id) => done(driver.open(*id)),
         Step::Enter { id, session: live, wait } => {
             let attach = live.map_or(Attach::None, |(session, private)| attach(session, private));
-            let (barrier, id) = (NAME.into(), IDS[*id].into());
+            let barrier = NAME.into();
+            let id = IDS[*id].into();
             let enter = Enter { barrier, id, attach, wait: *wait, generation: None };
             said(run(driver, barrier::Operation::Enter(enter)))
         }

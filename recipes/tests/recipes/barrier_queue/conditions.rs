@@ -275,7 +275,8 @@ impl Run {
     }
 
     fn check(&self) -> Result<(), TestCaseError> {
-        let (view, model) = (self.driver.store.view(), &self.model);
+        let view = self.driver.store.view();
+        let model = &self.model;
         let seen = queue::progress(view, QUEUE).unwrap();
         prop_assert_eq!(seen.filling.number, model.number, "generation");
         prop_assert_eq!(seen.filling.live, model.items.len() as u64, "items");

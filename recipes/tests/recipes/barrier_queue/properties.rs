@@ -173,7 +173,8 @@ impl Run {
                 self.model.finalizers.clear();
                 self.model.released_names.clear();
                 self.named_sends.clear();
-                (self.model.number, self.model.finalizer_flying) = (1, false);
+                self.model.number = 1;
+                self.model.finalizer_flying = false;
                 self.receipts.clear();
             }
             Step::Release => {

@@ -83,7 +83,8 @@ proptest! {
                 Step::Add { name, delta, min, max } => {
                     let previous = model.get(&name).map_or(0, |(value, _)| *value);
                     let sum = i128::from(previous) + i128::from(delta);
-                    let (least, most) = (min.unwrap_or(MIN).max(MIN), max.unwrap_or(MAX).min(MAX));
+                    let least = min.unwrap_or(MIN).max(MIN);
+                    let most = max.unwrap_or(MAX).min(MAX);
                     let expect = if (i128::from(least)..=i128::from(most)).contains(&sum) {
                         let sum = i64::try_from(sum).unwrap();
                         if delta != 0 {

@@ -89,8 +89,12 @@ fn breaking_thousands_of_holds_takes_effect_immediately() {
     driver.open(9_001);
     let again = |driver: &mut Driver, id: u64| {
         let mode = Mode::Exclusive;
-        let (attach, owner, meta) = (attach(id, false), "".into(), "".into());
-        let (wait, reentrant, convert) = (true, false, false);
+        let attach = attach(id, false);
+        let owner = "".into();
+        let meta = "".into();
+        let wait = true;
+        let reentrant = false;
+        let convert = false;
         let acquire =
             Acquire { lock: "db".into(), mode, attach, owner, meta, wait, reentrant, convert, within: None };
         driver.run(&Operation::Lock(lock::Operation::Acquire(acquire))).unwrap()
@@ -171,7 +175,8 @@ fn meeting(driver: &mut Driver, kind: barrier::Kind, exact: bool) {
 }
 
 fn enter(driver: &mut Driver, id: u64, attach: Attach) -> barrier::Outcome {
-    let (barrier, id) = ("b".into(), id.to_string().into());
+    let barrier = "b".into();
+    let id = id.to_string().into();
     at(
         driver,
         barrier::Operation::Enter(barrier::Enter { barrier, id, attach, wait: true, generation: None }),
@@ -245,7 +250,8 @@ fn thousands_of_parties_enter_and_leave_a_double_barrier_together() {
         assert!(indexes.is_sorted_by(|one, next| one < next) && indexes.len() as u64 >= MANY - 2);
         let before = driver.store.revision();
         for id in (1..=MANY - 3).chain([MANY]).chain((!exact).then_some(MANY + 1)) {
-            let (barrier, id) = ("b".into(), id.to_string().into());
+            let barrier = "b".into();
+            let id = id.to_string().into();
             let claim = barrier::PartyRef { barrier, id, session: None, generation: None, failed: None };
             at(&mut driver, barrier::Operation::Leave(claim));
         }
@@ -268,7 +274,8 @@ fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     let mut driver = Driver::new();
     let run = |driver: &mut Driver, operation| driver.run(&Operation::Latch(operation)).unwrap();
     let create = || {
-        let (latch, count) = ("l".into(), MANY);
+        let latch = "l".into();
+        let count = MANY;
         latch::Operation::Create(latch::Create { latch, count, members: Vec::new(), ttl: None })
     };
     let down = |id: u64| {

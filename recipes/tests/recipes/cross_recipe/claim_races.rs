@@ -37,7 +37,10 @@ fn locks() -> Recipe {
     use coracle_recipes::lock::Operation::{Acquire, Break, Release, Withdraw};
     let of = |session| lock::LockClaimRef { lock: "x".into(), session, token: None };
     let ask = |session, wait| {
-        let (lock, owner, meta, attach) = ("x".into(), "".into(), "".into(), Attach::Session(session));
+        let lock = "x".into();
+        let owner = "".into();
+        let meta = "".into();
+        let attach = Attach::Session(session);
         let mode = lock::Mode::Exclusive;
         Acquire(lock::Acquire {
             lock,
@@ -67,7 +70,10 @@ fn semaphores() -> Recipe {
     use coracle_recipes::semaphore::Operation::{Acquire, Break, Release, Withdraw};
     let of = |session| semaphore::PermitClaimRef { semaphore: "x".into(), session, token: None };
     let ask = |session, wait| {
-        let (semaphore, owner, meta, attach) = ("x".into(), "".into(), "".into(), Attach::Session(session));
+        let semaphore = "x".into();
+        let owner = "".into();
+        let meta = "".into();
+        let attach = Attach::Session(session);
         Acquire(semaphore::Acquire { semaphore, permits: 2, limit: Some(3), attach, owner, meta, wait })
             .into()
     };
@@ -88,7 +94,9 @@ fn elections() -> Recipe {
     let ask = |session, wait| {
         let candidacy =
             election::Candidacy { priority: 0, value: Vec::new().into(), content_type: ContentType::Text };
-        let (election, owner, attach) = ("x".into(), "".into(), Attach::Session(session));
+        let election = "x".into();
+        let owner = "".into();
+        let attach = Attach::Session(session);
         Campaign(election::Campaign { election, candidacy, attach, owner, wait }).into()
     };
     Recipe {
@@ -112,7 +120,8 @@ fn barriers() -> Recipe {
         failed: None,
     };
     let ask = |session: SessionId, wait| {
-        let (id, attach) = (session.0.to_string().into(), Attach::Session(session));
+        let id = session.0.to_string().into();
+        let attach = Attach::Session(session);
         Enter(barrier::Enter { barrier: "x".into(), id, attach, wait, generation: None }).into()
     };
     let config = barrier::Config { kind: barrier::Kind::Double, parties: 2, exact: false, timeout: None };
@@ -130,8 +139,10 @@ fn barriers() -> Recipe {
 
 fn groups() -> Recipe {
     let ask = |session, _| {
-        let (group, id, attach, payload) =
-            ("x".into(), "1".into(), Attach::Session(session), Vec::new().into());
+        let group = "x".into();
+        let id = "1".into();
+        let attach = Attach::Session(session);
+        let payload = Vec::new().into();
         group::Operation::Join(group::Join {
             group,
             id,
@@ -143,7 +154,8 @@ fn groups() -> Recipe {
         .into()
     };
     let leave = group::Leave { group: "x".into(), id: "1".into(), session: Some(OURS) };
-    let (stake, release) = (group::claimed_resource("x", "1", OURS), group::Operation::Leave(leave).into());
+    let stake = group::claimed_resource("x", "1", OURS);
+    let release = group::Operation::Leave(leave).into();
     Recipe {
         name: "group",
         stake,
@@ -162,7 +174,8 @@ fn services() -> Recipe {
     let ask = |session, _| {
         let description =
             service::InstanceDescription { address: "a".into(), ..service::InstanceDescription::default() };
-        let (status, attach) = (service::Status::Passing, Attach::Session(session));
+        let status = service::Status::Passing;
+        let attach = Attach::Session(session);
         service::Operation::Register(Box::new(service::Register {
             named: named(),
             description,
@@ -173,8 +186,8 @@ fn services() -> Recipe {
         }))
         .into()
     };
-    let (stake, release) =
-        (service::claimed_resource("x", "1", OURS), service::Operation::Deregister(named()).into());
+    let stake = service::claimed_resource("x", "1", OURS);
+    let release = service::Operation::Deregister(named()).into();
     Recipe {
         name: "service",
         stake,
@@ -244,8 +257,8 @@ impl<'r> Run<'r> {
     }
 
     fn step(&mut self, step: ClaimStep, (claim, request): (ClaimId, u64), operation: &Operation) -> bool {
-        let (claim_requester, stakes) =
-            (Requester { claim, request: Some(request) }, vec![self.recipe.stake.clone()]);
+        let claim_requester = Requester { claim, request: Some(request) };
+        let stakes = vec![self.recipe.stake.clone()];
         self.driver
             .action(Action::Claim(Box::new(ClaimCommand {
                 step,
@@ -338,7 +351,8 @@ fn checkpoint_at_any_time_preserves_the_requesters() {
     let (recipe, events) =
         (locks(), [Event::Granted, GivenUp(1), Repeated, AskedByAnother, Released(A), Released(B)]);
     for moments in 0..1 << events.len() {
-        let (mut run, mut disk) = (Run::begin(&recipe), std::collections::BTreeMap::new());
+        let mut run = Run::begin(&recipe);
+        let mut disk = std::collections::BTreeMap::new();
         for (number, event) in events.into_iter().enumerate() {
             assert!(run.happen(event));
             if moments >> number & 1 == 0 {
@@ -375,7 +389,8 @@ fn repeated_claim_uses_no_space_and_no_revision() {
 
 #[test]
 fn claim_step_is_rejected_below_its_feature_level() {
-    let (claim_requester, stakes) = (Requester { claim: A, request: None }, vec![locks().stake]);
+    let claim_requester = Requester { claim: A, request: None };
+    let stakes = vec![locks().stake];
     let claiming = Box::new(ClaimCommand {
         step: ClaimStep::Release,
         requester: claim_requester,

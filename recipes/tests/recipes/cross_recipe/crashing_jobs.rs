@@ -49,7 +49,9 @@ impl Source {
                     .into()
                 }
                 Self::Subscription => {
-                    let (headers, content_type, body) = (Vec::new(), ContentType::Text, value.into());
+                    let headers = Vec::new();
+                    let content_type = ContentType::Text;
+                    let body = value.into();
                     let message = topic::NewTopicMessage {
                         key: None,
                         ttl: None,
@@ -69,7 +71,9 @@ impl Source {
 
     /// Returns for each job whether it is the poison, and the operation that acknowledges it.
     fn receive(self, driver: &mut Driver, max: u32, attach: Attach) -> Vec<(bool, Operation)> {
-        let (visibility, acks, bound) = (Some(VISIBILITY), Vec::new(), attach != Attach::None);
+        let visibility = Some(VISIBILITY);
+        let acks = Vec::new();
+        let bound = attach != Attach::None;
         let receive: Operation = match self {
             Self::Queue => {
                 let terms =
@@ -79,7 +83,9 @@ impl Source {
                 queue::Operation::Receive(receive).into()
             }
             Self::Subscription => {
-                let (from, max, acks) = (subscription(), max.into(), Vec::new());
+                let from = subscription();
+                let max = max.into();
+                let acks = Vec::new();
                 topic::Operation::Receive(topic::Receive { from, attach, max, visibility, acks, ack: false })
                     .into()
             }

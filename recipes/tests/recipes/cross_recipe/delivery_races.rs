@@ -66,7 +66,9 @@ fn subscriptions(driver: &mut Driver) -> Receive {
                 .into(),
         )
         .unwrap();
-    let (headers, content_type, body) = (Vec::new(), ContentType::Text, Vec::new().into());
+    let headers = Vec::new();
+    let content_type = ContentType::Text;
+    let body = Vec::new().into();
     let messages =
         vec![topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None }];
     driver
@@ -137,7 +139,8 @@ fn message_has_one_receiver_or_is_settled_in_every_ordering() {
             assert!(driver.open(1) && driver.open(2));
             let receive = fill(&mut driver);
             let ours = receive(&mut driver, Attach::Session(SessionId(1))).expect("a message");
-            let (mut with, mut is_decided) = (With::Us, false);
+            let mut with = With::Us;
+            let mut is_decided = false;
             for event in order {
                 let story = format!("{name}: {event:?} of {order:?}, with {with:?}");
                 match event {

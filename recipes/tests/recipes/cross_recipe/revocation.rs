@@ -62,8 +62,12 @@ fn session(who: u8) -> SessionId {
 }
 
 fn acquire(driver: &mut Driver, who: u8, name: &str, attach: Attach) {
-    let (mode, owner, meta) = (lock::Mode::Exclusive, "".into(), "".into());
-    let (wait, reentrant, convert) = (true, false, false);
+    let mode = lock::Mode::Exclusive;
+    let owner = "".into();
+    let meta = "".into();
+    let wait = true;
+    let reentrant = false;
+    let convert = false;
     let acquire = lock::Acquire {
         lock: name.into(),
         mode,

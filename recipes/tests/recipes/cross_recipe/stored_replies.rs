@@ -12,7 +12,8 @@ const BODY_BYTES: usize = 10_000;
 /// Runs an operation with the same idempotency key each time.
 fn run_once(driver: &mut Driver, operation: &Operation) -> Outcome {
     let idempotency = Some(IdempotencyKey { key: "k".into(), fingerprint: 1 });
-    let (principal, action) = (Principal("ann".into()), Action::One(operation.encode()));
+    let principal = Principal("ann".into());
+    let action = Action::One(operation.encode());
     let reply = driver.command(&Command { principal, idempotency, guards: Vec::new(), action });
     let Ok(coracle_store::Outcome::Program(bytes)) = reply.result else { panic!("{reply:?}") };
     Outcome::decode(&bytes).unwrap()

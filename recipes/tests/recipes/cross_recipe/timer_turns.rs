@@ -38,14 +38,16 @@ fn ready(driver: &Driver, queue: &str) -> u64 {
 
 /// Fires timers between unrelated writes until `is_done`. Returns the number of entries, and the most rows of one.
 fn advance_until(driver: &mut Driver, is_done: impl Fn(&Driver) -> bool) -> (u64, u64) {
-    let (mut entries, mut most_rows) = (0, 0);
+    let mut entries = 0;
+    let mut most_rows = 0;
     driver.now.0 += 2_000;
     while !is_done(driver) {
         assert!(driver.store.due().is_some_and(|at| at <= driver.now));
         driver.action(crate::driver::put("unrelated", 1)).unwrap();
         let before = taken().rows;
         driver.action(Action::Advance).unwrap();
-        (entries, most_rows) = (entries + 1, most_rows.max(taken().rows - before));
+        entries = entries + 1;
+        most_rows = most_rows.max(taken().rows - before);
     }
     (entries, most_rows)
 }

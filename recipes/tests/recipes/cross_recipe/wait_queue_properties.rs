@@ -190,7 +190,8 @@ proptest! {
 
     #[test]
     fn semaphore_agrees_with_the_model(steps in steps(), stays in any::<bool>()) {
-        let (mut run, mut seen) = (Run::new(), BTreeMap::new());
+        let mut run = Run::new();
+        let mut seen = BTreeMap::new();
         // How many there are, and whether that was set by itself.
         let mut limit = None;
         let claim = |session: u64| semaphore::PermitClaimRef {
@@ -295,7 +296,9 @@ proptest! {
 
     #[test]
     fn election_agrees_with_the_model(steps in steps()) {
-        let (mut run, mut seen, mut newest) = (Run::new(), BTreeMap::new(), (0, 0));
+        let mut run = Run::new();
+        let mut seen = BTreeMap::new();
+        let mut newest = (0, 0);
         // What the leader said last, if it said anything.
         let mut proclaimed: Option<(u64, &[u8])> = None;
         let claim = |session: u64, token| election::CandidateRef {

@@ -23,7 +23,8 @@ impl GoldenCommands for Commands {
                     None => "vacant\n".into(),
                 };
                 for place in &seen.candidates {
-                    let (who, priority) = (script.who(place.session), place.terms.priority);
+                    let who = script.who(place.session);
+                    let priority = place.terms.priority;
                     let _ = writeln!(text, "{}. {who} priority={priority}", place.position);
                 }
                 text
@@ -108,7 +109,8 @@ impl GoldenCommands for Commands {
 }
 
 fn claim(script: &mut Script, words: &mut script::CommandArgs) -> CandidateRef {
-    let (election, session) = (words.text("election").into(), script.id(&words.text("session")));
+    let election = words.text("election").into();
+    let session = script.id(&words.text("session"));
     CandidateRef { election, session, token: words.number("token").map(Revision) }
 }
 

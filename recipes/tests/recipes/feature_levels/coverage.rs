@@ -49,11 +49,13 @@ fn recorded_and_generated_entries_reach_each_rule_of_levels_8_and_9() {
 }
 
 fn check_level_8(entries: &[Entry], level: FeatureLevel) {
-    let (mut counts, mut throttled) = (BTreeMap::from(COMMANDS.map(|name| (name, 0))), 0);
+    let mut counts = BTreeMap::from(COMMANDS.map(|name| (name, 0)));
+    let mut throttled = 0;
     for run in runs(entries) {
         let mut store = Store::new(Box::new(Recipes), level);
         for entry in run {
-            let (bytes, before) = (&entry.command, (store.hash(), store.settings().clone()));
+            let bytes = &entry.command;
+            let before = (store.hash(), store.settings().clone());
             if let Err(rejection) = store.apply(entry.time, bytes).result {
                 throttled += u32::from(format!("{rejection:?}").contains("WriteRateExceeded"));
                 continue;
@@ -72,12 +74,16 @@ fn check_level_8(entries: &[Entry], level: FeatureLevel) {
 fn check_level_9(entries: &[Entry], level: FeatureLevel) {
     let mut counts = BTreeMap::<_, u32>::new();
     for run in runs(entries) {
-        let (mut store, mut replies) = (Store::new(Box::new(Recipes), level), BTreeMap::new());
+        let mut store = Store::new(Box::new(Recipes), level);
+        let mut replies = BTreeMap::new();
         for entry in run {
             let bytes = &entry.command;
             let Command { principal, idempotency, action, .. } = Command::decode(bytes).unwrap();
-            let (text, live, runs) = (describe(action), store.live_bytes(), runs_of(&store));
-            let (revision, readable) = (store.revision(), store.compact_revision());
+            let text = describe(action);
+            let live = store.live_bytes();
+            let runs = runs_of(&store);
+            let revision = store.revision();
+            let readable = store.compact_revision();
             let reply = store.apply(entry.time, bytes);
 
             let has_values = reply.clone().remove_values();

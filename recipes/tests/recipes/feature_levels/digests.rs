@@ -30,7 +30,8 @@ pub fn lines(level: FeatureLevel) -> Vec<String> {
 /// Asserts that the replies and rows are those of the release, if the level has digests.
 pub fn check(level: FeatureLevel) {
     if level.0 >= FeatureLevel::WAITER_EVICTION.0 {
-        let (actual, recorded) = (lines(level), std::fs::read_to_string(file(level, "digests")).unwrap());
+        let actual = lines(level);
+        let recorded = std::fs::read_to_string(file(level, "digests")).unwrap();
         assert_eq!(actual.len(), recorded.lines().count());
         for (actual, recorded) in actual.iter().zip(recorded.lines()) {
             assert_eq!(actual, recorded, "level {}", level.0);

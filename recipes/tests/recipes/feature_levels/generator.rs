@@ -207,7 +207,8 @@ impl Generator {
     }
 
     fn access_change(&mut self) -> AuthChange {
-        let (user, role) = (self.pick(&USERS), self.pick(&ROLES));
+        let user = self.pick(&USERS);
+        let role = self.pick(&ROLES);
         match self.below(14) {
             0 => AuthChange::SetEnabled(self.chance(70)),
             1 | 2 => {
@@ -266,7 +267,8 @@ impl Generator {
             Requester { claim: ClaimId(self.below(3)), request: self.chance(80).then(|| self.below(3)) };
         let key = Key::new(ResourceType::KV, b"claimed");
         let operation = if step == ClaimStep::Request {
-            let (value, lease) = (Some(self.value()), None);
+            let value = Some(self.value());
+            let lease = None;
             let put =
                 etcd::EtcdPut { key: key.clone(), value, lease, keeps_lease: false, return_previous: false };
             Operation::Etcd(Box::new(etcd::EtcdTxn::single(etcd::EtcdOp::Put(put))))
@@ -307,7 +309,8 @@ impl Generator {
         use Comparison::{Equal, Greater, Less, NotEqual};
         let mut compares = Vec::new();
         for _ in 0..self.below(2) {
-            let (small, revision) = (self.byte(3).into(), self.revision().0.cast_signed());
+            let small = self.byte(3).into();
+            let revision = self.revision().0.cast_signed();
             let targets = [
                 EtcdCompareTarget::Version(small),
                 EtcdCompareTarget::Created(revision),
@@ -315,7 +318,8 @@ impl Generator {
                 EtcdCompareTarget::Value(self.value()),
                 EtcdCompareTarget::Lease(small),
             ];
-            let (is, than) = (self.pick(&[Equal, NotEqual, Less, Greater]), self.pick(&targets));
+            let is = self.pick(&[Equal, NotEqual, Less, Greater]);
+            let than = self.pick(&targets);
             compares.push(etcd::EtcdCompare { keys: self.keys(), comparison: is, target: than });
         }
         let then = (0..=self.below(2)).map(|_| self.step(may_nest)).collect();

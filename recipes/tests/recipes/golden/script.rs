@@ -159,7 +159,10 @@ impl Script {
 
     fn entry(&mut self, words: &mut CommandArgs, input: &str) -> String {
         let idempotency = words.maybe("retry").map(|key| IdempotencyKey { key: key.into(), fingerprint: 0 });
-        let (mut guards, mut conditions, mut then, mut otherwise) = (vec![], vec![], vec![], vec![]);
+        let mut guards = vec![];
+        let mut conditions = vec![];
+        let mut then = vec![];
+        let mut otherwise = vec![];
         for line in input.lines().filter(|line| !line.trim().is_empty()) {
             let (kind, rest) = line.trim().split_once(' ').expect("a line of if, then, else or guard");
             match kind {

@@ -21,7 +21,8 @@ impl GoldenCommands for Commands {
                 for (id, session, member) in group::members(view, &name) {
                     let progress =
                         member.progress.map(|done| format!(" progress={done}")).unwrap_or_default();
-                    let (who, payload) = (script.who(session), String::from_utf8_lossy(&member.payload));
+                    let who = script.who(session);
+                    let payload = String::from_utf8_lossy(&member.payload);
                     let _ = write!(text, "\n{id} by={who} payload={payload:?}{progress}");
                 }
                 Some(text)

@@ -36,7 +36,9 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let (name, id, session) = (0..NAMES.len(), 0..IDS.len(), 1..=SESSIONS);
+    let name = 0..NAMES.len();
+    let id = 0..IDS.len();
+    let session = 1..=SESSIONS;
     let live = prop_oneof![
         1 => Just(None),
         4 => (session.clone(), prop::bool::weighted(0.3)).prop_map(Some),
@@ -208,7 +210,8 @@ proptest! {
         let ids: Vec<String> = ids.into_iter().collect();
         let gone = gone.index(ids.len());
         let rest: Vec<&String> = ids.iter().filter(|id| **id != ids[gone]).collect();
-        let (before, after) = (group::assign_slots(&ids, 256), group::assign_slots(&rest, 256));
+        let before = group::assign_slots(&ids, 256);
+        let after = group::assign_slots(&rest, 256);
         prop_assert_eq!((before.len(), after.len()), (256, 256));
         for (owner, heir) in before.into_iter().zip(after) {
             prop_assert!(owner == gone || ids[owner] == *rest[heir]);

@@ -23,7 +23,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let (name, id) = (0..NAMES.len(), 0..IDS.len());
+    let name = 0..NAMES.len();
+    let id = 0..IDS.len();
     let members = prop_oneof![2 => Just(BTreeSet::new()), 1 => btree_set(id.clone(), 1..4)];
     let step = prop_oneof![
         3 => (name.clone(), 0_u64..5, members).prop_map(|(name, count, members)| Step::Create { name, count, members }),

@@ -102,7 +102,9 @@ fn full_wait_queue_advances_without_touching_later_waiters() {
 fn deadlock_detection_is_exact_across_full_wait_queues() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     let most = MAX_WAITERS - 10;
-    let (left, right, other) = (MAX_WAITERS + 1, MAX_WAITERS + 2, MAX_WAITERS + 3);
+    let left = MAX_WAITERS + 1;
+    let right = MAX_WAITERS + 2;
+    let other = MAX_WAITERS + 3;
     for id in [left, right, other] {
         apply(&mut store, Action::One(coracle_store::Operation::OpenSession(open(id)))).unwrap();
     }
@@ -240,7 +242,8 @@ fn holds_and_waits_per_session_are_limited() {
     run(&mut store, claim(0)).unwrap();
     // All of it goes in one revision.
     let close = coracle_store::Operation::CloseSession(SessionId(1));
-    let (conditions, otherwise) = (Vec::new(), Vec::new());
+    let conditions = Vec::new();
+    let otherwise = Vec::new();
     apply(&mut store, Action::Transaction(Transaction { conditions, then: vec![close], otherwise })).unwrap();
     assert_eq!(newest(&store).events.len(), most + 1);
     assert_eq!(lock::names(store.view(), "", None, 9), ["full"]);

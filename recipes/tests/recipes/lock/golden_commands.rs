@@ -26,7 +26,8 @@ impl GoldenCommands for Commands {
                     let _ = writeln!(text, "{} since={}ms", hold(script, held), held.since.0);
                 }
                 for place in &line.waiters {
-                    let (who, mode) = (script.who(place.session), mode(place.terms));
+                    let who = script.who(place.session);
+                    let mode = mode(place.terms);
                     let _ = writeln!(text, "{}. {who}{mode} since={}ms", place.position, place.since.0);
                 }
                 let _ = writeln!(text, "waiting={}", line.waiting);
@@ -42,7 +43,8 @@ impl GoldenCommands for Commands {
             }
             "names" => {
                 let limit = words.number("limit").map_or(100, |limit| usize::try_from(limit).expect("small"));
-                let (prefix, after) = (words.maybe("prefix").unwrap_or_default(), words.maybe("after"));
+                let prefix = words.maybe("prefix").unwrap_or_default();
+                let after = words.maybe("after");
                 format!("{:?}", lock::names(script.store.view(), &prefix, after.as_deref(), limit))
             }
             "keys" => format!("{} keys of locks", script.store.view().scan(lock::RESOURCE_TYPE, &[]).count()),
@@ -155,7 +157,8 @@ impl GoldenCommands for Commands {
 }
 
 fn claim(script: &mut Script, words: &mut script::CommandArgs) -> LockClaimRef {
-    let (lock, session) = (words.text("lock").into(), script.id(&words.text("session")));
+    let lock = words.text("lock").into();
+    let session = script.id(&words.text("session"));
     LockClaimRef { lock, session, token: words.number("token").map(Revision) }
 }
 

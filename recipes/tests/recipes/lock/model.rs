@@ -201,7 +201,8 @@ impl Model {
         let mut model = Self { revision: u64::MAX, ..self.clone() };
         loop {
             for line in &mut model.lines {
-                (line.closed, line.config) = (None, Config::default());
+                line.closed = None;
+                line.config = Config::default();
             }
             model.advance();
             let waiting: BTreeSet<u64> =
@@ -248,7 +249,10 @@ impl Model {
                 if let Some(wait) = line.wait(*session) {
                     return wait.mode == *mode && wait.together.is_empty();
                 }
-                let (session, owner, mode, together) = (*session, *owner, *mode, Vec::new());
+                let session = *session;
+                let owner = *owner;
+                let mode = *mode;
+                let together = Vec::new();
                 self.join(
                     &[*lock],
                     |_| Wait { session, mode, owner, together: together.clone(), converts: false },
@@ -268,7 +272,8 @@ impl Model {
                 if all.iter().any(|lock| self.lines[*lock].has(*session)) {
                     return same == all.len();
                 }
-                let (session, owner) = (*session, "");
+                let session = *session;
+                let owner = "";
                 let claim = |lock: usize| Wait {
                     session,
                     mode: locks[&lock],
@@ -279,7 +284,8 @@ impl Model {
                 self.join(&all, claim, *wait) && self.attach(session, *private)
             }
             Step::Release { lock, session, token } => {
-                let (now, line) = (self.now, &mut self.lines[*lock]);
+                let now = self.now;
+                let line = &mut self.lines[*lock];
                 match line.holders.iter_mut().find(|hold| hold.session == *session) {
                     Some(_) if *token == Some(false) => return false,
                     Some(hold) if hold.count > 1 => hold.count -= 1,

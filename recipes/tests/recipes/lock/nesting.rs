@@ -19,11 +19,17 @@ enum Verdict {
 }
 
 fn acquire(driver: &mut Driver, session: u64, locks: &[(Box<str>, Mode)], within: &[u64]) -> Verdict {
-    let (attach, owner, wait) = (Attach::Session(SessionId(session)), "".into(), true);
+    let attach = Attach::Session(SessionId(session));
+    let owner = "".into();
+    let wait = true;
     let within = (!within.is_empty()).then(|| within.iter().copied().map(SessionId).collect());
     let operation = match locks {
         [(lock, mode)] => {
-            let (lock, mode, meta, reentrant, convert) = (lock.clone(), *mode, "".into(), false, false);
+            let lock = lock.clone();
+            let mode = *mode;
+            let meta = "".into();
+            let reentrant = false;
+            let convert = false;
             Operation::Acquire(Acquire { lock, mode, attach, owner, meta, wait, reentrant, convert, within })
         }
         _ => Operation::AcquireMany(AcquireMany { locks: locks.to_vec(), attach, owner, wait, within }),
@@ -61,7 +67,8 @@ proptest! {
     fn nested_sessions_deadlock_exactly_when_one_session_does(
         steps in prop::collection::vec((0..4_u64, prop::collection::btree_map(0..5_u8, any::<bool>(), 0..3)), 1..40),
     ) {
-        let (mut nested, mut shared) = (Driver::new(), Driver::new());
+        let mut nested = Driver::new();
+        let mut shared = Driver::new();
         let mut callers: [Vec<Block>; 4] = Default::default();
         (1..=4).for_each(|id| assert!(shared.open(id)));
         for (session, (caller, locks)) in (100..).zip(steps) {

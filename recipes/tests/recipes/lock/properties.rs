@@ -34,7 +34,8 @@ enum StepBias {
 
 fn steps(mostly: StepBias) -> impl Strategy<Value = Vec<Step>> {
     let timed = mostly == StepBias::Times;
-    let (lock, session) = (0..LOCKS.len(), 1..=if mostly == StepBias::Waits { 4 } else { SESSIONS });
+    let lock = 0..LOCKS.len();
+    let session = 1..=if mostly == StepBias::Waits { 4 } else { SESSIONS };
     let acquire = (
         (lock.clone(), session.clone(), mode()),
         prop_oneof![4 => Just("ann"), 1 => Just("bob")],
@@ -113,11 +114,13 @@ fn operation(step: &Step, store: &Store) -> Option<Operation> {
     };
     Some(match step {
         Step::Acquire { lock, session, mode, owner, wait, private, reentrant } => {
-            let (wait, reentrant) = (*wait, *reentrant);
+            let wait = *wait;
+            let reentrant = *reentrant;
             Operation::Acquire(Acquire { wait, reentrant, ..acquire(lock, session, mode, *private, owner) })
         }
         Step::Convert { lock, session, mode, wait } => {
-            let (wait, convert) = (*wait, true);
+            let wait = *wait;
+            let convert = true;
             Operation::Acquire(Acquire { wait, convert, ..acquire(lock, session, mode, false, "") })
         }
         Step::Together { locks, session, wait, private } => Operation::AcquireMany(AcquireMany {
@@ -214,7 +217,8 @@ impl Tokens {
     /// Checks that each grant's token is greater than all earlier ones in any lock, and that a guard accepts it exactly
     /// while it is held. A claim on several locks has a single token.
     fn check(&mut self, driver: &mut Driver, model: &Model) {
-        let (mut standing, mut whose) = (BTreeMap::new(), BTreeMap::new());
+        let mut standing = BTreeMap::new();
+        let mut whose = BTreeMap::new();
         for (lock, line) in model.lines.iter().enumerate() {
             let Some(snapshot) = lock::read(driver.store.view(), LOCKS[lock], 100) else { continue };
             assert!(
@@ -275,8 +279,10 @@ fn everything(view: View<'_>) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 fn behaves(steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let (mut driver, mut model) = (Driver::new(), Model::new());
-    let (mut tokens, mut seen) = (Tokens::default(), BTreeMap::new());
+    let mut driver = Driver::new();
+    let mut model = Model::new();
+    let mut tokens = Tokens::default();
+    let mut seen = BTreeMap::new();
     for step in steps {
         let before = driver.store.revision();
         let model_before = model.clone();

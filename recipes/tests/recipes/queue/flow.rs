@@ -210,8 +210,9 @@ impl Model {
                 };
                 run(driver, configure(change));
                 self.overtaken_by.retain(|_, _| fair);
-                (self.fair, self.group_concurrency, self.max_in_flight) =
-                    (fair, group_concurrency as usize, max_in_flight as usize);
+                self.fair = fair;
+                self.group_concurrency = group_concurrency as usize;
+                self.max_in_flight = max_in_flight as usize;
             }
         }
     }

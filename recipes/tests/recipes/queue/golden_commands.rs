@@ -72,7 +72,8 @@ impl GoldenCommands for Commands {
                 }
             }
             "broadcast" => {
-                let (name, after) = (words.text("queue"), words.number("after").unwrap_or(0));
+                let name = words.text("queue");
+                let after = words.number("after").unwrap_or(0);
                 let view = script.store.view();
                 let Some((generation, slot)) = queue::broadcast(view, &name, after) else {
                     return Some("nothing".into());
@@ -142,7 +143,8 @@ impl GoldenCommands for Commands {
             "pause" => queue::Operation::Pause(name, true),
             "resume" => queue::Operation::Pause(name, false),
             "transfer" => {
-                let (from, to) = (script.id(&words.text("from")), script.id(&words.text("to")));
+                let from = script.id(&words.text("from"));
+                let to = script.id(&words.text("to"));
                 queue::Operation::Transfer { queue: name, from, to }
             }
             other => panic!("{other} is nothing that a queue does"),

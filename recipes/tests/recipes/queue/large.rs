@@ -107,7 +107,8 @@ fn empty_generations_are_skipped_on_a_small_stack() {
         driver.action(Action::RaiseLevel(FeatureLevel::NEWEST)).unwrap();
         ack(&mut driver, first);
         let waiting = |driver: &Driver| queue::progress(driver.store.view(), QUEUE).unwrap().waiting;
-        let (mut entries, mut left) = (0, waiting(&driver));
+        let mut entries = 0;
+        let mut left = waiting(&driver);
         assert!(left > count as u64 / 2, "one entry does not end them all");
         while left > 0 {
             driver.wait(1);
@@ -155,7 +156,9 @@ fn take(driver: &mut Driver, session: u64, count: usize) {
     let attach = Attach::Session(SessionId(session));
     let mut taken = 0;
     while taken < count {
-        let (queue, attach, acks) = (QUEUE.into(), attach.clone(), Vec::new());
+        let queue = QUEUE.into();
+        let attach = attach.clone();
+        let acks = Vec::new();
         let receive = Receive { queue, terms, attach, wait: false, acks, owner: None };
         let Outcome::Delivered(delivered) = run(driver, Operation::Receive(receive)) else {
             panic!("refused")
@@ -228,7 +231,9 @@ fn many_receivers_are_served_in_their_order() {
     let mut tickets = Vec::new();
     for id in 1..=400 {
         assert!(driver.open(id));
-        let (queue, attach, acks) = (QUEUE.into(), Attach::Session(SessionId(id)), Vec::new());
+        let queue = QUEUE.into();
+        let attach = Attach::Session(SessionId(id));
+        let acks = Vec::new();
         let outcome = run(
             &mut driver,
             Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }),

@@ -154,7 +154,8 @@ impl Model {
         while let Some(at) = self.messages.iter().position(late) {
             self.fail(at, false, true);
         }
-        let (retention, before) = (self.config.retention.0, self.messages.len());
+        let retention = self.config.retention.0;
+        let before = self.messages.len();
         self.messages.retain(|sent| sent.at + retention > now);
         self.known.retain(|_, (_, until)| *until > now);
         self.messages.retain(|sent| {
@@ -278,7 +279,8 @@ impl Run {
             // Refused for what comes later in the batch: then the id is nobody's.
             let id = answer.map_or(MessageId { revision: Revision(0), number: 0 }, |sent| sent.id);
             prop_assert!(answer.is_none_or(|sent| !sent.duplicate));
-            let (at, expires) = (after.now, ttl.map(|ttl| after.now + ttl * SECOND));
+            let at = after.now;
+            let expires = ttl.map(|ttl| after.now + ttl * SECOND);
             after.messages.push(Sent { id, at, expires, deliveries: 0, state: State::Ready });
             if let Some(dedup) = dedup {
                 after.known.insert(*dedup, (id, after.now + after.config.dedup_window.0));
@@ -304,7 +306,8 @@ impl Run {
             panic!("refused")
         };
         let revision = self.driver.store.revision().0;
-        let (now, mut expected) = (self.model.now, Vec::new());
+        let now = self.model.now;
+        let mut expected = Vec::new();
         let ready = self.model.messages.iter_mut().filter(|sent| sent.state == State::Ready);
         for sent in ready.take(max as usize) {
             sent.deliveries += 1;
@@ -351,7 +354,9 @@ proptest! {
         let mut driver = Driver::new();
         let configure = Operation::Configure(QUEUE.into(), Some(config.clone()));
         driver.run(&coracle_recipes::Operation::Queue(configure)).unwrap();
-        let (messages, dead, known) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let messages = Vec::new();
+        let dead = Vec::new();
+        let known = BTreeMap::new();
         let model = Model { config, now: driver.now.0, messages, dead, dropped: 0, known };
         let mut run = Run { driver, model, receipts: Vec::new() };
         for step in &steps {

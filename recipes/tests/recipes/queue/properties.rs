@@ -144,7 +144,9 @@ impl Run {
                         0 => State::Ready,
                         delay => State::Delayed { until: self.model.now + delay * 1_000, retry: false },
                     };
-                    let (id, priority, group) = (sent.id, *priority, *group);
+                    let id = sent.id;
+                    let priority = *priority;
+                    let group = *group;
                     self.model.messages.push(Sent { id, priority, group, state, deliveries: 0, owner: None });
                     self.model.totals.sent += 1;
                 }
@@ -272,7 +274,8 @@ impl Run {
                 prop_assert_eq!(deleted, Some(Outcome::Moved(length, false)));
                 self.model.messages.clear();
                 self.model.totals = Totals { since: self.store.view().now().0, ..Totals::default() };
-                (self.model.active, self.model.paused) = (None, false);
+                self.model.active = None;
+                self.model.paused = false;
                 self.configure();
                 self.model.assign(revision);
             }

@@ -14,7 +14,8 @@ fn run(driver: &mut Driver, operation: Operation) -> Outcome {
 }
 
 fn send(driver: &mut Driver, message: Message, replaces: bool) -> queue::Sent {
-    let (messages, replaces) = (vec![message], replaces.then_some(true));
+    let messages = vec![message];
+    let replaces = replaces.then_some(true);
     let request = Send { queue: "q".into(), messages, attach: Attach::None, generation: None, replaces };
     let Outcome::Sent(sent) = run(driver, Operation::Send(request)) else { panic!("not sent") };
     sent[0]

@@ -18,8 +18,8 @@ impl GoldenCommands for Commands {
         let name = words.maybe("rate")?.into();
         Some(Operation::Rate(match rate(words) {
             Some(rate) => {
-                let (tokens, wait) =
-                    (words.number("tokens").unwrap_or(1), span(words, "wait").unwrap_or(Millis(0)));
+                let tokens = words.number("tokens").unwrap_or(1);
+                let wait = span(words, "wait").unwrap_or(Millis(0));
                 rate::Operation::Take(Take { name, rate, tokens, wait })
             }
             None => rate::Operation::Reset(name),

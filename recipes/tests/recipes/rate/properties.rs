@@ -33,11 +33,14 @@ proptest! {
         (count, period, burst) in (1..50u64, 1..3_000u64, 1..6u64),
         steps in vec((prop_oneof![Just(0), 0..1_500u64], 1..4u64, prop_oneof![Just(0), 0..2_000u64]), 1..60),
     ) {
-        let (mut driver, rate) = (Driver::new(), Rate { count, period: Millis(period), burst });
-        let (mut allowed, mut last_served) = (Vec::new(), 0);
+        let mut driver = Driver::new();
+        let rate = Rate { count, period: Millis(period), burst };
+        let mut allowed = Vec::new();
+        let mut last_served = 0;
         for (pause, tokens, wait) in steps {
             driver.wait(pause);
-            let (now, tokens) = (driver.now.0, tokens.min(burst));
+            let now = driver.now.0;
+            let tokens = tokens.min(burst);
             let expected = earliest(&allowed, rate, now, tokens);
             let taken = take(&mut driver, rate, tokens, wait).unwrap();
             prop_assert_eq!((taken.available_at.0, taken.allowed), (expected, expected <= now + wait));

@@ -16,7 +16,8 @@ const INTERVAL: u64 = 1_000;
 fn offer_next_time(driver: &mut Driver) -> (Timestamp, bool) {
     let time = driver.store.view().calendar_time().after(Millis(INTERVAL));
     let stored = schedule::read(driver.store.view(), "s").unwrap();
-    let (name, defined) = (Box::<str>::from("s"), stored.defined);
+    let name = Box::<str>::from("s");
+    let defined = stored.defined;
     let step = |due, action| Operation::Step(Step { name: name.clone(), defined, due, action }).into();
     let prepare = match stored.state.upcoming.first() {
         Some(&due) if due < time => {
@@ -35,7 +36,8 @@ proptest! {
 
     #[test]
     fn no_time_fires_twice_and_a_few_corrections_omit_none(periods in vec((0..60i64, 1..6usize), 1..12)) {
-        let (mut driver, mut fired) = (Driver::new(), BTreeSet::new());
+        let mut driver = Driver::new();
+        let mut fired = BTreeSet::new();
         let definition = plain_definition(Timing::Every(Millis(INTERVAL)));
         driver.run(&Operation::Put { name: "s".into(), definition, times: vec![Timestamp(INTERVAL)] }.into()).unwrap();
         for (period, (seconds, length)) in periods.into_iter().enumerate() {

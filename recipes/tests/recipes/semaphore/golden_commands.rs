@@ -107,7 +107,8 @@ impl GoldenCommands for Commands {
 }
 
 fn claim(script: &mut Script, words: &mut script::CommandArgs) -> PermitClaimRef {
-    let (semaphore, session) = (words.text("semaphore").into(), script.id(&words.text("session")));
+    let semaphore = words.text("semaphore").into();
+    let session = script.id(&words.text("session"));
     PermitClaimRef { semaphore, session, token: words.number("token").map(Revision) }
 }
 

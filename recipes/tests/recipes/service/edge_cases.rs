@@ -12,7 +12,9 @@ use coracle_store::{
 };
 
 fn apply(store: &mut Store, now: u64, action: Action) -> Result<StoreOutcome, StoreRejection> {
-    let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
+    let principal = Principal("ann".into());
+    let idempotency = None;
+    let guards = Vec::new();
     store.apply(Timestamp(now), &Command { principal, idempotency, guards, action }.encode()).result
 }
 
@@ -142,7 +144,8 @@ fn notes_and_unverified_instances_need_their_feature_level() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::WAITER_EVICTION);
     run(&mut store, register("web", 1, Attach::None)).unwrap();
     let Operation::Register(plain) = register("web", 2, Attach::None) else { unreachable!() };
-    let (status, note) = (Some(Status::Critical), Some(Box::from("down")));
+    let status = Some(Status::Critical);
+    let note = Some(Box::from("down"));
     for operation in [
         Operation::Register(Box::new(Register { note: note.clone(), ..*plain.clone() })),
         Operation::Register(Box::new(Register { unverified: Some(true), ..*plain })),

@@ -39,12 +39,14 @@ impl GoldenCommands for Commands {
                 text
             }
             "pick" => {
-                let (name, filter) = (words.text("service"), filter(words));
+                let name = words.text("service");
+                let filter = filter(words);
                 let times = words.number("times").unwrap_or(1);
                 let now = words.number("now").map_or(view.now(), coracle_store::Timestamp);
                 let pick_request = pick_request(words);
                 let mut pool = Pool::of(view, &name, filter);
-                let (mut picks, mut cursor) = (Vec::new(), 0);
+                let mut picks = Vec::new();
+                let mut cursor = 0;
                 for random in 0..times {
                     let picked = pool.pick(&pick_request, PickContext { cursor, random, now });
                     cursor = picked.cursor;

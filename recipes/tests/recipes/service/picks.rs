@@ -44,7 +44,8 @@ fn pick_request(strategy: Strategy) -> PickRequest {
 
 /// Counts how often each instance is picked.
 fn tally(pool: &mut Pool, pick_request: &PickRequest, times: u64, now: u64) -> BTreeMap<String, u64> {
-    let (mut cursor, mut tally) = (0, BTreeMap::new());
+    let mut cursor = 0;
+    let mut tally = BTreeMap::new();
     for random in 0..times {
         let picked = pool.pick(pick_request, PickContext { cursor, random, now: Timestamp(now) });
         cursor = picked.cursor;
@@ -240,8 +241,9 @@ proptest! {
                 }
             }
             let count = |of: fn(&Instance) -> bool| all.values().filter(|it| of(it)).count();
-            let (healthy, up, wanted) =
-                (count(Instance::is_healthy), count(Instance::is_up), count(Instance::is_expected_up));
+            let healthy = count(Instance::is_healthy);
+            let up = count(Instance::is_up);
+            let wanted = count(Instance::is_expected_up);
             let protected = healthy * 1000 < wanted * usize::from(settings.protect);
             let may = |it: &Instance| {
                 if protected {

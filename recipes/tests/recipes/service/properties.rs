@@ -455,7 +455,9 @@ proptest! {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
         let mut model = Model { now: 1, ..Model::default() };
         let apply = |store: &mut Store, now: u64, action: Action| {
-            let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
+            let principal = Principal("ann".into());
+            let idempotency = None;
+            let guards = Vec::new();
             let reply = store.apply(Timestamp(now), &Command { principal, idempotency, guards, action }.encode());
 store.check_invariants().unwrap();
 reply.result

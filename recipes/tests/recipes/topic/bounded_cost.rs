@@ -48,7 +48,9 @@ fn subscribe(driver: &mut Driver, name: &SubscriptionName, settings: Settings, s
 }
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, attach: Attach) -> Received {
-    let (from, visibility, acks) = (from.clone(), None, Vec::new());
+    let from = from.clone();
+    let visibility = None;
+    let acks = Vec::new();
     let receive = Receive { from, attach, max: 100, visibility, acks, ack: false };
     let outcome = run(driver, Operation::Receive(receive)).unwrap();
     let topic::Outcome::Received(received) = outcome else { panic!("{outcome:?}") };
@@ -220,7 +222,10 @@ fn tombstones_of_deleted_topics_are_bounded() {
     let bounds = Retention { max_age: None, ..Retention::default() };
     run(&mut driver, Operation::Configure("new".into(), Some(bounds))).unwrap();
     let mut expecting = |expect_last_seq: Option<u64>| {
-        let (key, ttl, headers, dead) = (None, None, Vec::new(), None);
+        let key = None;
+        let ttl = None;
+        let headers = Vec::new();
+        let dead = None;
         let draft = NewTopicMessage {
             key,
             ttl,

@@ -35,7 +35,10 @@ fn subscribe(driver: &mut Driver, subject: &str, settings: Settings) -> Subscrip
 
 fn receive(driver: &mut Driver, from: &SubscriptionName, session: Option<u64>) -> Received {
     let attach = session.map_or(Attach::None, |id| Attach::Session(SessionId(id)));
-    let (from, visibility, acks, ack) = (from.clone(), None, Vec::new(), session.is_none());
+    let from = from.clone();
+    let visibility = None;
+    let acks = Vec::new();
+    let ack = session.is_none();
     let receive = Receive { from, attach, max: 100, visibility, acks, ack };
     let topic::Outcome::Received(received) = run(driver, Operation::Receive(receive)) else { panic!("one") };
     received

@@ -101,7 +101,8 @@ impl GoldenCommands for Commands {
                 topic: subject(words).into(),
                 expect_last_seq: words.number("expect"),
                 messages: {
-                    let (key, ttl) = (words.maybe("key"), words.number("ttl").map(|s| Millis(s * 1_000)));
+                    let key = words.maybe("key");
+                    let ttl = words.number("ttl").map(|s| Millis(s * 1_000));
                     let draft = |body: &String| draft(key.as_deref(), ttl, body);
                     words.list("body").iter().map(draft).collect()
                 },
@@ -287,7 +288,8 @@ fn draft(key: Option<&str>, ttl: Option<Millis>, body: &str) -> NewTopicMessage 
         Some((key, body)) => (Some(key), body),
         None => (key, body),
     };
-    let (content_type, body) = (ContentType::Text, body.as_bytes().into());
+    let content_type = ContentType::Text;
+    let body = body.as_bytes().into();
     NewTopicMessage { key: key.map(Into::into), ttl, headers: Vec::new(), content_type, body, dead: None }
 }
 

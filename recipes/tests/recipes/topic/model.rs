@@ -105,7 +105,8 @@ impl Model {
     pub fn log(&mut self, topic: &str) -> &mut Log {
         let log = self.logs.entry(topic.to_owned()).or_default();
         if !log.there {
-            (log.there, log.born) = (true, log.last);
+            log.there = true;
+            log.born = log.last;
         }
         log
     }
@@ -246,7 +247,8 @@ impl Model {
             return;
         }
         let topic = topic::dead_letter(&name(of));
-        let (key, body) = (message.key.clone(), message.body.clone());
+        let key = message.key.clone();
+        let body = message.body.clone();
         let dead = [&message.dead[..], &[of]].concat();
         self.append(&topic, vec![(key, None, body, dead)], revision);
         // The newest stays, even if it alone is more than is kept.
@@ -313,7 +315,8 @@ impl Model {
         if keep {
             let until = session.is_none().then_some(self.now + VISIBILITY);
             for (message, deliveries) in &got {
-                let (message, deliveries) = (message.clone(), *deliveries);
+                let message = message.clone();
+                let deliveries = *deliveries;
                 let flying = InFlightDelivery { message, deliveries, delivered: revision, until, session };
                 durable.flying.insert(flying.message.place, flying);
             }
@@ -324,7 +327,8 @@ impl Model {
 
     pub fn settle(&mut self, of: usize, receipt: Receipt, how: u8, revision: u64) -> Option<bool> {
         let most = SUBSCRIPTIONS[of].2;
-        let (now, durable) = (self.now, self.subscriptions.get_mut(&of)?);
+        let now = self.now;
+        let durable = self.subscriptions.get_mut(&of)?;
         if durable.flying.get(&receipt.position).is_none_or(|flying| flying.delivered != receipt.delivered.0)
         {
             return Some(false);
@@ -333,7 +337,9 @@ impl Model {
         match how {
             0 => {}
             2 if most == 0 || flying.deliveries < most => {
-                (flying.delivered, flying.until, flying.session) = (0, Some(now + 2), None);
+                flying.delivered = 0;
+                flying.until = Some(now + 2);
+                flying.session = None;
                 durable.flying.insert(receipt.position, flying);
             }
             1 | 2 => self.come_back(of, receipt.position, flying, revision),

@@ -115,7 +115,9 @@ struct Run {
 
 impl Run {
     fn apply(&mut self, action: Action) -> Result<StoreOutcome, coracle_store::Rejection> {
-        let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
+        let principal = Principal("ann".into());
+        let idempotency = None;
+        let guards = Vec::new();
         let command = Command { principal, idempotency, guards, action }.encode();
         let reply = self.store.apply(Timestamp(self.model.now * 1_000), &command);
         self.store.check_invariants().unwrap();
@@ -147,7 +149,8 @@ impl Run {
             Step::Publish { topic, items, expect } => {
                 let topic = TOPICS[*topic];
                 let items = self.items(items);
-                let (topic_name, messages) = (topic.into(), items.iter().map(draft).collect());
+                let topic_name = topic.into();
+                let messages = items.iter().map(draft).collect();
                 let publish = Publish { topic: topic_name, messages, expect_last_seq: *expect };
                 let actual = self.operate(Operation::Publish(publish));
                 let log = self.model.logs.get(topic).cloned().unwrap_or_default();
@@ -187,7 +190,8 @@ impl Run {
                     self.model.trim(TOPICS[*topic]);
                     self.model.forget();
                 }
-                let (conditions, otherwise) = (Vec::new(), Vec::new());
+                let conditions = Vec::new();
+                let otherwise = Vec::new();
                 let actual = self.apply(Action::Transaction(Transaction { conditions, then, otherwise }));
                 assert_eq!(actual.is_ok(), fits, "{actual:?}");
                 if !fits {
@@ -243,7 +247,8 @@ impl Run {
             Step::Subscribe { subscription: of, from_first: first, exclusive } => {
                 let (subject, _, max_deliveries, filter) = SUBSCRIPTIONS[*of];
                 let mode = if *exclusive { topic::Mode::Exclusive } else { topic::Mode::Shared };
-                let (visibility, filter) = (Millis(VISIBILITY * 1_000), filter.map(Into::into));
+                let visibility = Millis(VISIBILITY * 1_000);
+                let filter = filter.map(Into::into);
                 let settings = Settings { mode, visibility, max_deliveries, dead_letter: None, filter };
                 let start = if *first { Start::First } else { Start::New };
                 let view = self.store.view();
@@ -272,13 +277,19 @@ impl Run {
                 if let Some(durable) = self.model.subscriptions.get_mut(of) {
                     durable.flying.clear();
                     durable.returned.clear();
-                    (durable.cursor, durable.told, durable.heard, durable.missed) = (place, 0, 0, None);
+                    durable.cursor = place;
+                    durable.told = 0;
+                    durable.heard = 0;
+                    durable.missed = None;
                 }
                 self.acked.retain(|(other, ..)| other != of);
             }
             Step::Receive { of, session, max, at_most_once } => {
                 let attach = session.map_or(Attach::None, |id| Attach::Session(SessionId(id)));
-                let (from, acks, visibility, ack) = (name(*of), Vec::new(), None, *at_most_once);
+                let from = name(*of);
+                let acks = Vec::new();
+                let visibility = None;
+                let ack = *at_most_once;
                 let receive = Receive { from, attach, max: *max, visibility, acks, ack };
                 let actual = self.operate(Operation::Receive(receive));
                 let expected = self.model.receive(*of, *session, *max, !at_most_once, revision);
@@ -390,7 +401,8 @@ impl Run {
             }
             // Page by page it is the same, wherever the pages end.
             for (reach, whole) in [(1, false), (2, true)] {
-                let (mut after, mut paged) = (MessagePosition::default(), Vec::new());
+                let mut after = MessagePosition::default();
+                let mut paged = Vec::new();
                 loop {
                     let reach =
                         ScanLimits { messages: reach, bytes: usize::MAX, scanned: 3, whole_revisions: whole };
@@ -466,7 +478,8 @@ proptest! {
 
     #[test]
     fn topics_agree_with_the_model(steps in steps()) {
-        let (store, model) = (Store::new(Box::new(Recipes), FeatureLevel::NEWEST), Model::default());
+        let store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
+        let model = Model::default();
         let mut run = Run { store, model, receipts: Vec::new(), acked: Vec::new() };
         for (i, step) in (1..).zip(&steps) {
             run.step(step);

@@ -12,7 +12,8 @@ const DEADLOCK_AFTER: Millis = Millis(10_000);
 pub(super) fn assess_lock(rules: &Rules, view: View<'_>, name: &str) -> Assessment {
     let Some(lock) = lock::read(view, name, 1) else { return Assessment::default() };
     let subject = Subject::new(lock::NAME, name);
-    let (show, release) = (subject.command("show"), subject.command("break"));
+    let show = subject.command("show");
+    let release = subject.command("break");
     let waiting_since = lock.waiters.first().map(|waiter| waiter.since);
     let overdue = || {
         let hold = lock.holders.iter().find(|hold| hold.overdue)?;

@@ -11,7 +11,8 @@ const LATE_AFTER: Millis = Millis(60_000);
 
 pub(super) fn assess(rules: &Rules, view: View<'_>, name: &str) -> Assessment {
     let state = schedule::read_state(view, name).filter(|state| !state.paused);
-    let (subject, now) = (Subject::new(schedule::NAME, name), view.calendar().time_at(rules.now));
+    let subject = Subject::new(schedule::NAME, name);
+    let now = view.calendar().time_at(rules.now);
     let problem = state.and_then(|state| problem(now, subject, &state)).map(|(kind, since, text)| {
         let mut item = subject.problem(kind, None, &text);
         item.since = since.map(|since| Instant::from_unix_ms(since.0));
@@ -40,7 +41,8 @@ fn problem(now: Timestamp, subject: Subject<'_>, state: &State) -> Option<(Kind,
         return Some((Kind::ScheduleBlocked, None, text));
     }
     let run = state.bad_run()?;
-    let (times, show) = (quantity(run.count, "time"), subject.command("show"));
+    let times = quantity(run.count, "time");
+    let show = subject.command("show");
     let (kind, text) = match run.state {
         RunState::Failed if run.reason.is_some() => {
             (Kind::RunFailed, format!("has failed its latest run. See the cause with {show}."))

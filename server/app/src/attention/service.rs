@@ -23,7 +23,8 @@ fn problem(
     counts: InstanceCounts,
 ) -> Option<AttentionItem> {
     let instances = || service::instances(view, subject.name, None).take(EXAMINED).map(|row| row.read().1);
-    let (healthy, all) = (counts.up.saturating_sub(counts.ejected), counts.instances);
+    let healthy = counts.up.saturating_sub(counts.ejected);
+    let all = counts.instances;
     let is_complete = all <= EXAMINED as u64;
     let show = || subject.command("show");
     if all == 0 {

@@ -28,7 +28,8 @@ pub(crate) async fn assess(
         rules.fills_quota(subject, log.bytes, "Lower its retention limits")
     };
     let (full, large) = reader.read(|view| (full(view, subject), fills_quota(view))).await?;
-    let (mut subscriptions, mut dead) = (Vec::<PendingLag>::new(), None);
+    let mut subscriptions = Vec::<PendingLag>::new();
+    let mut dead = None;
     loop {
         let after = subscriptions.last().map(|it| &*it.name.name);
         let read_batch = |view: View<'_>| {
@@ -69,7 +70,8 @@ pub(crate) async fn assess(
 /// A topic is full if it has no room for another message of its average size.
 fn full(view: View<'_>, subject: Subject<'_>) -> Option<AttentionItem> {
     let details = topic::read(view, subject.name)?;
-    let (log, retention) = (details.log?, details.retention.filter(|it| it.overflow == Overflow::Reject)?);
+    let log = details.log?;
+    let retention = details.retention.filter(|it| it.overflow == Overflow::Reject)?;
     let is_full = retention.max_messages.is_some_and(|max| log.count >= max)
         || retention.max_bytes.is_some_and(|max| log.bytes + log.bytes / log.count.max(1) > max);
     let text = format!(

@@ -323,7 +323,8 @@ pub async fn login(
     user: &str,
     password: &Secret,
 ) -> Result<AppReply<Secret>, ApiError> {
-    let (token, mut may_be_behind) = (generate_token(), true);
+    let token = generate_token();
+    let mut may_be_behind = true;
     loop {
         let (caller, stored) = verify_login(app, client, user, password).await?;
         let login = AuthChange::Login {

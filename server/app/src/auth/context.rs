@@ -110,7 +110,8 @@ impl CachedPermissions {
         let expires = Some(basis.map_or(Some(NEVER), |basis| policy.credential_expiry(basis, who))?)
             .filter(|end| *end != NEVER)
             .or(jwt_expiry);
-        let (rights, edition) = (policy.rights(who, store.now())?.clone(), policy.version().clone());
+        let rights = policy.rights(who, store.now())?.clone();
+        let edition = policy.version().clone();
         let warn_from = match basis {
             Some(CredentialId::Token(digest)) if expires.is_some() => policy.token(digest)?.warn_from,
             _ => None,

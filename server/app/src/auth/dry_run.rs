@@ -304,7 +304,9 @@ impl FindingsTable {
             self.dropped += 1;
         }
         let entry = self.entries.entry(client.clone()).or_default();
-        (entry.request, entry.count, entry.last_seen) = (request, entry.count + 1, now);
+        entry.request = request;
+        entry.count = entry.count + 1;
+        entry.last_seen = now;
         let is_new =
             |need: &RequiredPermission| entry.missing.len() < MISSING && !entry.missing.contains(need);
         let is_small = |need: &RequiredPermission| {
@@ -333,7 +335,8 @@ mod tests {
 
     #[test]
     fn memory_and_log_lines_are_bounded() {
-        let (mut table, mut lines) = (FindingsTable::default(), 0);
+        let mut table = FindingsTable::default();
+        let mut lines = 0;
         for n in 0..30_000_u32 {
             let client = (Principal::token("ci"), Some(IpAddr::from((n / 20).to_be_bytes())), NO_PERMISSION);
             let need = Verb::Read.on(NameSet::One(Key::new(ResourceType::KV, &n.to_be_bytes())));

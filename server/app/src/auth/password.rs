@@ -190,8 +190,10 @@ impl App {
         given: &Secret,
     ) -> Result<PasswordHash, ApiError> {
         let passwords = &self.auth.passwords;
-        let (who, source) = (Principal::user(user), source(client, user));
-        let (stored, all) = (self.password_of(&who), (source.0, None));
+        let who = Principal::user(user);
+        let source = source(client, user);
+        let stored = self.password_of(&who);
+        let all = (source.0, None);
         let recalled = {
             let mut memory = passwords.cache();
             memory.check_throttle(source)?;
@@ -262,7 +264,8 @@ impl App {
                 format!("a password must be 1 to {PASSWORD_BYTES} bytes long"),
             ));
         }
-        let (length, min) = (password.0.chars().count(), self.config.min_password_length);
+        let length = password.0.chars().count();
+        let min = self.config.min_password_length;
         if length < min {
             let detail =
                 format!("the password is too short: --min-password-length requires {min} characters");

@@ -200,7 +200,8 @@ impl<E: GuardedEndpoint> GuardedRequest<E> {
     /// Yields `items` while the client keeps its permissions. If it loses them, that error is audited and ends the
     /// stream.
     pub fn stream<S: Stream + Unpin>(self, items: S) -> impl Stream<Item = Result<S::Item, ApiError>> {
-        let (mut watcher, mut items) = (RevocationWatcher::new(&self.app, self.auth.clone()), Some(items));
+        let mut watcher = RevocationWatcher::new(&self.app, self.auth.clone());
+        let mut items = Some(items);
         stream::poll_fn(move |context| {
             let Some(rest) = &mut items else { return Poll::Ready(None) };
             let error = match watcher.poll_revoked(context) {
@@ -262,7 +263,8 @@ impl<E: GuardedEndpoint> ResponseGuard<E> {
     /// Writes the audit entry if the request is audited or was denied. `error` is the code and the message of a failed
     /// response. `revision` returns that of a successful one, or `None` for the current revision.
     pub fn audit(&mut self, error: Option<(ErrorCode, &str)>, revision: impl FnOnce() -> Option<Revision>) {
-        let (request, detail) = (&self.request, self.audit_detail.take());
+        let request = &self.request;
+        let detail = self.audit_detail.take();
         if let Some((code, message)) = error.filter(|(code, _)| is_denial(*code)) {
             request.audit(message, AuditOutcome::Failed(code));
         } else if let Some(detail) = detail {

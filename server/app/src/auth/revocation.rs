@@ -85,7 +85,8 @@ impl AuthContext {
         wait: impl Future<Output = T>,
     ) -> Result<T, ApiError> {
         self.count_usage(app, kind)?;
-        let (mut watcher, mut wait) = (RevocationWatcher::new(app, self.clone()), pin!(wait));
+        let mut watcher = RevocationWatcher::new(app, self.clone());
+        let mut wait = pin!(wait);
         poll_fn(|context| match watcher.poll_revoked(context) {
             Poll::Ready(error) => Poll::Ready(Err(error)),
             Poll::Pending => wait.as_mut().poll(context).map(Ok),

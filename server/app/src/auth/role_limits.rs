@@ -84,7 +84,8 @@ impl AuthContext {
         let Some(rate) = granted.cached.rights.limits.rate.filter(|_| !granted.is_counted && !frees()) else {
             return Ok(());
         };
-        let (now, each) = (Instant::now(), SECOND / u32::try_from(rate).unwrap_or(u32::MAX).max(1));
+        let now = Instant::now();
+        let each = SECOND / u32::try_from(rate).unwrap_or(u32::MAX).max(1);
         app.auth.usage.with(&self.principal, |meter| {
             let until = meter.paid_until.map_or(now, |until| until.max(now)) + each;
             if until > now + SECOND {

@@ -69,7 +69,8 @@ fn privilege(word: &str) -> Option<Privilege> {
 /// Why a valid rule is probably not what its author meant.
 #[must_use]
 pub fn warning(rule: &Rule) -> Option<String> {
-    let (first, rule_text) = (rule.names.first(), text(rule));
+    let first = rule.names.first();
+    let rule_text = text(rule);
     let is_prefix = matches!(rule.names, NameSet::Prefix(_));
     if first.resource_type() == ResourceType::SESSION {
         let matches = |start: &[u8]| {
@@ -209,7 +210,8 @@ pub fn text(rule: &Rule) -> String {
 #[must_use]
 pub fn structured(rule: &Rule) -> Option<api::Rule> {
     let name = |key: &Key| str::from_utf8(key.name()).ok().map(str::to_owned);
-    let (family, first) = (rule.names.first().resource_type(), name(rule.names.first())?);
+    let family = rule.names.first().resource_type();
+    let first = name(rule.names.first())?;
     let granted = Verb::ALL.into_iter().filter(|verb| rule.verbs.has(*verb) || rule.verbs.has(Verb::Admin));
     let mut data = api::Rule::default();
     data.verbs = granted.map(|verb| VERBS[verb as usize].to_owned()).collect();

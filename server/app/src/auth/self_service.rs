@@ -81,7 +81,8 @@ pub async fn issue(
     ttl: Option<Span>,
 ) -> Result<AppReply<Box<str>>, ApiError> {
     let (user, label) = user_and_label(app, auth, label)?;
-    let (name, ttl) = (admin::validate_name(&own_token_name(user, label))?, ttl.unwrap_or(TOKEN_TTL));
+    let name = admin::validate_name(&own_token_name(user, label))?;
+    let ttl = ttl.unwrap_or(TOKEN_TTL);
     if *name != own_token_name(user, label) {
         let detail = "the token's name must not start with a combining character";
         return Err(ApiError::new(ErrorCode::InvalidArgument, detail));

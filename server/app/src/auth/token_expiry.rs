@@ -52,7 +52,8 @@ impl TokenExpiries {
 
 /// Log a warning when another token is about to expire, and repeat it daily.
 pub async fn warn_periodically(app: App) {
-    let (mut logged, mut logged_at) = (Vec::new(), Instant::now());
+    let mut logged = Vec::new();
+    let mut logged_at = Instant::now();
     loop {
         let expiring = TokenExpiries::of(&app).soon;
         let is_due = logged_at.elapsed() >= REPEAT_AFTER
@@ -65,7 +66,8 @@ pub async fn warn_periodically(app: App) {
                 ?names,
                 "access tokens expire within a week; rotate them, or revoke those that are no longer used"
             );
-            (logged, logged_at) = (expiring, Instant::now());
+            logged = expiring;
+            logged_at = Instant::now();
         }
         sleep(CHECK_EVERY).await;
     }

@@ -73,7 +73,8 @@ mod tests {
         let ids = |many: usize| (0..many).map(|id| format!("worker-{id}")).collect::<Vec<_>>();
         let (one, other) =
             tokio::join!(cache.slot_owners(ids(100), 4_096), cache.slot_owners(ids(100), 4_096));
-        let (one, other) = (one.unwrap(), other.unwrap());
+        let one = one.unwrap();
+        let other = other.unwrap();
         assert!(Arc::ptr_eq(&one, &other), "computed once");
         assert_eq!(*one, group::assign_slots(&ids(100), 4_096));
         let more = cache.slot_owners(ids(101), 4_096).await.unwrap();

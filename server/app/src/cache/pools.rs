@@ -120,7 +120,8 @@ impl PoolCache {
             return tracked;
         }
         let tracked = TrackedPool::new(node, service, filter).await;
-        let (absent, bytes) = (tracked.pool.is_empty(), tracked.bytes());
+        let absent = tracked.pool.is_empty();
+        let bytes = tracked.bytes();
         let tracked = Arc::new(tokio::sync::Mutex::new(tracked));
         // Empty pools are not cached, so unregistered names cannot fill the cache.
         if !absent {
@@ -139,7 +140,8 @@ impl TrackedPool {
         let prefix = service::prefix(service);
         let watch = node.watch(Selection::Prefix(prefix.clone()));
         let (pool, instances) = build_pool(node, service, filter).await;
-        let (service, filter) = (service.to_owned(), filter.clone());
+        let service = service.to_owned();
+        let filter = filter.clone();
         let clock = LogTimeEstimate { seen: instances.log_time, at: Instant::now() };
         // Start at a random instance, so that nodes do not all pick the same one first.
         let cursor = runtime::random();
@@ -168,7 +170,8 @@ impl TrackedPool {
         while self.revision < self.target_revision {
             let Some(changes) = self.changes(node) else {
                 let (pool, instances) = build_pool(node, &self.service, &self.filter).await;
-                (self.pool, self.revision) = (pool, instances.revision);
+                self.pool = pool;
+                self.revision = instances.revision;
                 return;
             };
             for change in changes {
@@ -257,7 +260,8 @@ async fn read_rows_in_batches(
 /// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.
 async fn build_pool(node: &Node, service: &str, filter: &Filter) -> (Pool, InstanceRows) {
     let mut instances = read_rows(node, service).await;
-    let (rows, filter) = (std::mem::take(&mut instances.rows), filter.clone());
+    let rows = std::mem::take(&mut instances.rows);
+    let filter = filter.clone();
     let settings = instances.settings.clone().unwrap_or_default();
     let build = move || Pool::new(settings, rows, filter);
     (runtime::run_blocking(build).await, instances)

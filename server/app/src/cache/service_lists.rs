@@ -76,7 +76,8 @@ impl ServiceListCache {
             let latest = app.revision();
             let selection = Selection::Prefix(service::prefix(name));
             if list.revision < required && !has_changed_since(&app.node, &selection, list.revision).await {
-                (list.body, list.revision) = (encoder.restamp(&list.body, latest), latest);
+                list.body = encoder.restamp(&list.body, latest);
+                list.revision = latest;
             }
             if list.revision >= required {
                 return (Some(list.body.clone()), list.revision);

@@ -37,7 +37,8 @@ impl ClaimRequest {
         options: &WaitOptions,
         claim: &C,
     ) -> Result<Self, ApiError> {
-        let (session, is_private) = (options.session(), options.private.is_some());
+        let session = options.session();
+        let is_private = options.private.is_some();
         // No other request can learn the ID of this private session.
         let is_alone = is_private && caller.idempotency.is_none();
         let resources = if is_alone { Vec::new() } else { claim.claimed_resources(session) };

@@ -42,7 +42,9 @@ impl WaitPosition {
         blocker: impl Fn(&recipes::Hold<T>) -> Blocker,
     ) -> Self {
         let blockers = place.blockers.iter().map(blocker).collect();
-        let (session, position, closed_until) = (place.session, place.position, place.closed_until);
+        let session = place.session;
+        let position = place.position;
+        let closed_until = place.closed_until;
         Self { session, position, blockers, closed_until }
     }
 }

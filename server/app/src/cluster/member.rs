@@ -25,7 +25,8 @@ const REDIAL: Duration = Duration::from_secs(1);
 /// All members as this node sees them.
 #[must_use]
 pub fn all(app: &App) -> Vec<MemberStatus> {
-    let (own, leader) = (app.node.id(), app.node.leader());
+    let own = app.node.id();
+    let leader = app.node.leader();
     let mut members = app.node.members();
     for known in &mut members {
         // Do not report a member that claims to be the leader without a majority.
@@ -96,8 +97,8 @@ pub async fn admit(
         known.id == id && known.member.name == member.name && known.member.peer == member.peer
     };
     let audit = |old| {
-        let (detail, outcome) =
-            (format!("removed member {old} ({})", member.name), AuditOutcome::Succeeded(app.revision()));
+        let detail = format!("removed member {old} ({})", member.name);
+        let outcome = AuditOutcome::Succeeded(app.revision());
         app.audit(None, &principal.0, "serve --auto-replace", &detail, outcome);
     };
     let id = match app.node.add_or_replace(member.clone(), audit, Instant::now() + CHANGE_TIMEOUT).await {

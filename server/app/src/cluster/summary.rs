@@ -60,7 +60,8 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
         storage::largest_prefix(app, COUNT_WAIT)
     );
     auth.recheck(app)?;
-    let (filter, status) = (auth.read_filter(), app.node.status());
+    let filter = auth.read_filter();
+    let status = app.node.status();
     let cluster_id = super::format_id(status.cluster);
     let mut summary =
         Summary::new(status.revision.0, api_time(survey.time), cluster_id, app.config.name.clone());
@@ -117,7 +118,8 @@ impl SummaryStream {
     /// # Errors
     /// This node has too many streams, or is shutting down.
     pub fn open(app: &App, auth: AuthContext, heartbeat: Duration) -> Result<Self, ApiError> {
-        let (interval, slot) = (heartbeat.min(STREAM_INTERVAL), app.admit_stream()?);
+        let interval = heartbeat.min(STREAM_INTERVAL);
+        let slot = app.admit_stream()?;
         Ok(Self { app: app.clone(), auth, interval, previous: None, last_sample: None, _slot: slot })
     }
 

@@ -79,7 +79,8 @@ impl ServiceCache {
         if let Some(result) = cached.results.get(&selector) {
             return result.clone();
         }
-        let (instances, owned) = (cached.instances.clone(), selector.clone());
+        let instances = cached.instances.clone();
+        let owned = selector.clone();
         let result = Arc::new(compute(instances.all.len(), move || instances.select(&owned)).await);
         if cached.results.len() >= MAX_RESULTS {
             // The result without a filter sorts first, so it stays.
@@ -179,7 +180,8 @@ impl Instances {
 impl CachedInstance {
     fn decode(row: &StoredInstance) -> Self {
         let (_, instance) = row.read();
-        let (is_healthy, is_expected_up) = (instance.is_healthy(), instance.is_expected_up());
+        let is_healthy = instance.is_healthy();
+        let is_expected_up = instance.is_expected_up();
         let description = instance.description;
         Self {
             host: Host::of(&description),
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn only_unused_services_are_evicted() {
-        let (cache, start) = (ServiceCache::default(), Instant::now());
+        let cache = ServiceCache::default();
+        let start = Instant::now();
         for (name, used) in [("old", start), ("recent", start + Duration::from_secs(1))] {
             cache.services().insert(name.to_owned(), (Arc::default(), used));
         }

@@ -102,7 +102,9 @@ impl Endpoints {
 impl FromIterator<Target> for Endpoints {
     /// Targets with the same host and port become one, with the sum of their weights.
     fn from_iter<T: IntoIterator<Item = Target>>(targets: T) -> Self {
-        let (mut endpoints, mut ips, mut positions) = (Self::default(), BTreeSet::new(), BTreeMap::new());
+        let mut endpoints = Self::default();
+        let mut ips = BTreeSet::new();
+        let mut positions = BTreeMap::new();
         let mut names = BTreeSet::new();
         for target in targets {
             match target.host {

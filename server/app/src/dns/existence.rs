@@ -98,7 +98,9 @@ struct Parents {
 impl Parents {
     async fn read(app: &App, family: Family, rights: Option<Arc<Rights>>) -> Self {
         let watch = app.node.watch(Selection::Prefix(vec![family.resource_type().0]));
-        let (mut reversed, mut after, mut reuse) = (BTreeSet::new(), None::<String>, Duration::ZERO);
+        let mut reversed = BTreeSet::new();
+        let mut after = None::<String>;
+        let mut reuse = Duration::ZERO;
         loop {
             let mut names = family.names(app, "", after.as_deref(), SLICE);
             for name in &names {
@@ -112,7 +114,8 @@ impl Parents {
             if names.len() < SLICE {
                 return Self { reversed, rights, watch, reuse_until: Instant::now() + reuse };
             }
-            (after, reuse) = (names.pop(), reuse + REUSE_PER_SLICE);
+            after = names.pop();
+            reuse = reuse + REUSE_PER_SLICE;
             tokio::task::yield_now().await;
         }
     }

@@ -83,7 +83,8 @@ pub fn closed_error(
             ClosureRule::LockDelay => format!("lock_delay after the session of {who} expired"),
         }
     });
-    let (until, waiting) = (instant(until), conflict.waiting);
+    let until = instant(until);
+    let waiting = conflict.waiting;
     let advice = "wait, or reopen it with `coracle lock break` or a DELETE request for the lock";
     let detail = format!("{what} is closed by {why}: {advice} closed_until={until} waiting={waiting}");
     conflict.into_error_with(ErrorCode::LockHeld, detail)

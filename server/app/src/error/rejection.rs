@@ -54,7 +54,8 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             "this Idempotency-Key was already used for a different request; use a new key",
         ),
         Rejection::IdempotencyKeyExpired { created: made, newest_evicted: forgotten } => {
-            let (made, forgotten) = (Instant::from_unix_ms(made.0), Instant::from_unix_ms(forgotten.0));
+            let made = Instant::from_unix_ms(made.0);
+            let forgotten = Instant::from_unix_ms(forgotten.0);
             let detail = format!(
                 "the Idempotency-Key is too old to tell whether its request was applied; check the state before you retry with a new key made={made} forgotten_until={forgotten}"
             );

@@ -250,7 +250,8 @@ impl ElectionObserver {
     /// # Errors
     /// The leader cannot be reached in time, or the node has too many streams.
     pub async fn open(app: &App, caller: &Caller, name: &[u8]) -> Result<Self, ApiError> {
-        let (oldest, mut watches) = (oldest(name), WatchSet::open(app, None)?);
+        let oldest = oldest(name);
+        let mut watches = WatchSet::open(app, None)?;
         prepare_read(app, caller, &oldest.keys.selection(), false).await?;
         let watch_ids = vec![Some(watches.add(caller, 0, WatcherOptions::all_of(&oldest.keys)).await?)];
         Ok(Self { app: app.clone(), oldest, watches, last_leader: None, pending_revisions: watch_ids })

@@ -73,7 +73,8 @@ async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
     });
     let Some(revision) = revision else { return Ok(None) };
     let change = last_change(app, revision).await?;
-    let (mut keys, mut others) = (Vec::with_capacity(app.node.read(Store::key_count)), BTreeSet::new());
+    let mut keys = Vec::with_capacity(app.node.read(Store::key_count));
+    let mut others = BTreeSet::new();
     let all = EtcdKeyRange::Range(Key::new(ResourceType::KV, &[]), None);
     let scan = kv::scan(app, &all, Some(revision), |key, record| {
         others.extend(record.session().filter(|id| !ttls.contains_key(id)));
@@ -118,8 +119,8 @@ fn convert_deadlines(
 
 /// Reads the change of `revision`, unless it is compacted or has no event for a plain key.
 async fn last_change(app: &App, revision: Revision) -> Result<Option<Arc<Change>>, HistoryError> {
-    let (before, plain) =
-        (Revision(revision.0.saturating_sub(1)), Selection::Prefix(vec![ResourceType::KV.0]));
+    let before = Revision(revision.0.saturating_sub(1));
+    let plain = Selection::Prefix(vec![ResourceType::KV.0]);
     match app.node.changes_after(before, revision, &[plain], 1).await {
         Ok(mut run) => Ok(run.changes.pop()),
         Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => Ok(None),
@@ -129,7 +130,8 @@ async fn last_change(app: &App, revision: Revision) -> Result<Option<Arc<Change>
 
 /// Reads the TTLs of all leases in batches, so not as of a single revision.
 async fn leases(app: &App) -> BTreeMap<SessionId, Millis> {
-    let (mut ttls, mut last) = (BTreeMap::new(), None);
+    let mut ttls = BTreeMap::new();
+    let mut last = None;
     loop {
         last = app.node.read(|store| {
             let ids: Vec<_> =

@@ -35,7 +35,8 @@ pub async fn check(
     }
     // The change may be in the archive, from where a watch can still report it.
     let until = last_quiet_revision(app, selection).await?;
-    let (mut check, mut reader) = (check.up_to(until), app.node.pinned_reader(Some(until)));
+    let mut check = check.up_to(until);
+    let mut reader = app.node.pinned_reader(Some(until));
     loop {
         let scanned = match reader.read(|view| check.scan(view)).await {
             Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => return Ok(None),

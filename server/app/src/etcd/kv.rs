@@ -184,7 +184,8 @@ pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Ke
     let newest = scan(app, &all, at, |key, record| {
         let Record { value, create_revision, mod_revision, version, .. } = &**record;
         let session = record.session();
-        let (lengths, lease) = ([key.name().len() as u64, value.len() as u64], session.map_or(0, |id| id.0));
+        let lengths = [key.name().len() as u64, value.len() as u64];
+        let lease = session.map_or(0, |id| id.0);
         for number in lengths.into_iter().chain([create_revision.0, mod_revision.0, *version, lease]) {
             hasher.update(&number.to_le_bytes());
         }

@@ -108,7 +108,9 @@ pub async fn read(
 pub async fn all(app: &App, caller: &Caller, auth: &AuthContext) -> Result<Vec<SessionId>, ApiError> {
     prepare_read_or_local(app, caller, &Selection::Prefix(vec![ResourceType::SESSION.0])).await?;
     auth.recheck(app)?;
-    let (filter, mut ids, mut last) = (auth.read_filter(), Vec::new(), None);
+    let filter = auth.read_filter();
+    let mut ids = Vec::new();
+    let mut last = None;
     loop {
         last = app.node.read(|store| {
             let slice: Vec<_> = store.view().sessions(last).take(BATCH_SIZE).collect();

@@ -285,7 +285,8 @@ impl WatchSet {
                 round.left.pop();
             }
             Position::Loading if self.is_lagging(id) => {
-                (self.is_progress_requested, self.laggard) = (true, Some(id));
+                self.is_progress_requested = true;
+                self.laggard = Some(id);
                 return Ok(None);
             }
             Position::Loading => round.is_waiting = true,

@@ -105,12 +105,16 @@ async fn revision_before(app: &App, from: u64) -> Option<Revision> {
         is_reachable.then(|| (store.compact_revision().0, store.revision().0))
     })?;
     // The index of an empty store is 1, which has no event.
-    let (from, mut before) = (from.max(2), None);
+    let from = from.max(2);
+    let mut before = None;
     while low < high {
         let middle = low.midpoint(high);
         match app.node.read_at(Revision(middle), etcd_v2::index).await {
             Ok(index) if index >= from => high = middle,
-            Ok(_) => (before, low) = (Some(Revision(middle)), middle + 1),
+            Ok(_) => {
+                before = Some(Revision(middle));
+                low = middle + 1;
+            }
             Err(_) => low = middle + 1,
         }
     }
@@ -154,7 +158,8 @@ impl V2Waiter {
     /// index, and reloads its keys. This runs before the response starts, because a client retries an empty response
     /// with the same index, and would never get past a gap.
     async fn start_in_history(&mut self, deadline: Instant) -> Option<()> {
-        (self.after, self.is_behind) = (revision_before(&self.app, self.interest.from).await?, true);
+        self.after = revision_before(&self.app, self.interest.from).await?;
+        self.is_behind = true;
         while self.is_behind && self.found.is_empty() {
             if Instant::now() >= deadline {
                 return None;
@@ -202,21 +207,23 @@ impl V2Waiter {
     }
 
     async fn scan_archive(&mut self) -> Result<(), HistoryError> {
-        let (upto, all) =
-            (self.app.node.read(Store::revision), [Selection::Prefix(vec![etcd_v2::RESOURCE_TYPE.0])]);
+        let upto = self.app.node.read(Store::revision);
+        let all = [Selection::Prefix(vec![etcd_v2::RESOURCE_TYPE.0])];
         let run = self.app.node.changes_after(self.after, upto, &all, ARCHIVE_BYTES).await?;
         for change in &run.changes {
             self.found.extend(self.interest.events_in(change));
         }
         // The watches report any change after `upto`.
-        (self.after, self.is_behind) = (run.scanned_to, run.scanned_to < upto);
+        self.after = run.scanned_to;
+        self.is_behind = run.scanned_to < upto;
         Ok(())
     }
 
     /// Continues from the recent events that the state keeps, when the history cannot be read.
     fn read_kept_events(&mut self, store: &Store) -> Result<(), Reason> {
         self.found = self.interest.past_events(store.view())?.into();
-        (self.after, self.is_behind) = (store.revision(), false);
+        self.after = store.revision();
+        self.is_behind = false;
         Ok(())
     }
 }

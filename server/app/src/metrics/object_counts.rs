@@ -121,8 +121,8 @@ impl QueueTotals {
         self.at_max_in_flight += u64::from(backlog.throttle == Some(Throttle::MaxInFlight));
         self.at_rate += u64::from(matches!(backlog.throttle, Some(Throttle::Rate(_))));
         let Some(sent) = backlog.oldest else { return };
-        let (age, is_alive) =
-            (Duration::from_millis(now.0.saturating_sub(sent.0)), !name.ends_with(DEAD_LETTER_SUFFIX));
+        let age = Duration::from_millis(now.0.saturating_sub(sent.0));
+        let is_alive = !name.ends_with(DEAD_LETTER_SUFFIX);
         for (sum, (_, count)) in self.messages.iter_mut().zip(backlog.states()) {
             *if is_alive { sum } else { &mut self.dead } += count;
         }

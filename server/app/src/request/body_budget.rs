@@ -73,10 +73,12 @@ impl BodyBudget {
     pub fn keep(self: &Arc<Self>, bytes: Bytes, at: usize) -> PendingResponse {
         let mut held = self.lock();
         held.chunks_read += 1;
-        let (taken, end) = (held.chunks_read, bytes.len());
+        let taken = held.chunks_read;
+        let end = bytes.len();
         let same = |body: &StoredResponse| body.bytes.as_ptr() == bytes.as_ptr() && body.bytes.len() == end;
         let id = if let Some((id, body)) = held.bodies.iter_mut().find(|(_, body)| same(body)) {
-            (body.readers, body.last_read) = (body.readers + 1, taken);
+            body.readers = body.readers + 1;
+            body.last_read = taken;
             *id
         } else {
             held.next += 1;
@@ -231,7 +233,8 @@ mod tests {
     #[test]
     fn longest_stalled_response_is_dropped() {
         let unsent = BodyBudget::new(2 * LARGE as u64);
-        let (mut stalled, mut reading) = (unsent.keep(large(1), 0), unsent.keep(large(2), 0));
+        let mut stalled = unsent.keep(large(1), 0);
+        let mut reading = unsent.keep(large(2), 0);
         assert_eq!(stalled.next_chunk(), Some(Ok(Bytes::from(vec![1; CHUNK_BYTES]))));
         assert!(reading.next_chunk().is_some_and(|piece| piece.is_ok()));
         let mut newest = unsent.keep(large(3), 0);
@@ -249,7 +252,8 @@ mod tests {
 
     #[test]
     fn shared_body_is_counted_once() {
-        let (unsent, frame) = (BodyBudget::new(2 * LARGE as u64), large(1));
+        let unsent = BodyBudget::new(2 * LARGE as u64);
+        let frame = large(1);
         let readers: Vec<_> = (0..1000).map(|_| unsent.keep(frame.clone(), 0)).collect();
         assert_eq!(unsent.stats(), (LARGE, 0));
         drop(readers);

@@ -39,7 +39,8 @@ impl Caller {
     /// A caller without guards, idempotency key or claim name.
     #[must_use]
     pub fn new(principal: Principal, received: Instant, deadline: Instant) -> Self {
-        let (guards, claim) = (Vec::new(), ClaimId::UNNAMED);
+        let guards = Vec::new();
+        let claim = ClaimId::UNNAMED;
         Self {
             principal,
             basis: None,
@@ -76,7 +77,8 @@ impl Caller {
     /// The same principal without guards, idempotency key or claim name, for undoing an operation.
     #[must_use]
     pub fn unconditional(&self) -> Self {
-        let (basis, write_only_rights) = (self.basis, self.write_only_rights.clone());
+        let basis = self.basis;
+        let write_only_rights = self.write_only_rights.clone();
         Self { basis, write_only_rights, ..Self::new(self.principal.clone(), self.received, self.deadline) }
     }
 

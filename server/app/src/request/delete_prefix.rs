@@ -19,7 +19,10 @@ impl App {
         deleted_batch: fn(&V::Outcome) -> Option<&DeletedBatch>,
     ) -> Result<AppReply<u64>, ApiError> {
         self.require_rule(FeatureLevel::delete_by_prefix, caller.deadline).await?;
-        let (mut deleted, mut part, mut after, mut replayed) = (0, 0, None, false);
+        let mut deleted = 0;
+        let mut part = 0;
+        let mut after = None;
+        let mut replayed = false;
         loop {
             let names = NamePrefix { prefix: prefix.into(), after };
             let done =
@@ -31,7 +34,8 @@ impl App {
             if batch.last.is_none() {
                 return Ok(AppReply { revision: done.revision, replayed, outcome: deleted });
             }
-            (part, after) = (part + 1, batch.last.clone());
+            part = part + 1;
+            after = batch.last.clone();
         }
     }
 }

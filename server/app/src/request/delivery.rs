@@ -39,7 +39,8 @@ impl App {
         operation: &recipes::Operation,
         build_undo: DeliveryUndo,
     ) -> Result<DeliveryReply, ApiError> {
-        let (app, operation) = (self.clone(), operation.encode());
+        let app = self.clone();
+        let operation = operation.encode();
         // A separate task outlives a client that disconnects. Its result is then dropped, which undoes the delivery.
         let task = runtime::spawn(request_trace::scope(request_trace::current(), async move {
             let undo_caller = caller.for_undo();

@@ -202,7 +202,8 @@ pub async fn read_one<T: Send + 'static>(
     let (snapshot, is_large) = match read_fn {
         ObjectRead::Small(snapshot) => (snapshot, false),
         ObjectRead::Large(excerpt) => {
-            let (excerpt, name) = (fill_excerpt(&mut reader, excerpt).await?, name.to_owned());
+            let excerpt = fill_excerpt(&mut reader, excerpt).await?;
+            let name = name.to_owned();
             (aside(move || excerpt.read(|view| show(view, &name))).await, true)
         }
     };
@@ -259,7 +260,8 @@ impl<N, S> ObjectLister<N, S> {
     {
         let limit = limit.min(BATCH_SIZE);
         let read_fn = |view: View<'_>| {
-            let (begun, mut items) = (Instant::now(), Vec::new());
+            let begun = Instant::now();
+            let mut items = Vec::new();
             let mut crowd = None;
             let mut names = (self.names)(view, after, limit + 1).into_iter();
             // Names that are not read are listed again, so a slow listing must not use up the batch's time.
@@ -273,7 +275,9 @@ impl<N, S> ObjectLister<N, S> {
                     break;
                 }
             }
-            let (more, revision, is_large) = (names.len() > 0, view.revision(), crowd.is_some());
+            let more = names.len() > 0;
+            let revision = view.revision();
+            let is_large = crowd.is_some();
             (ObjectBatch { items, more, revision, is_large }, crowd)
         };
         let (mut slice, crowd) = reader.read(read_fn).await?;

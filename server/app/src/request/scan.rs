@@ -88,14 +88,16 @@ impl ObjectScan<'_> {
     /// The revision cannot be read.
     pub async fn run(self, app: &App) -> Result<ScanResult, HistoryError> {
         let mut found = ScanResult::default();
-        let (mut after, mut slices) = (self.after.map(str::to_owned), 0);
+        let mut after = self.after.map(str::to_owned);
+        let mut slices = 0;
         let rules = if self.filter.attention { Some(Rules::current(app, self.family).await) } else { None };
         let mut reader = app.node.pinned_reader(self.at);
         loop {
             let mut slice =
                 reader.read(|view| self.read_slice(view, rules.as_ref(), after.as_deref())).await?;
             slice.judge_sessions(app).await;
-            (found.revision, slices) = (slice.revision, slices + 1);
+            found.revision = slice.revision;
+            slices = slices + 1;
             for Examined { name, verdict } in slice.objects {
                 let is_spent = found.scanned == MAX_SCANNED || (slices > MAX_SLICES && found.scanned > 0);
                 if is_spent || found.names.len() == self.limit {
@@ -165,9 +167,14 @@ pub struct FamilyCount {
 /// The revision was compacted before the count finished.
 pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, HistoryError> {
     let filter = ObjectFilter { attention: true, ..ObjectFilter::default() };
-    let (mut count, mut attention, mut after, mut at) = (FamilyCount::default(), 0, None::<String>, None);
+    let mut count = FamilyCount::default();
+    let mut attention = 0;
+    let mut after = None::<String>;
+    let mut at = None;
     loop {
-        let (prefix, filter, limit) = ("", &filter, usize::MAX);
+        let prefix = "";
+        let filter = &filter;
+        let limit = usize::MAX;
         let scan =
             ObjectScan { family, prefix, filter, read_filter: None, after: after.as_deref(), at, limit };
         let found = scan.run(app).await?;
@@ -175,7 +182,8 @@ pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, Histor
         count.topic_batches += found.topic_batches;
         attention += found.names.len() as u64;
         count.problems.merge(found.problems);
-        (after, at) = (found.resume_after, Some(found.revision));
+        after = found.resume_after;
+        at = Some(found.revision);
         if after.is_none() {
             return Ok(FamilyCount { attention: has_attention_filter(family).then_some(attention), ..count });
         }

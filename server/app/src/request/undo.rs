@@ -95,7 +95,8 @@ impl UndoGuard {
 
     /// Cancels the undo because the client gets the result, and is now responsible for what it requested.
     pub fn disarm(&mut self) {
-        (self.undo, self.disarmed) = (None, true);
+        self.undo = None;
+        self.disarmed = true;
     }
 
     /// Replaces the undo action.

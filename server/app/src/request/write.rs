@@ -93,8 +93,9 @@ impl App {
         action: Action,
         mut backoff: Backoff,
     ) -> Result<Reply, Unavailable> {
-        let (deadline, mut legacy, write_only_rights) =
-            (caller.deadline, caller.legacy_fingerprint, caller.write_only_rights.take());
+        let deadline = caller.deadline;
+        let mut legacy = caller.legacy_fingerprint;
+        let write_only_rights = caller.write_only_rights.take();
         let dry_run = caller.dry_run.take();
         let mut command = caller.command(action);
         if let Some(dry_run) = dry_run {
@@ -154,7 +155,8 @@ impl App {
     /// Whether the log would authorize an operation, as far as this node knows. A request that omits its entry checks
     /// this instead.
     pub(crate) fn is_authorized(&self, caller: &Caller, operation: &recipes::Operation) -> bool {
-        let (principal, now) = (&caller.principal, self.node.log_time());
+        let principal = &caller.principal;
+        let now = self.node.log_time();
         self.node.read(|store| {
             !store.policy().is_auth_enabled()
                 || store.policy().rights(principal, now).is_some_and(|rights| {

@@ -125,7 +125,8 @@ pub async fn wait(
     app.read_barrier(caller.deadline).await?;
     let begin = after.unwrap_or_else(|| app.revision());
     let (app, name, gate) = (app.clone(), name.to_owned(), barrier::gate_key(name));
-    let (selection, watched) = (Selection::Key(gate), (app.clone(), name.clone()));
+    let selection = Selection::Key(gate);
+    let watched = (app.clone(), name.clone());
     let read_fn = move || {
         let (app, name) = watched.clone();
         async move {

@@ -67,7 +67,8 @@ pub async fn resign(
     held: Held,
     again: bool,
 ) -> Result<AppReply<Option<Leader>>, ApiError> {
-    let (resource, name) = (election::claimed_resource(&held.election, held.session), held.election.clone());
+    let resource = election::claimed_resource(&held.election, held.session);
+    let name = held.election.clone();
     app.release_claim(caller, resource, Operation::Resign(held, again)).await?.and_then(|outcome| {
         match outcome {
             None => Ok(app.node.read(|store| election::leader(store.view(), &name))),

@@ -104,12 +104,15 @@ pub async fn wait(
     slots: Option<u64>,
 ) -> Result<Deferred<(Option<ObjectAtRevision<GroupSnapshot>>, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
-    let (selection, end) = (group::membership_selection(name), caller.received + wait.as_duration());
-    let (app, name) = (app.clone(), name.to_owned());
+    let selection = group::membership_selection(name);
+    let end = caller.received + wait.as_duration();
+    let app = app.clone();
+    let name = name.to_owned();
     let read_fn = {
         let app = app.clone();
         move || {
-            let (app, name) = (app.clone(), name.clone());
+            let app = app.clone();
+            let name = name.clone();
             async move { read_if_at_least(&app, &name, min, slots).await }
         }
     };
@@ -181,7 +184,8 @@ pub async fn join(
     caller: Caller,
     join: Join,
 ) -> Result<(AppReply<GroupJoined>, UndoGuard), ApiError> {
-    let (name, id) = (join.group.clone(), join.id.clone());
+    let name = join.group.clone();
+    let id = join.id.clone();
     let resource = if let Attach::Session(session) = join.attach {
         let leave = Leave { group: name.clone(), id: id.clone(), session: Some(session) };
         Some((group::claimed_resource(&name, &id, session), Operation::Leave(leave)))

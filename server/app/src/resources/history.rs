@@ -96,7 +96,8 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Res
         }
         done => done?,
     }
-    (page.compact_revision, page.since) = (app.node.read(Store::compact_revision), app.node.oldest_time());
+    page.compact_revision = app.node.read(Store::compact_revision);
+    page.since = app.node.oldest_time();
     Ok(page)
 }
 
@@ -125,7 +126,9 @@ async fn fill(
     page: &mut HistoryPage,
 ) -> Result<(), HistoryError> {
     let selections = query.filter.selections();
-    let (mut examined, mut bytes, mut read_bytes) = (0, 0, 0);
+    let mut examined = 0;
+    let mut bytes = 0;
+    let mut read_bytes = 0;
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
         && page.scanned < MAX_SCANNED
@@ -151,8 +154,8 @@ async fn fill(
         let events =
             slice.changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
         for (count, (change, index)) in (1..).zip(events) {
-            let (position, event) =
-                (EventPosition { revision: change.revision, index }, &change.events[index]);
+            let position = EventPosition { revision: change.revision, index };
+            let event = &change.events[index];
             if position < before && query.matches(change, event) && permissions.allows_event(event) {
                 page.next = Some(EventPosition { index: index + 1, ..position });
                 page.attribution.load(app, change, index).await?;
@@ -216,7 +219,8 @@ impl SessionTransition {
     #[must_use]
     pub fn of(event: &Event) -> Self {
         let session = |record: &Option<Arc<Record>>| Session::decode(&record.as_ref()?.value).ok();
-        let (before, after) = (session(&event.previous), session(&event.record));
+        let before = session(&event.previous);
+        let after = session(&event.record);
         let op = match (&before, &after) {
             (None, Some(_)) => "opened",
             (Some(was), Some(is)) if was.suspect.is_none() && is.suspect.is_some() => "suspect",

@@ -115,7 +115,9 @@ fn granted_token<T: std::fmt::Debug>(
 impl HoldRef {
     /// The fencing token of the session's hold, if it has one.
     fn current_token(&self, store: &Store) -> Option<Revision> {
-        let (view, name, session) = (store.view(), &*self.name, self.session);
+        let view = store.view();
+        let name = &*self.name;
+        let session = self.session;
         match self.kind {
             HoldKind::Lock => granted(lock::poll(view, name, session)).map(|hold| hold.token),
             HoldKind::Semaphore => granted(semaphore::poll(view, name, session)).map(|hold| hold.token),

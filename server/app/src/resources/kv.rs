@@ -88,7 +88,9 @@ fn delete_outcome(outcome: Outcome) -> Result<DeleteOutcome, ApiError> {
 /// # Errors
 /// A write fails. Some keys may already be deleted.
 pub async fn delete_range(app: &App, caller: Caller, keys: KeySelector) -> Result<AppReply<u64>, ApiError> {
-    let (mut count, mut part, mut was_replayed) = (0, 0, false);
+    let mut count = 0;
+    let mut part = 0;
+    let mut was_replayed = false;
     let range = DeleteRange { start: keys.first(), end: keys.end() };
     loop {
         let caller = caller.part(part).with_deadline(app.deadline());

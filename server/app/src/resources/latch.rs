@@ -121,7 +121,8 @@ pub async fn wait(
 ) -> Result<Deferred<(LatchSnapshot, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
     let begin = app.revision();
-    let (app, name) = (app.clone(), name.to_owned());
+    let app = app.clone();
+    let name = name.to_owned();
     let watched = (app.clone(), name.clone());
     let read_fn = move || {
         let (app, name) = watched.clone();

@@ -277,7 +277,8 @@ impl Claim for MultiLockClaim {
         session: SessionId,
         _: Option<&Event>,
     ) -> lock::MultiLockClaimState {
-        let (view, names) = (store.view(), self.names());
+        let view = store.view();
+        let names = self.names();
         let is_ours = || names.iter().all(|name| lock::waits_only_for(view, name, session, &names));
         match lock::poll_many(view, &names, session) {
             ClaimState::Waiting(_) if !is_ours() => ClaimState::Gone,

@@ -129,7 +129,8 @@ pub async fn renew(
     let received = caller.received;
     let mut done = settle(app, caller, Operation::Renew(receipts.clone(), visibility)).await?;
     let read = |view: View<'_>, index: usize| {
-        let (name, receipt) = (&receipts.queue, receipts.receipts[index]);
+        let name = &receipts.queue;
+        let receipt = receipts.receipts[index];
         if queue::is_current(view, name, receipt) {
             Visibility::Until(queue::visibility_end(view, name, receipt))
         } else {

@@ -50,7 +50,8 @@ pub async fn take(app: &App, caller: Caller, take: Take) -> Result<Deferred<AppR
     }
     // The log time of a node that is catching up can be far behind.
     let left = available_at.since(app.node.log_time()).min(delay);
-    let (app, end) = (app.clone(), Instant::now() + Duration::from_millis(left.0));
+    let app = app.clone();
+    let end = Instant::now() + Duration::from_millis(left.0);
     Ok(Deferred::Pending(Box::pin(async move {
         let _slot = slot;
         match app.wait_for_wakeup(pending::<()>(), Some(end)).await {

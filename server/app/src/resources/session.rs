@@ -77,7 +77,8 @@ pub async fn open(
     caller: Caller,
     open: OpenSession,
 ) -> Result<AppReply<(SessionId, Span)>, ApiError> {
-    let (received, drawn) = (caller.received, (open.id, Span::from_millis_saturating(open.ttl.0)));
+    let received = caller.received;
+    let drawn = (open.id, Span::from_millis_saturating(open.ttl.0));
     let done =
         app.write(caller.clone(), Operation::OpenSession(open.clone())).await?.and_then(|outcome| {
             match outcome {
@@ -106,7 +107,9 @@ pub async fn renew(
     update: UpdateSession,
     after: Revision,
 ) -> Result<RenewedSession, ApiError> {
-    let (id, received, deadline) = (update.id, caller.received, caller.deadline);
+    let id = update.id;
+    let received = caller.received;
+    let deadline = caller.deadline;
     let who = caller.principal.clone();
     // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
     let guarded = !caller.guards.is_empty();
@@ -258,7 +261,8 @@ pub(crate) fn with_prefix<'a>(
 ) -> impl Iterator<Item = Cow<'a, Arc<Session>>> + use<'a> {
     let is_valid = prefix.len() <= 16 && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
     let bound = |padded: String| u64::from_str_radix(&padded, 16).ok().filter(|_| is_valid);
-    let (first, last) = (bound(format!("{prefix:0<16}")), bound(format!("{prefix:f<16}")));
+    let first = bound(format!("{prefix:0<16}"));
+    let last = bound(format!("{prefix:f<16}"));
     let before = first.and_then(|first| first.checked_sub(1)).map(SessionId);
     let start = after.and_then(|after| after.parse().ok()).max(before);
     view.sessions(start).take_while(move |it| last.is_some_and(|last| it.id.0 <= last))

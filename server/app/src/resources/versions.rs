@@ -59,7 +59,10 @@ pub async fn delete_policy(app: &App, caller: Caller, prefix: Key) -> Result<App
 /// # Errors
 /// The scope is not versioned, or a write fails. Some versions may already be removed.
 pub async fn purge(app: &App, caller: Caller, scope: Scope) -> Result<AppReply<u64>, ApiError> {
-    let (mut count, mut part, mut replayed, mut from) = (0, 0, false, None);
+    let mut count = 0;
+    let mut part = 0;
+    let mut replayed = false;
+    let mut from = None;
     loop {
         let caller = caller.part(part).with_deadline(app.deadline());
         let done = run(app, caller, VersionCommand::Purge { scope: scope.clone(), from }).await;
@@ -67,7 +70,10 @@ pub async fn purge(app: &App, caller: Caller, scope: Scope) -> Result<AppReply<u
         let VersionOutcome::Purged(removed, next) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
-        (count, part, replayed, from) = (count + removed, part + 1, replayed | done.replayed, next);
+        count = count + removed;
+        part = part + 1;
+        replayed = replayed | done.replayed;
+        from = next;
         if from.is_none() {
             return Ok(AppReply { revision: done.revision, replayed, outcome: count });
         }

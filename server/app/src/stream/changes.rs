@@ -241,7 +241,8 @@ impl ChangesStream {
     /// Reads and advances past the changes up to the current revision. It stops early if a frame is due at `end`, and
     /// before changes that it cannot read.
     async fn read_history(&mut self, end: Instant) -> Result<Digest, HistoryError> {
-        let (mut digest, mut after) = (Digest::default(), self.after);
+        let mut digest = Digest::default();
+        let mut after = self.after;
         let newest = self.app.revision();
         self.is_caught_up = false;
         while after < newest && (after == self.after || Instant::now() < end) {
@@ -259,7 +260,8 @@ impl ChangesStream {
             }
             digest.add_affected_sessions(&self.app, &self.request.filter, &permissions).await;
         }
-        (self.after, self.is_caught_up) = (after, after >= newest);
+        self.after = after;
+        self.is_caught_up = after >= newest;
         Ok(digest)
     }
 

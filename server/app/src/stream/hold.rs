@@ -194,8 +194,9 @@ impl<H: HoldTarget> HoldStream<H> {
         held: H,
     ) -> Result<Self, ApiError> {
         let HoldSession { session, replayed, wait } = opened;
-        let (ttl, received, caller) =
-            (how.ttl.as_duration(), caller.received, caller.unconditional().with_deadline(app.deadline()));
+        let ttl = how.ttl.as_duration();
+        let received = caller.received;
+        let caller = caller.unconditional().with_deadline(app.deadline());
         let keeping = Box::pin(SessionKeeper::register(app, &caller, session, how.expire_at_once))
             .await
             .map_err(ApiError::with_unknown_effect)?;

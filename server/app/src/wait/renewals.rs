@@ -94,7 +94,8 @@ impl SessionRenewer {
             Ok(valid_for) => {
                 app.renewals.record(self.session, received, valid_for);
                 self.next = received + self.ttl / 3;
-                (self.until, self.is_confirmed) = (received + valid_for, true);
+                self.until = received + valid_for;
+                self.is_confirmed = true;
                 RenewalAttempt::Renewed
             }
             Err(RenewError::Expired) => RenewalAttempt::Lost(SESSION_EXPIRED),
@@ -120,8 +121,10 @@ mod tests {
 
     #[test]
     fn latest_renewal_counts_until_it_expires() {
-        let (renewals, start) = (RenewalTracker::default(), Instant::now());
-        let (session, secs) = (SessionId(7), Duration::from_secs);
+        let renewals = RenewalTracker::default();
+        let start = Instant::now();
+        let session = SessionId(7);
+        let secs = Duration::from_secs;
         assert_eq!(renewals.valid_for(session, start), None);
         renewals.record(session, start, secs(15));
         renewals.record(session, start, secs(5));

@@ -44,7 +44,8 @@ impl ReplySocket {
             return Ok((length, Origin { client, local: self.bound }));
         }
         let receive = || {
-            let (mut buffers, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in6_pktinfo));
+            let mut buffers = [IoSliceMut::new(buffer)];
+            let mut control = nix::cmsg_space!(in6_pktinfo);
             let socket = self.socket.as_raw_fd();
             let message =
                 recvmsg::<SockaddrStorage>(socket, &mut buffers, Some(&mut control), MsgFlags::empty())?;
@@ -69,7 +70,8 @@ impl ReplySocket {
             return self.socket.send_to(message, origin.client).await;
         }
         let send = |source| {
-            let (socket, client) = (self.socket.as_raw_fd(), SockaddrStorage::from(origin.client));
+            let socket = self.socket.as_raw_fd();
+            let client = SockaddrStorage::from(origin.client);
             Ok(sendmsg(socket, &[IoSlice::new(message)], &[source], MsgFlags::empty(), Some(&client))?)
         };
         match origin.local {

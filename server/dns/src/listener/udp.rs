@@ -16,12 +16,14 @@ const MAX_WAITING: usize = 1024;
 /// Answers queries until the task is aborted. Each serving thread runs this on the same socket.
 pub async fn serve(socket: Arc<ReplySocket>, responder: Arc<Responder>) {
     // One more byte shows that a datagram is too long.
-    let (mut buffer, mut waiting) = (vec![0; MAX_QUERY_BYTES + 1], JoinSet::new());
+    let mut buffer = vec![0; MAX_QUERY_BYTES + 1];
+    let mut waiting = JoinSet::new();
     loop {
         // An error concerns one datagram, or an earlier reply that could not be delivered.
         let Ok((length, origin)) = socket.receive(&mut buffer).await else { continue };
         let Some(request) = responder.parse(&buffer[..length]) else { continue };
-        let (socket, shared) = (socket.clone(), responder.clone());
+        let socket = socket.clone();
+        let shared = responder.clone();
         let mut reply = Box::pin(async move {
             let route = Route { client: origin.client.ip(), server: origin.local };
             if let Some(response) = shared.respond(&request, route, request.udp_limit()).await

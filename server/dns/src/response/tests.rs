@@ -40,7 +40,8 @@ fn decoded(zone: &Zone, query: &[u8], answer: &Answer, limit: u16) -> (Message, 
 
 #[test]
 fn truncated_srv_answers_keep_the_first_records_with_their_addresses() {
-    let (zone, all) = (Zone::new("coracle").unwrap(), endpoints(20_000));
+    let zone = Zone::new("coracle").unwrap();
+    let all = endpoints(20_000);
     for limit in (512..700).chain([1232, 4096, 30_000, u16::MAX]) {
         let query = query("web.service.coracle", RecordType::SRV, limit % 2 == 0);
         let (message, size) = decoded(&zone, &query, &Answer::Records(all.clone()), limit);
@@ -63,7 +64,8 @@ fn truncated_srv_answers_keep_the_first_records_with_their_addresses() {
 
 #[test]
 fn address_answers_fill_the_limit_in_random_order() {
-    let (zone, answer) = (Zone::new("coracle").unwrap(), Answer::Records(endpoints(20_000)));
+    let zone = Zone::new("coracle").unwrap();
+    let answer = Answer::Records(endpoints(20_000));
     for (kind, limit, expected) in
         [(RecordType::A, 512, 29), (RecordType::A, u16::MAX, 4093), (RecordType::AAAA, u16::MAX, 2339)]
     {
@@ -134,7 +136,8 @@ fn edns_options_are_ignored_but_must_have_valid_lengths() {
 
 #[test]
 fn any_gets_a_type_that_the_name_has() {
-    let (zone, query) = (Zone::new("coracle").unwrap(), query("web.service.coracle", RecordType::ANY, false));
+    let zone = Zone::new("coracle").unwrap();
+    let query = query("web.service.coracle", RecordType::ANY, false);
     for (host, kind) in [
         (Host::Ip(Ipv4Addr::LOCALHOST.into()), RecordType::A),
         (Host::Ip(Ipv6Addr::LOCALHOST.into()), RecordType::AAAA),
@@ -167,14 +170,16 @@ fn assert_agrees_with_hickory(packet: &[u8], request: Option<&Request>) {
 fn mutated_queries_are_dropped_or_get_a_valid_response() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
-    let (mut random, zone, records) =
-        (StdRng::seed_from_u64(seed), Zone::new("coracle").unwrap(), endpoints(12));
+    let mut random = StdRng::seed_from_u64(seed);
+    let zone = Zone::new("coracle").unwrap();
+    let records = endpoints(12);
     let originals = [
         query("_http._tcp.web.service.v2.tag.east.zone.coracle", RecordType::SRV, true),
         query("7f000001.addr.coracle", RecordType::A, false),
         query("pg.leader.coracle", RecordType::AAAA, true),
     ];
-    let (mut dropped, mut answered) = (0, 0);
+    let mut dropped = 0;
+    let mut answered = 0;
     for original in originals.iter().cycle().take(30_000) {
         let mut packet = original.clone();
         for _ in 0..random.random_range(1..4) {

@@ -80,7 +80,8 @@ impl<'a, F: Read + Seek> BoltReader<'a, F> {
         mut bucket: BoltBucket,
         mut visit: impl FnMut(BoltRow<'_>) -> Result<(), &'static str>,
     ) -> Result<(), Error> {
-        let (mut ahead, mut last) = (vec![bucket.page], Vec::new());
+        let mut ahead = vec![bucket.page];
+        let mut last = Vec::new();
         while let Some(page) = ahead.pop() {
             let damaged = |what| Error::Damaged { what, page };
             let node = bucket.leaf.take().map_or_else(|| self.node(page), Ok)?;
@@ -174,13 +175,15 @@ impl MetaPage {
 fn elements(node: &[u8], page: u64) -> Result<(Vec<u64>, Vec<BoltRow<'_>>), &'static str> {
     const OUTSIDE: &str = "a row has an invalid offset or length";
     let header = node.get(..HEADER_BYTES).ok_or(OUTSIDE)?;
-    let (kind, count) = (read_le(&header[8..10]), to_usize(read_le(&header[10..12])));
+    let kind = read_le(&header[8..10]);
+    let count = to_usize(read_le(&header[10..12]));
     let mut next = HEADER_BYTES + count * ELEMENT_BYTES;
     let elements = node.get(HEADER_BYTES..next).ok_or(OUTSIDE)?.chunks(ELEMENT_BYTES);
     if kind != u64::from(BRANCH) && kind != u64::from(LEAF) {
         return Err("a page of a tree is neither branch nor leaf");
     }
-    let (mut children, mut rows) = (Vec::new(), Vec::new());
+    let mut children = Vec::new();
+    let mut rows = Vec::new();
     for (element, at) in elements.zip((HEADER_BYTES..).step_by(ELEMENT_BYTES)) {
         let [a, b, c, d] = [0, 4, 8, 12].map(|at| to_usize(read_le(&element[at..at + 4])));
         let (distance, key, value) = if kind == u64::from(LEAF) { (b, c, d) } else { (a, b, 0) };

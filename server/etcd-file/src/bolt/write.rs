@@ -71,7 +71,9 @@ impl BoltWriter {
 
     /// Lays out a tree from its leaves up, and returns the bucket value that points to it.
     fn lay_out_tree(&mut self, rows: Box<dyn BucketRows>) -> Vec<u8> {
-        let (tree, mut kind, mut level) = (self.trees.len(), LEAF, 0..rows.count());
+        let tree = self.trees.len();
+        let mut kind = LEAF;
+        let mut level = 0..rows.count();
         while kind == LEAF || level.len() > 1 {
             let size = |element: usize| match kind {
                 LEAF => rows.key(element).len() + rows.value_len(element),
@@ -84,7 +86,8 @@ impl BoltWriter {
                 self.nodes.push(BoltNode { tree, kind, elements, first_row, page: self.used });
                 self.used += bytes.div_ceil(PAGE_BYTES);
             }
-            (kind, level) = (BRANCH, begun..self.nodes.len());
+            kind = BRANCH;
+            level = begun..self.nodes.len();
         }
         self.trees.push(rows);
         self.newest_bucket()
@@ -104,7 +107,8 @@ impl BoltWriter {
     }
 
     fn node(&self, node: &BoltNode) -> Vec<u8> {
-        let (rows, count) = (&self.trees[node.tree], node.elements.len());
+        let rows = &self.trees[node.tree];
+        let count = node.elements.len();
         let flags = if node.tree + 1 == self.trees.len() { IS_BUCKET } else { 0 };
         let mut body = vec![0; count * ELEMENT_BYTES];
         for (element, at) in node.elements.clone().zip((0..).step_by(ELEMENT_BYTES)) {
@@ -144,13 +148,15 @@ impl Iterator for BoltWriter {
 /// elements need, because bbolt requires at least two in a branch.
 fn split_into_nodes(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
     let mut nodes = Vec::new();
-    let (mut start, mut bytes) = (elements.start, HEADER_BYTES);
+    let mut start = elements.start;
+    let mut bytes = HEADER_BYTES;
     for element in elements.clone() {
         let more = ELEMENT_BYTES + size(element);
         let leaves_two = element - start >= 2 && elements.end - element >= 2;
         if leaves_two && bytes + more > bytes.next_multiple_of(PAGE_BYTES) {
             nodes.push((start..element, bytes));
-            (start, bytes) = (element, HEADER_BYTES);
+            start = element;
+            bytes = HEADER_BYTES;
         }
         bytes += more;
     }

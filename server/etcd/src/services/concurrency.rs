@@ -88,7 +88,8 @@ async fn update_leader_key(
     kv::check_write_size(call, request)?;
     let leader =
         request.leader.as_ref().ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
-    let (created, lease) = (Revision(leader.rev.cast_unsigned()), kv::lease(leader.lease));
+    let created = Revision(leader.rev.cast_unsigned());
+    let lease = kv::lease(leader.lease);
     let place = WaiterKey { key: key(&leader.key)?, created, lease };
     for verb in [Verb::Write, Verb::Read] {
         call.require(|| verb.on(NameSet::One(place.key.clone()))).await.or_status()?;

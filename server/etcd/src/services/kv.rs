@@ -41,7 +41,8 @@ pub async fn range_stream(
     call: EtcdCall,
     request: RangeRequest,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<RangeStreamResponse>>> {
-    let (query, slot) = (request::query(&request)?, call.app.admit_stream().or_status()?);
+    let query = request::query(&request)?;
+    let slot = call.app.admit_stream().or_status()?;
     call.require(|| Verb::Read.on(query.keys.names())).await.or_status()?;
     let (found, revision) =
         kv::range(&call.app, &call.caller(), &query, request.serializable).await.or_status()?;
@@ -50,7 +51,9 @@ pub async fn range_stream(
         Some(range_response(call.header(revision), &RangeResult { items: Vec::new(), more, count }));
     let mut items = items.into_iter().peekable();
     Ok(stream::iter(std::iter::from_fn(move || {
-        let (_held, mut kvs, mut bytes) = (&slot, Vec::new(), 0);
+        let _held = &slot;
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
         while let Some((key, record)) = items.next_if(|_| bytes < CHUNK_BYTES) {
             bytes += key.as_bytes().len() + record.value.len() + size_of::<KeyValue>();
             kvs.push(key_value(&key, &record));
@@ -239,7 +242,8 @@ fn op_response(header: Option<Header>, stepped: &EtcdOpResult) -> ResponseOp {
             response.put = Some(PutResponse { header, prev_kv });
         }
         EtcdOpResult::Delete(count, previous) => {
-            let (deleted, prev_kvs) = (count.cast_signed(), key_values(previous));
+            let deleted = count.cast_signed();
+            let prev_kvs = key_values(previous);
             response.delete = Some(DeleteRangeResponse { header, deleted, prev_kvs });
         }
         EtcdOpResult::Nested(done) => response.txn = Some(txn_response(Some(Header::default()), done)),

@@ -55,7 +55,8 @@ pub fn keep_alive(
     call: EtcdCall,
     requests: impl Stream<Item = GrpcResult<Lease>> + Send + 'static,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<LeaseTtlResponse>> + Send> {
-    let (app, slot) = (call.app.clone(), call.app.admit_stream().or_status()?);
+    let app = call.app.clone();
+    let slot = call.app.admit_stream().or_status()?;
     let call = std::sync::Arc::new(call);
     let renew = move |Lease { id }| {
         let call = call.clone();

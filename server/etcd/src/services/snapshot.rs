@@ -22,7 +22,8 @@ pub async fn snapshot(
     _: EmptyMessage,
 ) -> GrpcResult<impl Stream<Item = GrpcResult<SnapshotResponse>>> {
     let (dump, slot) = dump::take(&call.app, &call.caller()).await.or_status()?;
-    let (header, timeout) = (call.header(dump.revision), call.app.config.idle_timeout.as_duration());
+    let header = call.header(dump.revision);
+    let timeout = call.app.config.idle_timeout.as_duration();
     let (sender, receiver) = mpsc::channel(1);
     // A separate task, so that a stalled reader loses its slot and does not keep old values in memory.
     tokio::spawn(async move {

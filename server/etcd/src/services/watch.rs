@@ -176,7 +176,8 @@ impl EtcdWatchStream {
             }
             EtcdWatchUpdate::Events { id, events, revision } => {
                 let Some(options) = self.options.get(&id) else { return };
-                let (mut response, mut bytes) = (self.response(id, revision), 0);
+                let mut response = self.response(id, revision);
+                let mut bytes = 0;
                 for (revision, happened) in &events {
                     let event = event(
                         *revision,

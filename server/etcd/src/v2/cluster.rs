@@ -40,7 +40,8 @@ fn member_json(to: &EtcdCaller, member: MemberStatus) -> Value {
 }
 
 pub fn self_stats(app: &App, with_counts: bool) -> Value {
-    let (figures, leader) = (health::figures(app), app.leader());
+    let figures = health::figures(app);
+    let leader = app.leader();
     let began = |ago: Duration| {
         Instant::from_unix_ms(
             coracle_app::calendar::instant(figures.now)

@@ -87,7 +87,8 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
             (streaming_response(JSON, event_lines(client, waiter, redactor).take(most)), index)
         }
     };
-    let (status, headers) = (cluster::status(app), response.headers_mut());
+    let status = cluster::status(app);
+    let headers = response.headers_mut();
     headers.insert(response::INDEX_HEADER, index.into());
     headers.insert("x-raft-index", status.committed.into());
     headers.insert("x-raft-term", status.term.into());
@@ -95,7 +96,8 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
 }
 
 fn options(head: &Parts, body: &[u8]) -> Result<FormOptions, Error> {
-    let (mut form, query) = (FormOptions::default(), head.uri.query().unwrap_or_default());
+    let mut form = FormOptions::default();
+    let query = head.uri.query().unwrap_or_default();
     let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
     let media_type = content_type.and_then(|it| it.split(';').next()).unwrap_or_default().trim();
     if head.method.is_safe() || body.is_empty() {

@@ -101,11 +101,13 @@ mod tests {
         let words = "value ttl wait prevValue dir refresh true 1 = = & & % %2 %2F %00 %ff + ; / . .. _ é";
         let words: Vec<&str> = words.split(' ').collect();
         let mut random = StdRng::seed_from_u64(2);
-        let (mut understood, mut refused) = (0, 0);
+        let mut understood = 0;
+        let mut refused = 0;
         for _ in 0..20_000 {
             let mut text =
                 || (0..random.random_range(0..8)).map(|_| *words.choose(&mut random).unwrap()).collect();
-            let (key, query): (String, String) = (text(), text());
+            let key: String = text();
+            let query: String = text();
             let value: Vec<u8> = (0..random.random_range(0..6)).map(|_| random.random()).collect();
             let escaped = percent_encoding::percent_encode(&value, percent_encoding::NON_ALPHANUMERIC);
             let mut form = FormOptions::default();

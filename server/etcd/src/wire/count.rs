@@ -17,7 +17,9 @@ pub fn json_fits(json: &[u8], operations: usize) -> bool {
     if json.len() <= JSON_ITEMS {
         return true;
     }
-    let (mut items, mut in_string, mut is_escaped) = (0, false, false);
+    let mut items = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,

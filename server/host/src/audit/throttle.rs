@@ -96,18 +96,23 @@ impl DenialThrottle {
             source.lines += 1;
             return ThrottleDecision::Write;
         }
-        let (what, counts) = (truncate(entry.what), source.folded.len());
+        let what = truncate(entry.what);
+        let counts = source.folded.len();
         if let Some(same) = source.folded.iter_mut().find(|it| it.what == what && it.outcome == entry.outcome)
         {
             same.count += 1;
         } else if let Some(last) =
             source.folded.last_mut().filter(|_| counts == MAX_COUNTS_PER_SOURCE || !has_spare)
         {
-            (last.what, last.detail, last.count) = (VARIOUS.to_owned(), String::new(), last.count + 1);
+            last.what = VARIOUS.to_owned();
+            last.detail = String::new();
+            last.count = last.count + 1;
         } else {
             self.shared_lines += u32::from(counts > 0);
             let AuditEntry { time, who, from, detail, outcome, revision, .. } = *entry;
-            let (who, detail, outcome) = (truncate(who), truncate(detail), outcome.to_owned());
+            let who = truncate(who);
+            let detail = truncate(detail);
+            let outcome = outcome.to_owned();
             source.folded.push(FoldedDenials { time, who, from, what, detail, outcome, revision, count: 1 });
         }
         ThrottleDecision::Fold { is_first: !std::mem::replace(&mut self.has_folded, true) }

@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn the_domain_is_normalized_or_rejected() {
         assert_eq!(load(&[("dns_domain", "East.Example.")]).unwrap().dns_domain, "east.example");
-        let (long_label, long_name) = ("a".repeat(64), ["abcdefghi"; 21].join("."));
+        let long_label = "a".repeat(64);
+        let long_name = ["abcdefghi"; 21].join(".");
         for domain in [".", ".coracle", "a..b", "a b", "köln", "*.a", &long_label, &long_name] {
             assert!(load(&[("dns_domain", domain)]).unwrap_err().contains("domain name"), "{domain}");
         }

@@ -54,7 +54,8 @@ impl Layers {
         variables: Vec<(OsString, OsString)>,
         file: Option<&Path>,
     ) -> (Self, Vec<ConfigError>) {
-        let (mut layers, mut errors) = (Self::defaults(), Vec::new());
+        let mut layers = Self::defaults();
+        let mut errors = Vec::new();
         let named = variables.iter().find(|(name, path)| name == FILE_VARIABLE && !path.is_empty());
         if let Some(path) = file.or(named.map(|(_, path)| Path::new(path))) {
             errors.extend(layers.apply_file(path.to_owned()).err());

@@ -56,7 +56,8 @@ fn within(text: &str, millis: &RangeInclusive<u64>) -> Result<Span, String> {
 
 /// Checks the two settings against each other.
 pub fn check(config: &Config) -> Result<(), String> {
-    let (heartbeat, election) = (config.heartbeat_interval, config.election_timeout);
+    let heartbeat = config.heartbeat_interval;
+    let election = config.election_timeout;
     let min = Span::from(heartbeat.as_duration() * MIN_HEARTBEATS);
     if election.as_millis() >= min.as_millis() {
         return Ok(());
@@ -68,7 +69,8 @@ pub fn check(config: &Config) -> Result<(), String> {
 
 /// Warns only about timing that is longer than the default: otherwise a short timeout is a deliberate choice.
 pub fn warnings(config: &Config) -> Vec<String> {
-    let (timing, mut warnings) = (config.timing(), Vec::new());
+    let timing = config.timing();
+    let mut warnings = Vec::new();
     let failover = timing.election_timeout * FAILOVER_ELECTION_TIMEOUTS;
     if timing.election_timeout > Timing::DEFAULT.election_timeout
         && config.request_timeout.as_duration() < failover

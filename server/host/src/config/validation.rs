@@ -39,7 +39,8 @@ pub fn peers(_: &LegacySettings, text: &str) -> Result<Vec<String>, String> {
 }
 
 pub fn ciphers(_: &LegacySettings, text: &str) -> Result<Option<Vec<String>>, String> {
-    let (listed, known) = (Option::<Vec<String>>::read(text)?, tls12_cipher_suites());
+    let listed = Option::<Vec<String>>::read(text)?;
+    let known = tls12_cipher_suites();
     match &listed {
         Some(listed)
             if listed != &["none"] && !listed.iter().all(|suite| known.contains(&suite.as_str())) =>

@@ -111,7 +111,8 @@ mod tests {
     }
 
     fn start() -> (&'static LogBuffer, Receiver<Vec<u8>>) {
-        let (lines, (pipe, reader)) = (&*Box::leak(Box::new(LogBuffer::new())), sync_channel(0));
+        let lines = &*Box::leak(Box::new(LogBuffer::new()));
+        let (pipe, reader) = sync_channel(0);
         let report_dropped = |unreported| lines.put(format!("{unreported} are missing\n").as_bytes());
         std::thread::spawn(move || lines.write_to(Pipe(pipe), report_dropped));
         (lines, reader)

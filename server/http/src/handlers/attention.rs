@@ -65,8 +65,10 @@ async fn list(
     };
     let found = scan.run(&call.state).await?;
     let mut body = AttentionList::default();
-    (body.items, body.total) = (found.problems.worst().to_vec(), found.problems.total());
-    (body.scanned, body.complete) = (found.scanned, found.resume_after.is_none());
+    body.items = found.problems.worst().to_vec();
+    body.total = found.problems.total();
+    body.scanned = found.scanned;
+    body.complete = found.resume_after.is_none();
     body.revision = found.revision.0;
     Ok(Reply::read(found.revision, &body))
 }

@@ -70,7 +70,8 @@ impl SecretBody for api::Init {
 
 async fn init(Write(call, caller, body): Write<api::Init>) -> ApiResult<api::TokenInfo> {
     let secret = given_or_new_secret(Some(body.token))?;
-    let (caller, digest) = (without_idempotency(caller), admin::digest(&secret));
+    let caller = without_idempotency(caller);
+    let digest = admin::digest(&secret);
     let is_repeated =
         admin::find::<AccessToken>(&call.state, admin::ADMIN).is_ok_and(|(it, _)| it.digest == digest);
     if call.state.is_auth_enabled() && !is_repeated {
@@ -116,7 +117,8 @@ async fn remove_role(
     body.removed_from =
         admin::principals_with_role(&call.state, &name).into_iter().map(|it| it.0.to_string()).collect();
     let done = admin::change(&call.state, caller, vec![AuthChange::Remove(AuthKeyKind::Role, name)]).await?;
-    (body.deleted, body.revision) = (1, done.revision.0);
+    body.deleted = 1;
+    body.revision = done.revision.0;
     Ok(Reply::written(&done, &body).audit_note(&body))
 }
 
@@ -191,8 +193,8 @@ pub fn token_from_json(config: api::TokenConfig) -> HandlerResult<(Secret, Acces
     if config.ttl.is_some_and(|ttl| ttl.is_zero() || config.permanent) {
         return Err(bad_body("ttl: must be greater than zero, and cannot be combined with permanent"));
     }
-    let (secret, user) =
-        (given_or_new_secret(config.token)?, config.user.as_deref().map(admin::validate_name).transpose()?);
+    let secret = given_or_new_secret(config.token)?;
+    let user = config.user.as_deref().map(admin::validate_name).transpose()?;
     let ttl = (!config.permanent).then(|| config.ttl.unwrap_or(admin::TOKEN_TTL));
     let token = admin::new_token(admin::digest(&secret), user, names(&config.roles)?, ttl);
     Ok((secret, token))

@@ -102,7 +102,8 @@ async fn create(
     Write(call, caller, JsonPayload(params)): Write<JsonPayload<api::NewBarrier>>,
 ) -> ApiResult<api::Barrier> {
     let members = latches::members(call.part_names(&name, &params.members))?;
-    let (ttl, config) = (latches::ttl(params.ttl)?, config(&params, members.len() as u64)?);
+    let ttl = latches::ttl(params.ttl)?;
+    let config = config(&params, members.len() as u64)?;
     let missing = members.iter().take(MAX_MISSING).map(ToString::to_string).collect();
     let create = Create { barrier: name.as_str().into(), config, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
@@ -248,7 +249,8 @@ async fn leave(
 ) -> ApiResult<api::Leaving> {
     let id = params.id.map(|id| call.party_id(&barrier, &id)).transpose()?;
     let claim = app::leave_claim(barrier, id, params.session, params.generation, params.failed)?;
-    let (caller, wait) = (params.claim.add_to(caller), params.wait.unwrap_or_default());
+    let caller = params.claim.add_to(caller);
+    let wait = params.wait.unwrap_or_default();
     let deferred = app::leave(&call.state, caller, claim, wait, params.strict).await?;
     Ok(Reply::deferred(deferred, |done: AppReply<BarrierLeft>| {
         let BarrierLeft { generation, inside, all_left: all_are_out } = done.outcome;

@@ -83,7 +83,9 @@ async fn add(
     QueryParams(params): QueryParams<AddParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Counted> {
-    let (delta, min, max) = (params.delta.unwrap_or(1), params.min, params.max);
+    let delta = params.delta.unwrap_or(1);
+    let min = params.min;
+    let max = params.max;
     Ok(counted(&app::add(&call.state, caller, Add { counter, delta, min, max }).await?))
 }
 

@@ -52,7 +52,8 @@ async fn stream(
     watch.stream.freshness = freshness;
     let values = if keys_only { EventValues::SizeOnly } else { EventValues::Whole };
     let filter = filter.authorize(&mut call).await?;
-    let (selection, auth) = (filter.selection(), call.auth.clone());
+    let selection = filter.selection();
+    let auth = call.auth.clone();
     let write_event: watch::EventWriter = Box::new(move |out, event| {
         filter.matches(event)
             && auth.read_filter().allows_event(event)

@@ -58,7 +58,8 @@ async fn check(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::FencePassed> {
     let done = app::check(&call.state, caller, &resource, params.token).await?;
-    let (token, previous) = (done.outcome.token.0, done.outcome.previous.map(|it| it.0));
+    let token = done.outcome.token.0;
+    let previous = done.outcome.previous.map(|it| it.0);
     Ok(Reply::written(&done, &api::FencePassed { token, previous, revision: done.revision.0 }))
 }
 

@@ -154,10 +154,12 @@ async fn join(
     let RawValue(payload, content_type) = body.at_most("metadata_bytes", limits::META_BYTES)?;
     let attach = if lifetime.is_given() { lifetime.attach } else { Attach::Keep };
     let caller = claim.only_if(matches!(attach, Attach::Session(_)))?.add_to(caller);
-    let (group, prepared) = (name.into(), holds::prepare(&call, lifetime.hold)?);
+    let group = name.into();
+    let prepared = holds::prepare(&call, lifetime.hold)?;
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
     let (done, mut undo_guard) = app::join(&call.state, caller, join).await?;
-    let (session, received) = (done.outcome.session, call.received);
+    let session = done.outcome.session;
+    let received = call.received;
     if let Some(prepared) = prepared {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
@@ -166,7 +168,8 @@ async fn join(
     }
     let valid_for = call.state.initial_ttl(lifetime.private, session, received).await;
     undo_guard.disarm();
-    let (GroupSummary { size, view }, revision) = (done.outcome.group, done.revision.0);
+    let GroupSummary { size, view } = done.outcome.group;
+    let revision = done.revision.0;
     let body = api::Joined { id, session: wire::session(session), valid_for, size, view: view.0, revision };
     Ok(Reply::written(&done, &body)
         .created_if(done.outcome.is_new)
@@ -184,10 +187,13 @@ async fn leave(
     QueryParams(params): QueryParams<LeaveParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Left> {
-    let (group, id, session) = (name.into(), id.into(), params.session);
+    let group = name.into();
+    let id = id.into();
+    let session = params.session;
     let caller = params.claim.only_if(session.is_some())?.add_to(caller);
     let done = app::leave(&call.state, caller, Leave { group, id, session }).await?;
-    let (GroupSummary { size, view }, deleted) = (done.outcome.group, done.outcome.was_member.into());
+    let GroupSummary { size, view } = done.outcome.group;
+    let deleted = done.outcome.was_member.into();
     Ok(Reply::written(&done, &api::Left { deleted, size, view: view.0, revision: done.revision.0 }))
 }
 

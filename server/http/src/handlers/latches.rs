@@ -63,7 +63,8 @@ async fn create(
     PathParams(name): PathParams<String>,
     Write(call, caller, JsonPayload(config)): Write<JsonPayload<api::LatchConfig>>,
 ) -> ApiResult<api::Latch> {
-    let (members, ttl) = (members(call.part_names(&name, &config.members))?, ttl(config.ttl)?);
+    let members = members(call.part_names(&name, &config.members))?;
+    let ttl = ttl(config.ttl)?;
     let count = match config.count {
         None if members.is_empty() => return Err(bad_body("count or members is required")),
         None => members.len() as u64,

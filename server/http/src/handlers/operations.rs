@@ -125,7 +125,8 @@ async fn limits(call: Call) -> ApiResult<api::ServerLimits> {
 
 async fn version(_: QueryParams<AnyParams>, call: Call) -> ApiResult<api::Version> {
     // The query is ignored, because etcd v2 clients send their usual parameters.
-    let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let etcd = Some(coracle_app::etcd::VERSION.to_owned());
     let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
     Ok(Reply::read(cluster::status(&call.state).revision, &body))
 }
@@ -189,9 +190,11 @@ impl CheckParams {
     /// Renders one line per check, `[+]name ok` or `[-]name failed: why`. Returns 503 if a check fails that is not
     /// excluded. Warnings start with `[!]` and do not affect the status.
     pub fn report(&self, checks: HealthChecks, warnings: &[String]) -> Response {
-        let (verbose, excluded) = (self.verbose, self.exclude.as_ref().map_or("", |it| &it.0));
+        let verbose = self.verbose;
+        let excluded = self.exclude.as_ref().map_or("", |it| &it.0);
         let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
-        let (mut text, mut failed) = (String::new(), false);
+        let mut text = String::new();
+        let mut failed = false;
         for (name, problem) in checks {
             let _ = match problem {
                 _ if excluded.contains(&name) => writeln!(text, "[+]{name} excluded: ok"),

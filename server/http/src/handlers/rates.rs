@@ -103,7 +103,9 @@ pub fn wire_rate(rate: Rate) -> api::Rate {
 fn taken(done: &AppReply<Taken>) -> Reply<api::RateTaken> {
     let Taken { allowed, remaining, delay, .. } = done.outcome;
     let mut body = api::RateTaken::default();
-    (body.allowed, body.remaining, body.revision) = (allowed, remaining, done.revision.0);
+    body.allowed = allowed;
+    body.remaining = remaining;
+    body.revision = done.revision.0;
     body.retry_after = if allowed { Span::ZERO } else { Span::from_millis_saturating(delay.0) };
     Reply::written(done, &body)
 }

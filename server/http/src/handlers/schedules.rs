@@ -120,7 +120,8 @@ async fn trigger(
 ) -> ApiResult<api::ScheduleTriggered> {
     let done = app::trigger(&call.state, caller, &name).await?;
     let mut triggered = api::ScheduleTriggered::default();
-    (triggered.run, triggered.revision) = (body::run(&name, &done.outcome), done.revision.0);
+    triggered.run = body::run(&name, &done.outcome);
+    triggered.revision = done.revision.0;
     Ok(Reply::written(&done, &triggered))
 }
 

@@ -193,7 +193,8 @@ async fn deregister(
     QueryParams(params): QueryParams<DeregisterParams>,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
-    let (named, session) = (instance.at(params.generation), params.session);
+    let named = instance.at(params.generation);
+    let session = params.session;
     let caller = params.claim.only_if(session.is_some())?.add_to(caller);
     if session.is_some() && caller.claim == ClaimId::UNNAMED {
         return Err(bad_query("session", "requires claim"));

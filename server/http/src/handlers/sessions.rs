@@ -100,7 +100,8 @@ async fn open(
         stall_after: body.stall_after.map(|after| Millis(after.as_millis())),
     };
     let opened = app::open(&call.state, caller, open).await?;
-    let ((id, valid_for), revision) = (opened.outcome, opened.revision);
+    let (id, valid_for) = opened.outcome;
+    let revision = opened.revision;
     if let Some(prepared) = prepared {
         let held = HeldSession::session(&call.state, id, revision);
         return open_hold_stream(&call, prepared, opened.map(|_| id), held).await.map(Reply::from);
@@ -191,7 +192,8 @@ fn update(id: SessionId, body: &api::SessionRenew) -> HandlerResult<UpdateSessio
     if note.is_some_and(|note| note.len() > limits::NAME_BYTES) {
         return Err(bad_body(format!("progress.note: must be at most {} bytes", limits::NAME_BYTES)));
     }
-    let (progress, note) = (body.progress.as_ref().map(|p| p.percent), note.map(Into::into));
+    let progress = body.progress.as_ref().map(|p| p.percent);
+    let note = note.map(Into::into);
     let meta = body.meta.as_ref().map(meta_text).transpose()?;
     Ok(UpdateSession { id, progress, note, meta })
 }
@@ -230,7 +232,8 @@ async fn close(
     if let Some(audit) = audit {
         audit.finish(done.as_ref().map(|it| it.revision).map_err(|error| error.code));
     }
-    let (mut done, read_filter) = (done?, call.auth.read_filter());
+    let mut done = done?;
+    let read_filter = call.auth.read_filter();
     let visible = done.outcome.drain(..).filter(|it| read_filter.allows_object(it));
     let released = visible.map(body::released).collect();
     Ok(Reply::written(&done, &api::SessionClosed { released, revision: done.revision.0 }))

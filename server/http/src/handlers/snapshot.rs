@@ -31,7 +31,8 @@ const RAW_BYTES: HeaderName = HeaderName::from_static("coracle-raw-bytes");
 /// If an error occurs after the headers are sent, the response is aborted without its final chunk.
 async fn save(QueryParams(freshness): QueryParams<Freshness>, call: Call) -> HandlerResult {
     let backup = backup::open(&call.state, &call.plain_caller(), freshness).await?;
-    let (revision, raw_bytes) = (backup.revision, backup.raw_bytes);
+    let revision = backup.revision;
+    let raw_bytes = backup.raw_bytes;
     let pieces = futures::stream::try_unfold((backup, call.state.app.clone()), |(mut backup, app)| async {
         let piece = backup.next().await;
         if piece.is_none() {

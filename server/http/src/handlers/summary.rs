@@ -47,7 +47,9 @@ async fn show(QueryParams(params): QueryParams<SummaryParams>, call: Call) -> Ap
 }
 
 fn stream(call: &Context, params: &StreamParams) -> HandlerResult<UntypedReply> {
-    let (heartbeat, left, sse) = (params.heartbeat(), params.limit, params.format.is_sse());
+    let heartbeat = params.heartbeat();
+    let left = params.limit;
+    let sse = params.format.is_sse();
     let summaries = SummaryStream::open(&call.state, call.auth.clone(), heartbeat)?;
     let feed = SummaryFeed { summaries, frames: FrameBuffer::new(sse), left };
     let frames = futures::stream::unfold(Some(feed), async |feed| Some(feed?.next().await));

@@ -181,7 +181,8 @@ async fn list(
     mut call: Call,
 ) -> ApiResult<api::KeyVersions> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
-    let (newest, with_values) = (params.revision, !params.keys_only);
+    let newest = params.revision;
+    let with_values = !params.keys_only;
     let page = Page::prepare(&call, params.page, &scope, b"versions").await?;
     let (newest, key) = page.start.clone().unwrap_or_else(|| (newest, scope.first().clone()));
     let found = app::list(&call.state, &scope, (Reverse(newest), key), page.limit).await?;
@@ -199,7 +200,8 @@ params! { struct DiffParams {
 
 async fn diff(QueryParams(params): QueryParams<DiffParams>, mut call: Call) -> ApiResult<api::KeyDiff> {
     let scope = authorized_scope(&mut call, params.scope, Verb::Read).await?;
-    let (from, to) = (params.from, params.to);
+    let from = params.from;
+    let to = params.to;
     let page = Page::prepare(&call, params.page, &scope, format!("diff {from} {to:?}").as_bytes()).await?;
     let revision = call.state.revision();
     let (to, start) = page.start.clone().unwrap_or_else(|| (to.unwrap_or(revision), scope.first().clone()));
@@ -259,7 +261,8 @@ async fn set_policy(
     Write(mut call, caller, ()): Write,
 ) -> ApiResult<api::VersionPolicy> {
     let prefix = authorized_prefix(&mut call, params.policy).await?;
-    let (keep, keep_deleted) = (params.keep, params.keep_deleted.unwrap_or(KEEP_DELETED_DEFAULT));
+    let keep = params.keep;
+    let keep_deleted = params.keep_deleted.unwrap_or(KEEP_DELETED_DEFAULT);
     let done = app::set_policy(&call.state, caller, prefix.clone(), keep, keep_deleted).await?;
     Ok(Reply::written(&done, &body::policy(&prefix, &done.outcome)))
 }

@@ -69,7 +69,8 @@ fn with_escaped_name(endpoints: &[&Endpoint], method: &Method, segments: &[&str]
     let matching = endpoints.iter().filter(|it| it.method == method).filter_map(|endpoint| {
         let template: Vec<&str> = endpoint.path.split('/').collect();
         let position = template.iter().position(|part| part.starts_with('{'))?;
-        let (before, after) = (&template[..position], &template[position + 1..]);
+        let before = &template[..position];
+        let after = &template[position + 1..];
         // `segments` lacks the empty segment, `v1` and the collection.
         let segments = segments.strip_prefix(before.get(3..)?)?;
         let (name, tail) = segments.split_at(segments.len().checked_sub(after.len())?);

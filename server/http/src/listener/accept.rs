@@ -50,7 +50,8 @@ pub struct ClientListener {
 /// Starts accepting connections. All ports serve the same API and share one connection limit.
 #[must_use]
 pub fn listen(listeners: Vec<(TcpListener, Acceptor)>, state: HttpState) -> ClientListener {
-    let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
+    let stop = CancellationToken::new();
+    let connections = TaskTracker::new();
     let monitor = ConnectionMonitor::new(&state.config);
     let sweeping = tokio::spawn(monitor.clone().run());
     let accepting =
@@ -217,7 +218,9 @@ impl ClientConnection {
         if multiplexed {
             activity.mark_http2();
         }
-        let (service, watched, state) = (self.service.clone(), activity.clone(), self.state.clone());
+        let service = self.service.clone();
+        let watched = activity.clone();
+        let state = self.state.clone();
         let handler = move |mut request: IncomingRequest| {
             let state = state.clone();
             let open = InFlightRequest::new(watched.clone(), request.version());
@@ -261,7 +264,8 @@ async fn serve_http1<F: Future<Output = Result<OutgoingResponse, ClientGone>>>(
         .header_read_timeout(None)
         .serve_connection(TokioIo::new(ConnectionIo::new(socket.clone(), activity.clone(), None)), service);
     let mut connection = pin!(connection);
-    let (mut is_finishing, mut pause) = (false, RecheckTimer::default());
+    let mut is_finishing = false;
+    let mut pause = RecheckTimer::default();
     poll_fn(|context| {
         if !is_finishing && activity.current_command() == ConnectionCommand::Drain {
             is_finishing = true;

@@ -247,7 +247,8 @@ impl ConnectionActivity {
     /// Returns the command that the timeouts currently call for.
     fn due_command(&self) -> ConnectionCommand {
         let ConnectionMonitor { period, header_timeout, idle_timeout, .. } = &*self.monitor;
-        let (head, idle) = (header_timeout.as_millis(), idle_timeout.as_millis());
+        let head = header_timeout.as_millis();
+        let idle = idle_timeout.as_millis();
         // An event stamped with one sweep's time may have happened just before the next sweep.
         let slack = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         let over = |since: &AtomicU64, limit: u64| {
@@ -314,7 +315,8 @@ impl InFlightRequest {
                     .headers_mut()
                     .entry(header::CONTENT_LENGTH)
                     .or_insert(HeaderValue::from(bytes.len()));
-                let (frames, rest) = (futures::stream::empty(), Some(state.body_budget.keep(bytes, 0)));
+                let frames = futures::stream::empty();
+                let rest = Some(state.body_budget.keep(bytes, 0));
                 OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
                     frames,
                     rest,
@@ -323,7 +325,8 @@ impl InFlightRequest {
                 }))
             }
             OutgoingBody::Packed(json) => {
-                let (frames, rest) = (futures::stream::empty(), Some(state.body_budget.keep_packed(json, 0)));
+                let frames = futures::stream::empty();
+                let rest = Some(state.body_budget.keep_packed(json, 0));
                 OutgoingBody::Streamed(axum::body::Body::from_stream(TrackedBody {
                     frames,
                     rest,

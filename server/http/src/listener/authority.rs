@@ -135,7 +135,8 @@ impl HpackReader<'_> {
     }
 
     fn string(&mut self) -> Option<HpackLiteral> {
-        let (head, length) = (self.at, self.number(7)?);
+        let head = self.at;
+        let length = self.number(7)?;
         self.at += length;
         (self.at <= self.block.len()).then(|| HpackLiteral { head, bytes: self.at - length..self.at })
     }
@@ -189,7 +190,8 @@ mod tests {
     }
 
     fn through(bytes: &[u8], rng: &mut StdRng) -> (Vec<u8>, AuthorityRewriter) {
-        let (mut rewriter, mut out) = (AuthorityRewriter::new(), Vec::new());
+        let mut rewriter = AuthorityRewriter::new();
+        let mut out = Vec::new();
         for piece in bytes.chunks(rng.random_range(1..40)) {
             rewriter.put(piece);
             out.extend(rewriter.take(rng.random_range(1..40)));
@@ -204,7 +206,8 @@ mod tests {
         for _ in 0..200 {
             for text in ["http://127.0.0.1:2379", "#initially=[127.0.0.1:2379;127.0.0.1:22379]", "a:1,b:2"] {
                 for (bytes, flag) in [(text.into(), 0), (coded(text), 0x80)] {
-                    let (old, new) = (string(&bytes, flag), string(&vec![AUTHORITY_FILLER; bytes.len()], 0));
+                    let old = string(&bytes, flag);
+                    let new = string(&vec![AUTHORITY_FILLER; bytes.len()], 0);
                     assert_eq!(through(&connection(&old, &old), rng).0, connection(&new, &old), "{text}");
                 }
             }
@@ -217,7 +220,8 @@ mod tests {
 
     #[test]
     fn corrupt_input_keeps_its_length() {
-        let (rng, value) = (&mut StdRng::seed_from_u64(2), string(&coded("http://a:1"), 0x80));
+        let rng = &mut StdRng::seed_from_u64(2);
+        let value = string(&coded("http://a:1"), 0x80);
         for _ in 0..20_000 {
             let mut bytes = connection(&value, &value);
             for _ in 0..rng.random_range(1..6) {

@@ -31,7 +31,8 @@ impl Cork {
 
     /// Buffers all of `pieces` and returns their length, or returns `None` if they do not fit.
     pub fn try_buffer(&self, pieces: &[IoSlice<'_>]) -> Option<usize> {
-        let (mut held, count) = (self.buffer(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
+        let mut held = self.buffer();
+        let count = pieces.iter().map(|piece| piece.len()).sum::<usize>();
         if held.len() + count > CAPACITY {
             return None;
         }

@@ -84,7 +84,9 @@ where
     activity.head_received();
     let timer = pin!(tokio::time::sleep(PING_AFTER));
     let mut pings = Pings { peer: connection.ping_pong(), timer, last_read: Instant::now(), is_sent: false };
-    let (mut pumps, mut is_finishing, mut canceled) = (FuturesUnordered::new(), false, 0_u32);
+    let mut pumps = FuturesUnordered::new();
+    let mut is_finishing = false;
+    let mut canceled = 0_u32;
     std::future::poll_fn(|context| {
         if !is_finishing && activity.current_command() == ConnectionCommand::Drain {
             is_finishing = true;
@@ -149,7 +151,8 @@ struct Pings<'a> {
 impl Pings<'_> {
     fn poll_lost(&mut self, context: &mut Context<'_>, has_read: bool) -> Poll<()> {
         if has_read {
-            (self.last_read, self.is_sent) = (Instant::now(), false);
+            self.last_read = Instant::now();
+            self.is_sent = false;
         }
         while self.timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();

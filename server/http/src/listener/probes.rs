@@ -104,8 +104,10 @@ async fn serve(tcp: TcpStream, acceptor: Acceptor, node: Arc<OnceLock<HttpState>
 }
 
 async fn handle(request: IncomingRequest, state: Option<HttpState>) -> HandlerResult {
-    let (uri, reads) = (request.uri().clone(), matches!(*request.method(), Method::GET | Method::HEAD));
-    let (path, query) = (uri.path(), || QueryString::parse(&uri));
+    let uri = request.uri().clone();
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let path = uri.path();
+    let query = || QueryString::parse(&uri);
     let params = || CheckParams::of_probe(query()?);
     let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
     if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {

@@ -44,7 +44,8 @@ impl Http2Body {
             pump: None,
         };
         state.fill(&mut Context::from_waker(Waker::noop()));
-        let (has_ended, state) = (state.has_ended, Arc::new(Mutex::new(state)));
+        let has_ended = state.has_ended;
+        let state = Arc::new(Mutex::new(state));
         let pump = (!has_ended).then(|| BodyPump(Arc::downgrade(&state)));
         (Self(state), pump)
     }
@@ -93,7 +94,10 @@ impl BodyState {
         {
             match frame {
                 Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
-                end => (self.has_ended, self.error) = (true, end.and_then(Result::err)),
+                end => {
+                    self.has_ended = true;
+                    self.error = end.and_then(Result::err);
+                }
             }
         }
         if let Some(reader) = self.reader.take_if(|_| self.has_ended || !self.buffer.is_empty()) {

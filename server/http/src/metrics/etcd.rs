@@ -25,7 +25,8 @@ const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFou
     ResourceExhausted FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable DataLoss Unauthenticated";
 
 pub fn all(page: &mut Samples<'_>, app: &App) -> fmt::Result {
-    let (status, figures) = (cluster::status(app), health::figures(app));
+    let status = cluster::status(app);
+    let figures = health::figures(app);
     server(page, app, &status, &figures)?;
     peers(page, &figures)?;
     calls(page, app)?;
@@ -89,7 +90,8 @@ fn calls(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     let all = app.etcd.calls.all();
     let total =
         |of: fn(&MethodCounts) -> &AtomicU64| all.values().map(|it| of(it).load(Relaxed)).sum::<u64>();
-    let (received, sent) = (total(|it| &it.received_bytes), total(|it| &it.sent_bytes));
+    let received = total(|it| &it.received_bytes);
+    let sent = total(|it| &it.sent_bytes);
     page.counter("etcd_network_client_grpc_received_bytes", "Bytes of v3 requests", received)?;
     page.counter("etcd_network_client_grpc_sent_bytes", "Bytes of v3 responses", sent)?;
     let methods = || {

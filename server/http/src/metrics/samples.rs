@@ -132,7 +132,8 @@ mod tests {
     use super::*;
 
     fn text(write: fn(&mut Samples<'_>) -> fmt::Result) -> String {
-        let (mut registry, mut text) = (Registry::with_prefix("coracle"), String::new());
+        let mut registry = Registry::with_prefix("coracle");
+        let mut text = String::new();
         registry.register_collector(collector(write));
         encode_registry(&mut text, &registry).unwrap();
         text

@@ -27,7 +27,8 @@ use crate::response::respond::{self, REVISION};
 /// Authenticates and authorizes a request, and checks and audits its response. Most are authorized from cached state.
 pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Future<Output = LayerResult> {
     let header = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let (has_credentials, credentials) = (header.is_some(), RequestCredentials::parse(header));
+    let has_credentials = header.is_some();
+    let credentials = RequestCredentials::parse(header);
     let call = Context::of(request.extensions_mut());
     let route = call.endpoint;
     let is_public_scrape =
@@ -47,7 +48,8 @@ pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Futu
             // The target is needed only to audit rejections of authenticated clients.
             endpoint.target = call.uri.path_and_query().filter(|_| !auth.is_anonymous()).cloned();
             call.auth = auth.clone();
-            let (state, client) = (call.state.clone(), call.client.clone());
+            let state = call.state.clone();
+            let client = call.client.clone();
             Either::Left(next.call(request).map_ok(move |response| {
                 // Most responses need no guard.
                 let is_plain = !is_stream(response.body())
@@ -57,7 +59,8 @@ pub fn authorize(mut request: Request, mut next: impl InnerService) -> impl Futu
                 if is_plain {
                     return response;
                 }
-                let (app, identity) = (state.app.clone(), client.identity.clone());
+                let app = state.app.clone();
+                let identity = client.identity.clone();
                 let request = GuardedRequest { app, identity, auth, endpoint, is_unauthenticated: false };
                 response_guard::finish(ResponseGuard { request, audit_detail: None }, response)
             }))

@@ -31,7 +31,8 @@ pub fn client(
     request: &mut IncomingRequest,
     connection: Arc<ClientInfo>,
 ) -> Arc<ClientInfo> {
-    let (proxies, header) = (&config.trusted_proxy, config.trusted_proxy_header);
+    let proxies = &config.trusted_proxy;
+    let header = config.trusted_proxy_header;
     let Some(peer) = connection.identity.from.filter(|peer| proxies.contains(*peer)) else {
         return connection;
     };
@@ -89,7 +90,8 @@ fn forwarded_element(element: &[u8]) -> Option<Hop> {
 fn split_from_right(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
-        let (text, mut is_quoted) = (rest?, false);
+        let text = rest?;
+        let mut is_quoted = false;
         let is_escaped =
             |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
         let found = (0..text.len()).rev().find(|&at| {

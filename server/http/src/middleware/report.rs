@@ -37,8 +37,11 @@ pub fn respond(
     mut next: impl InnerService,
 ) -> impl Future<Output = Result<Response, Infallible>> {
     Context::of(request.extensions_mut()).endpoint = endpoint;
-    let (call, id, method) = (Context::of_request(&request), RequestId::next(), request.method().clone());
-    let (state, started) = (call.state.clone(), call.received.into_std());
+    let call = Context::of_request(&request);
+    let id = RequestId::next();
+    let method = request.method().clone();
+    let state = call.state.clone();
+    let started = call.received.into_std();
     let mut record = RequestRecord::open(&state, &request, &call.client, id, route);
     // Only POST requests acquire resources that other clients may be waiting for.
     let socket = (method == Method::POST).then(|| call.client.socket.clone());
@@ -79,7 +82,8 @@ pub fn respond(
             state.metrics.waits.observe(parked.elapsed().as_secs_f64());
         }
         if let Some(record) = &mut record {
-            (record.route, record.status) = (route, Some(response.status()));
+            record.route = route;
+            record.status = Some(response.status());
         }
         Ok(response)
     }
@@ -135,7 +139,8 @@ pub(super) fn run_handler<T: 'static, E: From<Problem> + 'static>(
 fn panicked(panic: &(dyn Any + Send), id: &RequestId, record: Option<&RequestRecord>) -> Problem {
     let message =
         panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-    let (panic, traceparent) = (message.unwrap_or("unknown"), request_log::trace_field(record));
+    let panic = message.unwrap_or("unknown");
+    let traceparent = request_log::trace_field(record);
     tracing::error!(request = %id, traceparent, panic, "a request handler panicked");
     Problem::from_code(ErrorCode::Internal, "internal server error; see this node's log for details")
 }

@@ -48,8 +48,8 @@ impl RequestRecord {
         id: RequestId,
         route: &'static str,
     ) -> Option<Box<Self>> {
-        let (client_trace, is_logged) =
-            (client_traceparent(request.headers()), tracing::enabled!(tracing::Level::DEBUG));
+        let client_trace = client_traceparent(request.headers());
+        let is_logged = tracing::enabled!(tracing::Level::DEBUG);
         if client_trace.is_none() && !is_logged && state.config.otlp.is_none() {
             return None;
         }

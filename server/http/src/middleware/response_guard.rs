@@ -80,7 +80,8 @@ fn guarded_body(
 ) -> Body {
     // Whether the frames are server-sent events. `None` for a file download, which has no frames.
     let sse = content_type.filter(|it| *it != coracle_api::OCTET_STREAM).map(|it| it == EVENT_STREAM);
-    let (route, mut is_mid_frame) = (request.endpoint.route, false);
+    let route = request.endpoint.route;
+    let mut is_mid_frame = false;
     Body::from_stream(request.stream(body.into_data_stream()).map(move |item| match item {
         Ok(piece) => piece.inspect(|piece| is_mid_frame = !piece.ends_with(b"\n")),
         Err(error) => {

@@ -73,7 +73,9 @@ async fn delegated(
     client: Arc<ClientInfo>,
 ) -> Result<OutgoingResponse, ClientGone> {
     let state = &state;
-    let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
+    let started = Instant::now();
+    let id = RequestId::next();
+    let method = request.method().clone();
     let mut record = RequestRecord::open(state, &request, &client, id, delegation.route);
     let browser = BrowserRequest::of(&request);
     // HTTP/2 detects dead clients with its own pings.

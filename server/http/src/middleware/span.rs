@@ -79,7 +79,8 @@ impl SpanRecorder {
             Some((service, method)) => format!("{service}/{method}"),
             None => [method.unwrap_or("HTTP")].into_iter().chain(route).collect::<Vec<_>>().join(" "),
         };
-        let (id, status) = (record.id.to_string(), record.status);
+        let id = record.id.to_string();
+        let status = record.status;
         let failure = status.as_ref().filter(|status| status.is_server_error());
         let grpc_status = status.filter(|_| record.is_grpc).map(|_| record.grpc_status.unwrap_or(0));
         let sent = status.map(|status| if record.is_grpc { 200 } else { status.as_u16() });

@@ -46,7 +46,8 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
         })
         .collect();
     for (stem, variants) in &unions {
-        let (mut choices, mut mapping) = (Vec::new(), Map::new());
+        let mut choices = Vec::new();
+        let mut mapping = Map::new();
         for variant in variants {
             let kind = variant["properties"]["type"]["const"].as_str().expect("a frame has a type");
             // Only the frames of watches share names. Two other streams may have equal frames by coincidence.
@@ -58,7 +59,8 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
             mapping.insert(kind.to_owned(), format!("{SCHEMAS}{name}").into());
             choices.push(reference(&name));
         }
-        let (name, known) = (format!("{stem}Frame"), format!("Known{stem}Frame"));
+        let name = format!("{stem}Frame");
+        let known = format!("Known{stem}Frame");
         schemas[&name] = json!({
             "description": schemas[&name]["description"],
             "anyOf": [reference(&known), reference("UnknownFrame")],

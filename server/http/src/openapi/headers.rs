@@ -42,7 +42,8 @@ pub fn message_header() -> Value {
 #[rustfmt::skip]
 pub fn definitions() -> Value {
     let header = |description: &str, schema: &Value| json!({ "description": description, "schema": schema });
-    let (number, text) = (&json!({ "type": "integer", "minimum": 0 }), &json!({ "type": "string" }));
+    let number = &json!({ "type": "integer", "minimum": 0 });
+    let text = &json!({ "type": "string" });
     json!({
         "Coracle-Claim": header("The name under which the claim is recorded.", text),
         "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", text),

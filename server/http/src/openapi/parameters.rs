@@ -18,7 +18,8 @@ const POLL_OR_WATCH_AFTER: &str = "The last revision seen. With `wait`, the resp
 
 /// Returns each query parameter once, and the values of `format` apart from them.
 fn merged(all: &[Param]) -> (Vec<Param>, Vec<&'static str>) {
-    let (mut params, mut formats) = (Vec::<Param>::new(), Vec::new());
+    let mut params = Vec::<Param>::new();
+    let mut formats = Vec::new();
     for param in all {
         let is_of_watch = param.requires == "watch=true";
         match (params.iter_mut().find(|known| known.name == param.name), param.name, param.kind) {

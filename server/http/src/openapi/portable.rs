@@ -25,7 +25,8 @@ pub fn alias_constructor_names(document: &mut Value) {
         schemas.as_object().into_iter().flat_map(Map::keys).filter_map(|name| name.strip_prefix("New"));
     let stems: Vec<String> = stems.filter(|stem| schemas.get(stem).is_some()).map(str::to_owned).collect();
     for stem in stems {
-        let (alias, target) = (format!("New{stem}"), format!("{stem}Spec"));
+        let alias = format!("New{stem}");
+        let target = format!("{stem}Spec");
         *document = renamed(document.take(), &|name| if name == alias { &target } else { name }.to_owned());
         let schemas = &mut document["components"]["schemas"];
         assert!(schemas[&target].is_null(), "two schemas are named {target}");

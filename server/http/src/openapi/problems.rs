@@ -65,7 +65,8 @@ pub fn additional_fields(schemas: &mut Schemas) -> Map<String, Value> {
     let number_or_null = json!({ "type": ["integer", "null"] });
     let text = json!({ "type": "string" });
     let texts = json!({ "type": "array", "items": text });
-    let (text_or_number, text_or_texts) = (json!({ "anyOf": [text, number] }), json!({ "anyOf": [text, texts] }));
+    let text_or_number = json!({ "anyOf": [text, number] });
+    let text_or_texts = json!({ "anyOf": [text, texts] });
     let fields = [
         ("actual", &number, "`too_large`, `too_many_ops`: the size or count in the request."),
         ("blockers", &blockers, "`lock_held`, `permits_exhausted`, `not_elected`: the holders and earlier waiters."),

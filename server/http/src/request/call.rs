@@ -127,8 +127,10 @@ impl Context {
     /// Prepares for a long wait by releasing the admission slot, and the URI, which is a slice of the connection's read
     /// buffer and would keep it allocated.
     pub fn park(&mut self) {
-        (self.admitted, self.body_reservation) = (None, None);
-        (self.uri, self.query) = (Uri::default(), QueryString::default());
+        self.admitted = None;
+        self.body_reservation = None;
+        self.uri = Uri::default();
+        self.query = QueryString::default();
     }
 
     /// Returns a deadline one request timeout from now, for work that starts after a wait.

@@ -108,7 +108,8 @@ impl<B: Payload> FromRequest<()> for WithBody<B> {
 
 impl<B: Payload> Describe for WithBody<B> {
     fn describe(operation: &mut Operation) {
-        (operation.body, operation.body_schema) = (B::KIND, B::SCHEMA);
+        operation.body = B::KIND;
+        operation.body_schema = B::SCHEMA;
     }
 }
 

@@ -23,7 +23,8 @@ pub struct ListCursor {
 impl ListCursor {
     #[must_use]
     pub fn encode(&self) -> String {
-        let (revision, list) = (self.revision.0.to_be_bytes(), self.list.to_be_bytes());
+        let revision = self.revision.0.to_be_bytes();
+        let list = self.list.to_be_bytes();
         let mut bytes = [&[FORMAT][..], &revision, &list, &self.last].concat();
         bytes.extend_from_slice(&checksum(&bytes));
         BASE64.encode(bytes)
@@ -45,7 +46,8 @@ impl ListCursor {
         let (body, sum) = bytes.split_last_chunk::<4>()?;
         let (revision, rest) = body.strip_prefix(&[FORMAT])?.split_first_chunk()?;
         let (list, name) = rest.split_first_chunk()?;
-        let (revision, list) = (Revision(u64::from_be_bytes(*revision)), u64::from_be_bytes(*list));
+        let revision = Revision(u64::from_be_bytes(*revision));
+        let list = u64::from_be_bytes(*list);
         (checksum(body) == *sum).then(|| Self { revision, list, last: name.to_vec() })
     }
 }

@@ -52,7 +52,8 @@ fn key_event(out: &mut Vec<u8>, event: &Event, values: EventValues) {
 
 fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
     let SessionTransition { op, before: was, after: is } = SessionTransition::of(event);
-    let (family, name) = ("sessions", id.to_string());
+    let family = "sessions";
+    let name = id.to_string();
     named_event(
         out,
         event,

@@ -17,7 +17,8 @@ pub struct OverloadResponse([Vec<u8>; 3], HeaderMap);
 impl OverloadResponse {
     /// Builds the template for a node that processes at most `max` requests at once.
     pub fn new(max: usize) -> Self {
-        let (id, revision) = ("{id}", u64::MAX);
+        let id = "{id}";
+        let revision = u64::MAX;
         let detail = format!("too many concurrent requests; retry later max={max}");
         let mut problem =
             Problem::from_code(ErrorCode::Overloaded, detail).with("max", max).at_revision(revision);

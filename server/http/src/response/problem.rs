@@ -34,8 +34,8 @@ const END_BYTES: usize = 300;
 
 fn shorten(text: &mut String) {
     if text.len() > TEXT_BYTES {
-        let (start, end) =
-            (text.floor_char_boundary(END_BYTES), text.ceil_char_boundary(text.len() - END_BYTES));
+        let start = text.floor_char_boundary(END_BYTES);
+        let end = text.ceil_char_boundary(text.len() - END_BYTES);
         *text = format!("{}…{}", &text[..start], &text[end..]);
     }
 }
@@ -87,7 +87,8 @@ impl From<ApiError> for HttpError {
             Some(name) => Problem::invalid("query", name, detail),
             None => Problem::from_code(code, detail),
         };
-        (problem.effect, problem.revision) = (effect, revision.map(|revision| revision.0));
+        problem.effect = effect;
+        problem.revision = revision.map(|revision| revision.0);
         for (name, fact) in facts {
             problem = match fact {
                 ErrorField::Nothing => problem.with(name, ()),

@@ -151,7 +151,9 @@ pub fn settled_many(
     revision: Revision,
 ) -> api::ReceiptResults {
     let mut body = api::ReceiptResults::default();
-    (body.items, body.visibility, body.revision) = (items, visibility.map(span), revision.0);
+    body.items = items;
+    body.visibility = visibility.map(span);
+    body.revision = revision.0;
     body
 }
 

@@ -71,8 +71,10 @@ pub fn while_connected<F: Future + Unpin>(
     link: Weak<ClientSocket>,
     mut wait: F,
 ) -> impl Future<Output = Result<F::Output, ClientGone>> {
-    let (presence, began) = (ClientPresence::new(link, None), Instant::now());
-    let (mut pause, mut has_yielded) = (RecheckTimer::default(), true);
+    let presence = ClientPresence::new(link, None);
+    let began = Instant::now();
+    let mut pause = RecheckTimer::default();
+    let mut has_yielded = true;
     poll_fn(move |context| {
         let link = presence.0.upgrade().ok_or(ClientGone)?;
         // hyper checks for a reset of an HTTP/2 stream only while the response is pending, so yield once.

@@ -132,8 +132,9 @@ impl BackupDirectory {
     /// # Errors
     /// Renaming, listing or deleting a file fails.
     pub async fn put(&self, temp: TempBackup, contents: &SnapshotSummary) -> Result<SavedBackup, Error> {
-        let (cluster, state, this) =
-            (contents.position.cluster, BackupState::from(&contents.head), self.clone());
+        let cluster = contents.position.cluster;
+        let state = BackupState::from(&contents.head);
+        let this = self.clone();
         let path = runtime::run_blocking(move || this.free_path(cluster, &state)).await;
         temp.persist(path.clone()).await?;
         let this = self.clone();
@@ -237,10 +238,8 @@ mod tests {
 
     #[test]
     fn only_canonical_backup_names_are_parsed() {
-        let (label, name) = (
-            BackupName { saved: 1_795_326_011, revision: 812 },
-            "coracle-0fa9c2d1-20261122T054011Z-r812.snap",
-        );
+        let label = BackupName { saved: 1_795_326_011, revision: 812 };
+        let name = "coracle-0fa9c2d1-20261122T054011Z-r812.snap";
         assert_eq!((label.name(CLUSTER).as_str(), BackupName::of(name, CLUSTER)), (name, Some(label)));
         assert_eq!(BackupName::of(name, !CLUSTER), None);
         for other in [format!("{name}.gz"), format!("keep-{name}"), name.replace("r812", "r0812")] {

@@ -36,14 +36,16 @@ pub(crate) fn start(app: &App) {
 }
 
 async fn run(app: &App, directory: &BackupDirectory) {
-    let (every, cluster) = (app.config.snapshot_every.as_duration(), cluster::status(app).cluster);
+    let every = app.config.snapshot_every.as_duration();
+    let cluster = cluster::status(app).cluster;
     let started = Instant::now();
     // The metric is set even if no leader is ever elected.
     newest(app, &directory.backups(cluster).await, every);
     while app.leader().is_none() && started.elapsed() < RETRY_DELAY.min(every) {
         sleep(Duration::from_millis(200)).await;
     }
-    let (mut last_saved, mut has_warned) = (None, false);
+    let mut last_saved = None;
+    let mut has_warned = false;
     loop {
         // Listed first: once the node has caught up, its state is not behind any of its cluster's backups.
         let backups = directory.backups(cluster).await;

@@ -96,7 +96,8 @@ impl JoiningNode<'_> {
         let reminder = LogReminder::default();
         loop {
             // A node that may bootstrap must stay available to the others, whatever responds at these URLs.
-            let (mut causes, mut may_succeed) = (Vec::new(), !self.config.initial_cluster.0.is_empty());
+            let mut causes = Vec::new();
+            let mut may_succeed = !self.config.initial_cluster.0.is_empty();
             for (url, member) in JoinClient::all(self.config).await {
                 match async { self.join_via(&member?, &key).await }.await {
                     Ok(admitted) => return Ok(admitted),

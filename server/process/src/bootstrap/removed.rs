@@ -13,7 +13,8 @@ pub fn mark(data: &Path) -> io::Result<()> {
 
 /// Empties a marked data directory into a folder inside it. The mark is removed last, so a crash only interrupts this.
 pub fn move_files_aside(data: &Path) -> io::Result<()> {
-    let (mark, aside) = (data.join(REJOIN), data.join(REMOVED));
+    let mark = data.join(REJOIN);
+    let aside = data.join(REMOVED);
     if !mark.exists() {
         return Ok(());
     }

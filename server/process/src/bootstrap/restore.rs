@@ -57,7 +57,8 @@ pub async fn restore(
         peer.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let own = Member::new(config.name.clone(), peer.to_string(), "");
-    let (initial_members, token) = (data_dir::initial_members(config), config.cluster_token.clone());
+    let initial_members = data_dir::initial_members(config);
+    let token = config.cluster_token.clone();
     let restore_options =
         RestoreOptions { own: Some(own), initial_members, token, ..RestoreOptions::default() };
     create_cluster(RestoreSource::Snapshot(file), &config.data, restore_options, options).await

@@ -85,7 +85,8 @@ impl KeySet {
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["aud", "sub", "exp"]);
         validation.set_audience(audiences);
-        (validation.validate_exp, validation.validate_nbf) = (false, true);
+        validation.validate_exp = false;
+        validation.validate_nbf = true;
 
         let _ = RING.install_default();
         let is_named = |key: &&Jwk| header.kid.is_some() && key.common.key_id == header.kid;

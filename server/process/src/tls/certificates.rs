@@ -63,7 +63,8 @@ impl PortKind {
                 (client_port_tls(config).map_or(Ok(TlsCredentials::default()), |tls| tls.read())?, None)
             }
             Self::Peers => {
-                let (tls, secret) = (peer_tls(config), config.peer_secret_file.as_deref());
+                let tls = peer_tls(config);
+                let secret = config.peer_secret_file.as_deref();
                 let credentials = TlsCredentials::for_peers(tls.as_ref(), secret, config.peer_allow_plain)?
                     .with_address_check(config.peer_tls_check_address);
                 (credentials, tls.and_then(|tls| tls.own_certificate_error()))

@@ -49,7 +49,8 @@ impl CredentialFiles {
         let files = port.files(config);
         let seen = stamps(&files);
         let (credentials, status) = port.read(config)?;
-        let (keyring, taken) = (Keyring::new(credentials), Some(seen.clone()));
+        let keyring = Keyring::new(credentials);
+        let taken = Some(seen.clone());
         Ok(Self {
             keyring,
             port,
@@ -91,8 +92,9 @@ impl CredentialFiles {
         match read {
             Ok((credentials, status)) => {
                 self.keyring.replace(credentials);
-                (self.status, self.loaded, self.error_throttle) =
-                    (status, Some(self.seen.clone()), KeyedLogThrottle::default());
+                self.status = status;
+                self.loaded = Some(self.seen.clone());
+                self.error_throttle = KeyedLogThrottle::default();
                 self.update_metrics(edge);
                 tracing::info!("the credentials for {port} were reloaded");
             }

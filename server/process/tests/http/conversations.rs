@@ -166,7 +166,8 @@ impl ConversationRunner {
                 if method == "POST" && path.contains("/messages?") {
                     self.running.server.node().wait_revision(next, Instant::now() + PATIENCE).await.unwrap();
                 }
-                let (method, path) = (method.to_owned(), path.to_owned());
+                let method = method.to_owned();
+                let path = path.to_owned();
                 let waiting = tokio::spawn(async move {
                     let answer = client.response(false).await;
                     openapi::check(&method, &path, &answer);

@@ -37,7 +37,8 @@ async fn json_files_are_returned_unchanged() {
 async fn json_files_are_unchanged_beside_large_escaped_values() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
-    let (text, file) = ("\u{1}".repeat(300_000), format!("{}\n", json!("\u{2}".repeat(50_000))));
+    let text = "\u{1}".repeat(300_000);
+    let file = format!("{}\n", json!("\u{2}".repeat(50_000)));
     client.call("PUT", "/v1/kv/a", &[("content-type", "text/plain")], text.as_bytes()).await;
     client.call("PUT", "/v1/kv/b", &[("content-type", "application/json")], file.as_bytes()).await;
     let current = client.get("/v1/kv?prefix=").await.json();

@@ -315,8 +315,10 @@ async fn wrong_parameters(
         .map(|name| name.split_once('.').map_or(name.to_owned(), |(before, _)| format!("{before}.*")))
         .collect();
     if method != "HEAD" && known != documented {
-        let (missing, too_much) = (known.difference(&documented), documented.difference(&known));
-        let (missing, too_much): (Vec<_>, Vec<_>) = (missing.collect(), too_much.collect());
+        let missing = known.difference(&documented);
+        let too_much = documented.difference(&known);
+        let missing: Vec<_> = missing.collect();
+        let too_much: Vec<_> = too_much.collect();
         wrong.push(format!("{method} {path}: taken, not documented: {missing:?}; the reverse: {too_much:?}"));
     }
     let given = params.iter().filter(|param| param["in"] != "path");
@@ -347,7 +349,8 @@ fn validator(schema: &Value) -> Validator {
 
 /// Returns the named schemas that a schema needs. Building validators with all of them would dominate the test time.
 fn referred_to(schema: &Value) -> HashMap<&str, &Value> {
-    let (mut found, mut unread) = (HashMap::new(), vec![schema]);
+    let mut found = HashMap::new();
+    let mut unread = vec![schema];
     while let Some(part) = unread.pop() {
         match part {
             Value::Array(items) => unread.extend(items),
@@ -372,7 +375,8 @@ fn operation(method: &str, target: &str) -> Option<(&'static str, &'static Value
         if let Some(rest) = path.strip_prefix("/v1/kv/") {
             return if rest.is_empty() { known == "/v1/kv" } else { known == "/v1/kv/{key}" };
         }
-        let (path, known): (Vec<_>, Vec<_>) = (path.split('/').collect(), known.split('/').collect());
+        let path: Vec<_> = path.split('/').collect();
+        let known: Vec<_> = known.split('/').collect();
         path.len() == known.len()
             && path.iter().zip(&known).all(|(p, k)| (k.starts_with('{') && !p.is_empty()) || p == k)
     };

@@ -33,7 +33,9 @@ fn the_configuration_page_matches_the_settings() {
                 None => (setting.help, format!("`{}`", setting.default)),
             };
             let flag = format!("--{} {}", setting.flag(), setting.value_name);
-            let (flag, variable, key) = (flag.trim_end(), setting.variable(), setting.name);
+            let flag = flag.trim_end();
+            let variable = setting.variable();
+            let key = setting.name;
             writeln!(text, "| `{flag}` | `{variable}` | `{key}` | {default} | {} |", inline(help)).unwrap();
         }
     }
@@ -72,7 +74,8 @@ async fn limits(flags: &[(&str, &str)]) -> BTreeMap<String, Value> {
     let quota = given.quota.0;
     let server = start(|config| {
         given.data.clone_from(&config.data);
-        (given.listen, given.peer_listen) = (config.listen, config.peer_listen);
+        given.listen = config.listen;
+        given.peer_listen = config.peer_listen;
         given.segment_bytes = config.segment_bytes;
         *config = given;
     })

@@ -143,7 +143,9 @@ async fn a_directory_created_with_mistyped_settings_still_opens() {
             |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
         made.initial_cluster.0 =
             list.split(',').filter_map(|it| it.split_once('=')).map(initial_member).collect();
-        (made.data, made.name, made.cluster_token) = (data.clone().into(), name.into(), "blue\n".into());
+        made.data = data.clone().into();
+        made.name = name.into();
+        made.cluster_token = "blue\n".into();
         let first = Server::start(made).await.unwrap();
         let cluster = first.node().status().cluster;
         first.stop().await;
@@ -197,7 +199,8 @@ async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it
     let info = format!("coracle_cluster_info{{cluster_id=\"{id}\",incarnation=\"{incarnation}\"}} 1\n");
     assert!(metrics.text().contains(&info) && metrics.text().contains("\ncoracle_epoch 0\n"));
 
-    let (other_id, other_incarnation) = ("0".repeat(32), format!("{id}; incarnation=0"));
+    let other_id = "0".repeat(32);
+    let other_incarnation = format!("{id}; incarnation=0");
     for (sent, status) in
         [(own, 200), (id, 200), (&other_id, 410), (&other_incarnation, 410), ("production", 400)]
     {

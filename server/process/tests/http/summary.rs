@@ -51,7 +51,8 @@ pub fn object_items(summary: &Value) -> Vec<String> {
 
 /// Makes `waiter` join the wait queue of a lock. It stays there while the returned connection is open.
 async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Client {
-    let (parked, mut client) = (running.parked().await, Client::connect(running.address).await);
+    let parked = running.parked().await;
+    let mut client = Client::connect(running.address).await;
     let path = format!("/v1/locks/{lock}/acquire?session={waiter}&owner=ci-7&wait=5m");
     client.send(&request("POST", &path, &[], b"")).await;
     running.until_parked(parked + 1).await;
@@ -61,7 +62,8 @@ async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Client
 #[tokio::test]
 async fn objects_are_counted_and_their_problems_are_explained() {
     let running = start(|config| config.attention_after = Duration::from_millis(1).into()).await;
-    let (holder, waiter) = (running.session().await, running.session().await);
+    let holder = running.session().await;
+    let waiter = running.session().await;
     running.expect(201, "PUT", "/v1/kv/color", "blue").await;
     let mut waits = Vec::new();
     for lock in 0..8 {
@@ -130,7 +132,8 @@ async fn an_overloaded_node_still_serves_its_summary() {
 #[tokio::test]
 async fn a_rejected_deadlock_is_listed_once() {
     let running = start(|_| {}).await;
-    let (first, second) = (running.session().await, running.session().await);
+    let first = running.session().await;
+    let second = running.session().await;
     running.expect(200, "POST", &format!("/v1/locks/left/acquire?session={first}"), "").await;
     running.expect(200, "POST", &format!("/v1/locks/right/acquire?session={second}"), "").await;
     let _waiting = wait_for_lock(&running, "right", &first).await;

@@ -54,7 +54,8 @@ impl Client {
         let otherwise = Message::default().message(1, &Message::default().bytes(1, self.key.as_bytes()));
         let txn = self.put_if(self.revision - u64::from(outdated), &value).message(3, &otherwise);
         let answer = self.channel.unary(&self.methods.txn, txn.as_bytes()).await?;
-        let (succeeded, response) = (protobuf::number(&answer, 2)? == 1, protobuf::bytes(&answer, 3)?);
+        let succeeded = protobuf::number(&answer, 2)? == 1;
+        let response = protobuf::bytes(&answer, 3)?;
         if outdated {
             ensure!(!succeeded, "an update from an outdated revision was accepted");
             let entry = self.own_entry(protobuf::bytes(response, 1)?)?;
@@ -67,7 +68,8 @@ impl Client {
         }
         ensure!(succeeded, "an update from the newest revision was rejected");
         ensure!(protobuf::field(response, 2)?.is_some(), "update response has no put result");
-        (self.revision, self.value) = (self.wrote(floor, &answer)?, value);
+        self.revision = self.wrote(floor, &answer)?;
+        self.value = value;
         Ok(())
     }
 

@@ -56,7 +56,8 @@ impl Ledger {
         let (Some(first), Some(last)) = (self.keys.keys().min(), self.keys.keys().max()) else {
             return Ok(());
         };
-        let (mut from, end) = (first.clone(), after(last));
+        let mut from = first.clone();
+        let end = after(last);
         let limit = (PAGE_BYTES / (value_bytes + 64)).max(1) as u64;
         let method = channel.method("/etcdserverpb.KV/Range")?;
         loop {
@@ -67,7 +68,8 @@ impl Ledger {
                 let entry = entry?;
                 let key = protobuf::bytes(entry, 1)?;
                 ensure!(*key >= *from, "a range returned keys out of order");
-                (from, empty) = (after(key), false);
+                from = after(key);
+                empty = false;
                 let Some(revision) = self.keys.remove(key) else { continue };
                 ensure!(
                     protobuf::number(entry, 3)? == revision,

@@ -48,8 +48,10 @@ pub async fn deadlines(count: u32, within: Duration) -> Result<String> {
     }
     ensure!(!latencies.is_empty(), "the keys were gone before the first lock request");
     latencies.sort_unstable();
-    let (calls, gone) = (latencies.len(), due.elapsed());
-    let (p99, slowest) = (latencies[calls * 99 / 100], latencies[calls - 1]);
+    let calls = latencies.len();
+    let gone = due.elapsed();
+    let p99 = latencies[calls * 99 / 100];
+    let slowest = latencies[calls - 1];
     Ok(format!(
         "{count} keys: all gone after {gone:.1?}; meanwhile {calls} lock calls, p99 {p99:.0?}, the slowest {slowest:.0?}"
     ))

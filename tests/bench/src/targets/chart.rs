@@ -20,10 +20,13 @@ pub fn svg(results: &Results) -> String {
     let bar = |outcome: &Outcome| Some((outcome.row.title(results.stored), advantage(outcome)?));
     let bars: Vec<(String, f64)> = results.outcomes.iter().filter_map(bar).collect();
     let scale = BAR_LENGTH / bars.iter().map(|(_, factor)| *factor).fold(1.0, f64::max).min(FACTOR_MAX);
-    let (mut shapes, mut y) = (String::new(), TOP);
+    let mut shapes = String::new();
+    let mut y = TOP;
     for (title, factor) in bars {
-        let (length, baseline) = (factor.min(FACTOR_MAX) * scale, y + 14.0);
-        let (title_end, label_start) = (LEFT - 10.0, LEFT + length.max(scale) + 6.0);
+        let length = factor.min(FACTOR_MAX) * scale;
+        let baseline = y + 14.0;
+        let title_end = LEFT - 10.0;
+        let label_start = LEFT + length.max(scale) + 6.0;
         writeln!(
             shapes,
             r##"<text x="{title_end}" y="{baseline}" text-anchor="end">{title}</text>
@@ -38,7 +41,8 @@ pub fn svg(results: &Results) -> String {
         }
         y += ROW_HEIGHT;
     }
-    let (etcd, height) = (LEFT + scale, y + 12.0);
+    let etcd = LEFT + scale;
+    let height = y + 12.0;
     format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="13" fill="#1f2328">
 <rect width="{WIDTH}" height="{height}" fill="#fff"/>

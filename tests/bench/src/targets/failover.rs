@@ -89,7 +89,9 @@ async fn outages(cluster: &Cluster, signal: Signal, clients: usize) -> Result<Ve
 /// Starts writes until one succeeds. None waits for another, because a write that was forwarded to the old leader can
 /// stay unanswered long after the election.
 async fn probe(kind: ServiceKind, followers: &[String]) -> Instant {
-    let (mut writes, mut ticks, nodes) = (JoinSet::new(), interval(PROBE_INTERVAL), followers.len() + 1);
+    let mut writes = JoinSet::new();
+    let mut ticks = interval(PROBE_INTERVAL);
+    let nodes = followers.len() + 1;
     let mut followers = followers.iter().cycle();
     loop {
         tokio::select! {

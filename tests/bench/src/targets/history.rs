@@ -68,8 +68,8 @@ pub async fn measure(options: &Targets, directory: &Path) -> Result<Vec<Outcome>
                     outcome.invalid.get_or_insert(format!("{:?}: {error:#}", node.cluster.kind));
                 }
                 let after = watched.read()?;
-                let (cpu, noise) =
-                    (after.servers.saturating_sub(before.servers), Noise::between(&before, &after));
+                let cpu = after.servers.saturating_sub(before.servers);
+                let noise = Noise::between(&before, &after);
                 eprintln!("{row:?}: {:?} used {cpu:?}", node.cluster.kind);
                 seconds.push(cpu.as_secs_f64());
                 outcome.noise = outcome.noise.max(noise.steal + noise.foreign);
@@ -86,7 +86,8 @@ fn name(key: u32) -> Vec<u8> {
 
 /// Returns a value that does not compress.
 fn value(number: usize) -> Vec<u8> {
-    let (mut random, mut value) = (KeyChoice::new(number, u32::MAX), Vec::with_capacity(VALUE_BYTES));
+    let mut random = KeyChoice::new(number, u32::MAX);
+    let mut value = Vec::with_capacity(VALUE_BYTES);
     while value.len() < VALUE_BYTES {
         value.extend_from_slice(&random.choose().to_le_bytes());
     }
@@ -134,7 +135,8 @@ impl Loaded {
     async fn list(&self, at: u64, earlier: &[Write]) -> Result<()> {
         let state: std::collections::BTreeMap<_, _> =
             earlier.iter().map(|write| (write.key, write)).collect();
-        let (method, mut start) = (self.channel.method("/etcdserverpb.KV/Range")?, name(0));
+        let method = self.channel.method("/etcdserverpb.KV/Range")?;
+        let mut start = name(0);
         for first in (0..KEYS).step_by(PAGE_KEYS as usize) {
             let range = Message::default().bytes(1, &start).bytes(2, &name(KEYS));
             let page = self

@@ -35,7 +35,8 @@ impl Pair {
             programs[1].start(setting.nodes, &directory.join("etcd")).await?,
         ];
         let subject = |title: &str, client, own: usize| {
-            let (servers, bystanders) = (clusters[own].pids(), clusters[1 - own].pids());
+            let servers = clusters[own].pids();
+            let bystanders = clusters[1 - own].pids();
             let watched = Watched { servers, bystanders, threads: options.threads };
             let setting = Setting { service: title.to_owned(), ..setting.clone() };
             Subject::new(client, options.connections, clusters[own].hosts(), watched, setting)

@@ -112,7 +112,8 @@ impl Outcome {
 
     /// The measured value, its target and the result.
     fn target_cells(&self) -> Option<String> {
-        let (ratio, ours) = (median(&self.ratios()), median(&self.coracle));
+        let ratio = median(&self.ratios());
+        let ours = median(&self.coracle);
         let (cells, is_met) = match self.row.target() {
             Target::AtLeast(bound) => (format!("{ratio:.2} | ≥ {bound}"), ratio >= bound),
             Target::AtMost(bound) => (format!("{ratio:.2} | ≤ {bound}"), ratio <= bound),

@@ -57,7 +57,8 @@ fn steps(workload: Workload, state: &Shared) -> Result<()> {
 fn load(workload: Workload, rate: Option<f64>, connections: Connections) -> (LoadResults, Shared) {
     let state = Shared::default();
     let tally = against(&state, SHAPE, connections, async |service| {
-        let (warmup, window) = (Duration::from_millis(20), Duration::from_millis(300));
+        let warmup = Duration::from_millis(20);
+        let window = Duration::from_millis(300);
         offer(&service, Plan { workload, shape: SHAPE, warmup, window, rate }, || {}).await.unwrap()
     });
     assert_eq!(tally.errors, [].into(), "{workload:?}");
@@ -175,7 +176,8 @@ fn a_load_ends_with_the_audit() {
     let state = faulty(Some(Fault::KeepsNothing));
     let tally = against(&state, SHAPE, Connections::Each, async |service| {
         service.client(Workload::Put, 0).await.unwrap().prepare(0).await.unwrap();
-        let (warmup, window) = (Duration::ZERO, Duration::from_millis(1));
+        let warmup = Duration::ZERO;
+        let window = Duration::from_millis(1);
         let plan = Plan { workload: Workload::Renew, shape: SHAPE, warmup, window, rate: None };
         offer(&service, plan, || {}).await.unwrap()
     });

@@ -85,7 +85,8 @@ async fn converse(stream: TcpStream, state: Shared) {
         let mut body = vec![0; header("content-length:").map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut body).await.unwrap();
         let mut words = head[0].split(' ');
-        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let path = words.next().unwrap();
         if path == "/v1/kv?prefix=watch/&watch=true" {
             return tell(stream.into_inner(), state).await;
         }
@@ -302,7 +303,8 @@ impl State {
                 json!({ "kvs": [{ "value": BASE64_STANDARD.encode(value) }] })
             }
             _ => {
-                let (compare, put) = (&body["compare"][0], &body["success"][0]["requestPut"]);
+                let compare = &body["compare"][0];
+                let put = &body["success"][0]["requestPut"];
                 let expected = compare["mod_revision"].as_str().unwrap().parse().unwrap();
                 let (status, _) = self.put(&key(&put["key"]), Some(expected), decoded(&put["value"]));
                 json!({ "succeeded": status == 200 })

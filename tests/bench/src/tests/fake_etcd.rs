@@ -158,7 +158,8 @@ impl State {
     }
 
     fn put(&mut self, put: &[u8]) -> Message {
-        let (key, value) = (bytes(put, 1).to_vec(), bytes(put, 2).to_vec());
+        let key = bytes(put, 1).to_vec();
+        let value = bytes(put, 2).to_vec();
         self.puts.push((key.clone(), value.clone()));
         if !(self.has(Fault::KeepsNothing) || self.has(Fault::KeepsTheFirst) && self.keys.contains_key(&key))
         {
@@ -171,7 +172,9 @@ impl State {
     fn range(&mut self, range: &[u8]) -> Message {
         self.ranges += 1;
         self.lags_at = None;
-        let (first, end, limit) = (bytes(range, 1), bytes(range, 2), protobuf::number(range, 3).unwrap());
+        let first = bytes(range, 1);
+        let end = bytes(range, 2);
+        let limit = protobuf::number(range, 3).unwrap();
         let end = if end.is_empty() { [first, b"\0"].concat() } else { end.to_vec() };
         let found: Vec<_> = self.keys.range(first.to_vec()..end).collect();
         let limit = if limit == 0 { found.len() } else { usize::try_from(limit).unwrap() };
@@ -185,9 +188,11 @@ impl State {
 
     fn txn(&mut self, txn: &[u8]) -> Message {
         self.tries += 1;
-        let (compare, then) = (bytes(txn, 1), bytes(txn, 2));
+        let compare = bytes(txn, 1);
+        let then = bytes(txn, 2);
         assert_eq!(protobuf::number(compare, 2).unwrap(), 2, "the modification revision is compared");
-        let (key, expected) = (bytes(compare, 3), protobuf::number(compare, 6).unwrap());
+        let key = bytes(compare, 3);
+        let expected = protobuf::number(compare, 6).unwrap();
         let same = self.keys.get(key).is_some_and(|(revision, _)| *revision == expected);
         if !bytes(then, 3).is_empty() {
             assert_eq!(bytes(bytes(then, 3), 1), key);

@@ -36,7 +36,8 @@ fn load<S: Service, F: Future<Output = ()> + 'static>(
         if let Some(found) = workload.initial_data() {
             prepare(&service, found, SHAPE).await.unwrap();
         }
-        let (warmup, window) = (Duration::from_millis(10), Duration::from_millis(200));
+        let warmup = Duration::from_millis(10);
+        let window = Duration::from_millis(200);
         let tally = offer(&service, Plan { workload, shape: SHAPE, warmup, window, rate: None }, || {})
             .await
             .unwrap();
@@ -166,7 +167,8 @@ async fn zookeeper(mut stream: TcpStream, tree: Tree) {
         stream.read_exact(&mut request).await.unwrap();
         let mut answer = BytesMut::new();
         if opened {
-            let (number, what) = (request.get_i32(), request.get_i32());
+            let number = request.get_i32();
+            let what = request.get_i32();
             places += 1;
             let (code, body) = answered(what, request, &tree, places);
             // Interleave a watch event with the responses.

@@ -68,7 +68,9 @@ fn a_pair_with_one_side_has_no_ratio() {
 fn single_node_rows_come_last_and_mark_missing_services() {
     let mut records = records();
     let mut alone = records[1].clone();
-    (alone.nodes, alone.clients, alone.per_second) = (1, 64, 50_000.0);
+    alone.nodes = 1;
+    alone.clients = 64;
+    alone.per_second = 50_000.0;
     records.push(alone);
     let text = render(&records);
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| put")).collect();
@@ -80,7 +82,8 @@ fn single_node_rows_come_last_and_mark_missing_services() {
 fn fixed_rate_rows_compare_p99_latency() {
     let mut records = records();
     for record in &mut records {
-        (record.rate, record.per_second) = (Some(20_000.0), 20_000.0);
+        record.rate = Some(20_000.0);
+        record.per_second = 20_000.0;
         if record.service == "Theirs" {
             record.latency_us.p99 = 27_000;
         }

@@ -97,7 +97,8 @@ fn latency_below_the_added_delay_is_invalid() {
         (Row::SlowDiskPut, 1900, false),
         (Row::SlowDiskPut, 2100, true),
     ] {
-        let (mut outcome, mut record) = (Outcome::new(row, Vec::new(), Vec::new()), measured("etcd", 1.0));
+        let mut outcome = Outcome::new(row, Vec::new(), Vec::new());
+        let mut record = measured("etcd", 1.0);
         record.latency_us.p50 = p50;
         outcome.add_round(&record, &record);
         assert_eq!(outcome.invalid.is_none(), is_valid, "{row:?} {p50}");

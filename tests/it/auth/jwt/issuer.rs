@@ -91,11 +91,13 @@ impl Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}/openid/v1/jwks", listener.local_addr().unwrap());
         let issuer = Self { url, state: Arc::new(state.into()) };
-        let (serving, tls) = (issuer.clone(), acceptor(certificate));
+        let serving = issuer.clone();
+        let tls = acceptor(certificate);
         tokio::spawn(async move {
             loop {
                 let Ok(stream) = tls.accept(listener.accept().await.unwrap().0).await else { continue };
-                let (mut stream, mut head) = (BufReader::new(stream), String::new());
+                let mut stream = BufReader::new(stream);
+                let mut head = String::new();
                 while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
                 let response = serving.state().respond(&head).unwrap_or_default();
                 let _ = stream.write_all(response.as_bytes()).await;

@@ -39,8 +39,8 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     let node = &mut operator.members[index];
     invariants::serves(node).await;
     let status = node.status().await.expect("it is ready");
-    let (id, old) =
-        (status["member_id"].as_str().expect("an id"), status["applied_index"].as_u64().expect("an index"));
+    let id = status["member_id"].as_str().expect("an id");
+    let old = status["applied_index"].as_u64().expect("an index");
     // Members exchange their log positions once a second, and persist them.
     wait::until("the peers know that the node is ahead of the copy", TIMEOUT, || async {
         for other in
@@ -125,7 +125,8 @@ pub async fn restore_a_backup(operator: &mut Operator) {
 
 /// Removes a member, and lets its machine join as a new member.
 async fn replace(operator: &mut Operator, index: usize) {
-    let (name, data) = (operator.members[index].name.clone(), operator.members[index].data().to_owned());
+    let name = operator.members[index].name.clone();
+    let data = operator.members[index].data().to_owned();
     operator.types(&format!("kill -9 ${name}"));
     operator.members[index].kill9();
     if data.exists() {

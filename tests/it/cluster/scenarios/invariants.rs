@@ -42,7 +42,8 @@ pub async fn serves(node: &mut Node) {
 
 /// Checks all keys and messages with linearizable reads.
 async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
-    let (name, http) = (&node.name, node.http());
+    let name = &node.name;
+    let http = node.http();
     let mut found = BTreeMap::<u64, u64>::new();
     let keys = all(http, "/v1/kv?prefix=life/").await;
     for key in &keys {
@@ -63,7 +64,8 @@ async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
 
 /// Returns the items of all pages of a list.
 async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
-    let (mut items, mut cursor) = (Vec::new(), String::new());
+    let mut items = Vec::new();
+    let mut cursor = String::new();
     loop {
         // Retry, because a busy machine may cause an election.
         let mut page = wait::until("a page of the written data", LONG, || async {
@@ -108,7 +110,8 @@ async fn as_wanted(operator: &Operator) {
     wait::until("the cluster has the expected members", LONG, || async {
         for node in &operator.members {
             let listed = node.http().get("/v1/members").send().await?.json();
-            let (voters, learners) = (of(&listed, "voter"), of(&listed, "learner"));
+            let voters = of(&listed, "voter");
+            let learners = of(&listed, "learner");
             let count = listed["items"].as_array().map_or(0, Vec::len);
             let is_wanted =
                 learners == operator.learners && &voters | &learners == wanted && count == wanted.len();

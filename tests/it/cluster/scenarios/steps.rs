@@ -169,7 +169,8 @@ async fn restart_all(operator: &mut Operator) {
 /// Kills one member and immediately removes another. The removal either succeeds, or is rejected without any effect.
 async fn remove_beside_a_dead_one(operator: &mut Operator) {
     let voters: Vec<usize> = any_order(operator).into_iter().filter(|index| operator.votes(*index)).collect();
-    let (dead, gone) = (voters[0], voters[1]);
+    let dead = voters[0];
+    let gone = voters[1];
     operator.types(&format!("kill -9 ${}", operator.members[dead].name));
     operator.members[dead].kill9();
     let name = operator.members[gone].name.clone();

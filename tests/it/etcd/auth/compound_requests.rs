@@ -19,7 +19,8 @@ async fn one_forbidden_operation_denies_the_whole_transaction() {
         node.add("team", json!({"allow": ["read,write kv/in/*", "write kv/blind/*", "write kv/own"]})).await;
     let mut revision = put(&node.admin, "out/a", PLANTED, 0).await;
     let parts = |readable: &str, writable: &str| {
-        let (read, write) = (b64(&format!("{readable}/a")), b64(&format!("{writable}/a")));
+        let read = b64(&format!("{readable}/a"));
+        let write = b64(&format!("{writable}/a"));
         let steps = [
             json!({"request_range": {"key": read}}),
             json!({"request_range": under(readable)}),
@@ -75,7 +76,8 @@ async fn write_only_caller_cannot_detect_whether_a_key_exists() {
 async fn lease_of_another_principal_appears_expired() {
     let node = Node::closed().await;
     let role = json!({"allow": ["read,write kv/in/*"]});
-    let (owner, other) = (node.add("owner", role.clone()).await, node.add("other", role).await);
+    let owner = node.add("owner", role.clone()).await;
+    let other = node.add("other", role).await;
     v3(&owner, "lease/grant", json!({"ID": 1_000_077, "TTL": 600})).await;
     put(&owner, "in/lock/f428d", "", 1_000_077).await;
     for path in

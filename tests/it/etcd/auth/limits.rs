@@ -12,8 +12,8 @@ async fn rate_limited_caller_can_still_release() {
     let node = Node::closed().await;
     let team = node.add("team", json!({"allow": ["admin *"], "limits": {"rate": 1}})).await;
     let key = json!({"key": b64("a")});
-    let (reads, deletes) =
-        (json!({"success": [{"request_range": key}]}), json!({"success": [{"request_delete_range": key}]}));
+    let reads = json!({"success": [{"request_range": key}]});
+    let deletes = json!({"success": [{"request_delete_range": key}]});
     for (path, body) in [("/v3/kv/range", &key), ("/v3/kv/txn", &reads), ("/v2/keys/a", &key)] {
         let calls = (0..20).map(|_| team.post(path, body.to_string()).send());
         let replies = futures::future::try_join_all(calls).await.unwrap();
@@ -75,7 +75,8 @@ async fn denied_request_frees_nothing_and_is_not_proposed() {
     };
     // The first etcd API call ensures that revision 1 exists.
     v3(&node.admin, "kv/deleterange", json!({"key": b64("a")})).await;
-    let (key, before) = (json!({"key": b64("b")}), proposals().await);
+    let key = json!({"key": b64("b")});
+    let before = proposals().await;
     let deletes = json!({"success": [{"request_delete_range": key}]});
     let calls = (0..10).flat_map(|_| {
         [

@@ -217,7 +217,8 @@ async fn v2_enforces_the_same_permissions() {
     ] {
         node.admin.put("/v2/keys/in/k/a?value=open", "").send().await.unwrap();
         node.admin.put(&format!("/v2/keys/out/k/{PLANTED}?value={PLANTED}"), "").send().await.unwrap();
-        let (verb, callers) = (Method::from_bytes(verb.as_bytes()).unwrap(), &callers[..7]);
+        let verb = Method::from_bytes(verb.as_bytes()).unwrap();
+        let callers = &callers[..7];
         for (who, http) in callers {
             let mut rejections = Vec::new();
             for place in ["in/k", "out/k", "out/none", "inner", "in/../out/k", ""] {
@@ -260,7 +261,8 @@ async fn v2_enforces_the_same_permissions() {
 async fn counts_and_alarms_are_for_operators() {
     let node = with_callers().await;
     let status = async |who| v3(&node.by(who), "maintenance/status", json!({})).await;
-    let (little, all) = (status("reader").await, status("operator").await);
+    let little = status("reader").await;
+    let all = status("operator").await;
     assert_eq!((&little["dbSize"], &little["raftIndex"]), (&json!("1"), &Value::Null));
     assert!(
         all["dbSize"] != "1" && all["raftIndex"].is_string() && all["leader"] == little["leader"],

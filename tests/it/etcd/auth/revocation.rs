@@ -10,7 +10,8 @@ use super::{BAD_TOKEN, DENIED, NO_NAME, Node, PLANTED, frame, token, under};
 
 fn create(name: &str, id: i64) -> Value {
     let mut create = under(name);
-    (create["watch_id"], create["prev_kv"]) = (id.into(), true.into());
+    create["watch_id"] = id.into();
+    create["prev_kv"] = true.into();
     json!({"create_request": create})
 }
 

@@ -39,7 +39,8 @@ async fn an_edit_by_etcd_leaves_the_other_rules_of_a_role() {
 #[tokio::test(flavor = "multi_thread")]
 async fn password_works_in_all_apis_and_never_leaks() {
     let node = Node::closed().await;
-    let (nobody, url) = (node.nobody(), node.nobody().base());
+    let nobody = node.nobody();
+    let url = node.nobody().base();
     node.set_role("r", json!({"allow": ["read,write kv/a/*", "write v2/a/*"]})).await;
     let ann = json!({"name": "ann", "password": PLANTED});
     v3(&node.admin, "auth/user/add", ann.clone()).await;

@@ -26,7 +26,8 @@ impl Tap {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let ahead = Arc::new(Mutex::new((passing, Some(injected_fault))));
-        let (shared, line) = (ahead.clone(), format!("POST {path} "));
+        let shared = ahead.clone();
+        let line = format!("POST {path} ");
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 tokio::spawn(forward(near, target.clone(), line.clone(), shared.clone()));
@@ -47,7 +48,9 @@ async fn forward(
     ahead: Arc<Mutex<(usize, Option<Mishap>)>>,
 ) -> io::Result<()> {
     let mut far = TcpStream::connect(target).await?;
-    let (mut request_buffer, mut answered, mut is_lost) = (vec![0; 1 << 16], vec![0; 1 << 16], false);
+    let mut request_buffer = vec![0; 1 << 16];
+    let mut answered = vec![0; 1 << 16];
+    let mut is_lost = false;
     let strike = || match &mut *ahead.lock().unwrap() {
         (0, injected_fault) => injected_fault.take(),
         (passing, _) => {

@@ -27,8 +27,10 @@ async fn left_behind(url: &str, source: &str, options: &[&str]) -> Value {
 #[tokio::test]
 async fn users_roles_and_v2_keys_are_named_or_imported() {
     let (from, to) = tokio::join!(Cluster::start(1), Cluster::start(1));
-    let (source, url) = (&from.nodes[0].url(), &to.nodes[0].url());
-    let (old, new) = (from.nodes[0].http(), to.nodes[0].http());
+    let source = &from.nodes[0].url();
+    let url = &to.nodes[0].url();
+    let old = from.nodes[0].http();
+    let new = to.nodes[0].http();
     imports(url, source, &[], json!({"complete": null})).await;
     imports(url, OF_ETCD, &["--dry-run"], json!({"complete": null})).await;
 

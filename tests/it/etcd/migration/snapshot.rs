@@ -20,7 +20,8 @@ async fn snapshot(http: &HttpClient) -> SnapshotContents {
     let reply = http.post(PATH, "{}").timeout(wait::TIMEOUT).expect(200).await;
     let pieces: Vec<Value> = reply.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let blobs: Vec<_> = pieces.iter().map(|piece| bytes(&piece["result"]["blob"])).collect();
-    let (file, remaining) = (blobs.concat(), number(&pieces[0]["result"]["remaining_bytes"]));
+    let file = blobs.concat();
+    let remaining = number(&pieces[0]["result"]["remaining_bytes"]);
     assert_eq!(blobs[0].len() + usize::try_from(remaining).unwrap() + 32, file.len());
     coracle_etcd_file::read(&mut Cursor::new(file), b"").unwrap()
 }

@@ -87,7 +87,8 @@ impl Victims {
 
     /// Returns whether the fault was injected. A degraded cluster may reject a leadership transfer.
     pub async fn suffer(&mut self, fault: Fault, node: usize) -> bool {
-        let (victim, member) = (&mut self.cluster.nodes[node], self.members[node]);
+        let victim = &mut self.cluster.nodes[node];
+        let member = self.members[node];
         match fault {
             Fault::Kill => self.kill(node),
             Fault::KillAll => (0..NODES).for_each(|node| self.kill(node)),

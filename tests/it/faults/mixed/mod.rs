@@ -36,7 +36,9 @@ type Totals = BTreeMap<String, usize>;
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_violate_no_guarantee() {
     let mut seed = seed::of_run();
-    let (mut rounds, mut totals, start) = (Rounds::of(1), Totals::new(), Instant::now());
+    let mut rounds = Rounds::of(1);
+    let mut totals = Totals::new();
+    let start = Instant::now();
     while rounds.another() {
         println!("a stretch with SEED={seed}");
         stretch(seed, &mut rounds, &mut totals).await;
@@ -52,8 +54,8 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
     let nodes: Vec<_> = victims.cluster.clients().into_iter().map(|http| http.paced(PACE)).collect();
     let queue = QueueLoad::start(nodes.clone()).await;
     let election = ElectionLoad::start(nodes.clone());
-    let (start, keys) =
-        (Instant::now(), Workload::start(nodes, WorkloadConfig { seed, ..WorkloadConfig::default() }));
+    let start = Instant::now();
+    let keys = Workload::start(nodes, WorkloadConfig { seed, ..WorkloadConfig::default() });
     let all_go_on =
         async || tokio::join!(keys.wait_for_writes(50), queue.wait_for_acks(5), election.wait_for_terms(1));
 

@@ -29,7 +29,8 @@ fn grpc(http: &HttpClient, path: &str, message: &[u8]) -> TestRequest {
 #[tokio::test(flavor = "multi_thread")]
 async fn json_with_very_many_items_has_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     let body = |name: &str, item: &str, count| {
         format!(r#"{{"{name}":[{}{item}]}}"#, format!("{item},").repeat(count))
     };
@@ -82,7 +83,8 @@ async fn protobuf_with_very_many_items_has_bounded_cost() {
 async fn large_ranges_have_bounded_cost() {
     const VALUES: usize = 64;
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     let h2 = &HttpClient::with(&nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
     for n in 0..VALUES {
         prepare(http, &format!("PUT /v1/kv/k{n:02}"), controls(MIB)).await;
@@ -125,7 +127,8 @@ async fn large_ranges_have_bounded_cost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_writes_cannot_scan_the_keys_again_and_again() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     for batch in 0..4 {
         let puts =
             list(128, |n| json!({"op": "put", "key": format!("k/{batch}/{n}"), "value": 0}).to_string());
@@ -145,7 +148,8 @@ async fn a_transaction_that_writes_cannot_scan_the_keys_again_and_again() {
 async fn large_v2_trees_have_bounded_cost() {
     const VALUES: usize = 20;
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     for n in 0..VALUES {
         let put = request(
             http,

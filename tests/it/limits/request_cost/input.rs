@@ -45,7 +45,8 @@ fn holes(document: &Value, schema: &Value, depth: usize) -> BTreeSet<(String, bo
 #[tokio::test(flavor = "multi_thread")]
 async fn long_queries_headers_and_bodies_have_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     let document = document();
     let v2 = V2.iter().flat_map(|(path, _)| [format!("GET {path}/1"), format!("PUT {path}/1")]);
     let lines = operations(&document).into_iter().map(|(route, _)| line(&route)).chain(v2);
@@ -77,7 +78,8 @@ async fn long_queries_headers_and_bodies_have_bounded_cost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn json_body_with_every_list_and_map_filled_has_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     let document = document();
     let mut bodies = Vec::new();
     for (route, operation) in operations(&document) {

@@ -29,7 +29,8 @@ pub fn assert_escaped(reply: &TestResponse, count: usize) {
 
 /// Follows the cursors of a list to its end, and returns `field` of each item.
 async fn pages(nodes: &[Node], line: &str, field: &str) -> Vec<Value> {
-    let (mut next, mut found) = (line.to_owned(), Vec::new());
+    let mut next = line.to_owned();
+    let mut found = Vec::new();
     loop {
         let reply = get(nodes, &next).await;
         assert!(reply.body.len() < PAGE_BYTES, "{line}: {} bytes", reply.body.len());
@@ -47,7 +48,8 @@ fn distinct(values: &[Value]) -> usize {
 }
 
 async fn fill(http: &HttpClient, count: usize, line: impl Fn(usize) -> String, body: &str) {
-    let (line, body) = (&line, &bytes::Bytes::from(body.to_owned()));
+    let line = &line;
+    let body = &bytes::Bytes::from(body.to_owned());
     let one = |n| async move { drop(prepare(http, &line(n), body.clone()).await) };
     stream::iter(0..count).for_each_concurrent((MIB / body.len()).clamp(1, 32), one).await;
 }
@@ -74,7 +76,8 @@ async fn oversized_transactions(nodes: &[Node], through: &HttpClient) {
 #[tokio::test(flavor = "multi_thread")]
 async fn transaction_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     oversized_transactions(nodes, http).await;
     let call = request(http, "POST /v1/txn", gets("", "v", 31));
     assert_escaped(&measured(nodes, "the largest transaction", call).await, 31 * MIB);
@@ -98,7 +101,8 @@ async fn transaction_responses_through_a_follower_have_bounded_cost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn key_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     fill(http, 5, |_| "PUT /v1/kv/one".to_owned(), &controls(MIB)).await;
     assert_eq!(distinct(&pages(nodes, "GET /v1/kv/one?history=true&limit=1000", "revision").await), 5);
     fill(http, VALUES, |n| format!("PUT /v1/kv/k/{n}"), &controls(MIB)).await;
@@ -125,7 +129,8 @@ async fn key_responses_have_bounded_cost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queue_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     fill(http, 5, |_| "POST /v1/queues/q/messages".to_owned(), &controls(MIB)).await;
     assert_eq!(distinct(&pages(nodes, "GET /v1/queues/q/messages?limit=1000", "id").await), 5);
     assert!(get(nodes, "POST /v1/queues/q/receive?max=100").await.body.len() < PAGE_BYTES);
@@ -134,7 +139,8 @@ async fn queue_responses_have_bounded_cost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_responses_have_bounded_cost() {
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     prepare(http, "PUT /v1/topics/t/subscriptions/s", "{}").await;
     fill(http, 5, |_| "POST /v1/topics/t/messages".to_owned(), &controls(MIB)).await;
     for line in ["GET /v1/topics/t/messages?limit=1000", "POST /v1/topics/t/subscriptions/s/receive?max=100"]
@@ -151,7 +157,8 @@ async fn topic_responses_have_bounded_cost() {
 async fn group_responses_have_bounded_cost() {
     const MEMBERS: usize = 4_000;
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     fill(http, MEMBERS, |n| format!("PUT /v1/groups/g/members/{n}?ttl=1h"), &controls(4_096)).await;
     for line in ["GET /v1/groups/g", "GET /v1/groups/g?watch=true&limit=1"] {
         assert_escaped(&get(nodes, line).await, MEMBERS * 4_096);
@@ -162,7 +169,8 @@ async fn group_responses_have_bounded_cost() {
 async fn service_responses_have_bounded_cost() {
     const INSTANCES: usize = 700;
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     // As many names as fit. They all become the same Prometheus label.
     let name = |n: usize| char::from_u32(0x100 + u32::try_from(n).unwrap()).unwrap();
     let meta = list(1_000, |n| format!("\"{}\":\"\"", name(n)));
@@ -182,7 +190,8 @@ async fn service_responses_have_bounded_cost() {
 async fn election_responses_have_bounded_cost() {
     const ELECTIONS: usize = 50;
     let cluster = start(1, &[]).await;
-    let (nodes, http) = (&cluster.nodes, cluster.nodes[0].http());
+    let nodes = &cluster.nodes;
+    let http = cluster.nodes[0].http();
     fill(http, ELECTIONS, |n| format!("POST /v1/elections/{n}/campaign?ttl=1h"), &controls(64 * 1024)).await;
     assert_eq!(distinct(&pages(nodes, "GET /v1/elections?limit=1000", "name").await), ELECTIONS);
     assert_escaped(&get(nodes, "GET /v1/elections/0").await, 64 * 1024);

@@ -50,7 +50,8 @@ impl AllowedHoles {
     /// Follows the snapshots of a new process. Call it inside that process, because metrics read its clock.
     pub(super) fn note_start(&self, node: &Node) {
         self.note_snapshots();
-        let (metrics, mut seen) = (node.metrics().snapshots, 0);
+        let metrics = node.metrics().snapshots;
+        let mut seen = 0;
         self.has_new_snapshot.replace(Some(Box::new(move || {
             let installed = metrics.installed.load(Ordering::Relaxed);
             std::mem::replace(&mut seen, installed) != installed
@@ -84,8 +85,9 @@ impl Cluster {
 
     /// Returns whether the archive has holes.
     fn check_archive(&self, machine: &Machine, node: &Node) -> Result<bool, Violation> {
-        let (allowed, name, ledger) =
-            (&machine.allowed_holes, &machine.host.name, self.world.ledger.borrow());
+        let allowed = &machine.allowed_holes;
+        let name = &machine.host.name;
+        let ledger = self.world.ledger.borrow();
         let stats = node.archive().stats();
         allowed.note_snapshots();
         // A checkpoint stops waiting for an archive that cannot be written.

@@ -93,7 +93,8 @@ impl Cluster {
             .await
             .map_err(|_| self.stuck("C14", "not all members caught up"))?;
         let rows = |machine: &Machine| machine.inspect(|node| node.read(Store::rows)).unwrap_or_default();
-        let (first, ours) = (&machines[0].name, rows(&machines[0]));
+        let first = &machines[0].name;
+        let ours = rows(&machines[0]);
         for other in &machines[1..] {
             let theirs = rows(other);
             let odd = || ours.iter().chain(&theirs).find(|row| ours.contains(row) != theirs.contains(row));
@@ -128,7 +129,8 @@ impl Cluster {
 
 async fn serves(machine: &Machine) -> bool {
     let probe = async |node: Node, _| {
-        let (principal, deadline) = (Principal("probe".into()), Instant::now() + Duration::from_millis(500));
+        let principal = Principal("probe".into());
+        let deadline = Instant::now() + Duration::from_millis(500);
         let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
         let is_answered =
             node.propose(&command, deadline).await.is_ok() && node.read_barrier(deadline).await.is_ok();

@@ -69,7 +69,8 @@ pub fn member(name: &str, address: IpAddr) -> Member {
 impl Machine {
     pub fn new(name: String, host: Host, start: Option<StartMode>) -> Self {
         let (holds_level, excuses, is_excused, held_down, listens, process, serving) = Default::default();
-        let (host, loss) = (Rc::new(host), Cell::new(DataLoss::Nothing));
+        let host = Rc::new(host);
+        let loss = Cell::new(DataLoss::Nothing);
         Self {
             name,
             host,
@@ -177,7 +178,8 @@ impl Machine {
     }
 
     pub(super) async fn supervise(self: Rc<Self>, cluster: Rc<Cluster>) {
-        let (name, rng) = (&self.host.name, cluster.rng.derive(&self.host.name));
+        let name = &self.host.name;
+        let rng = cluster.rng.derive(&self.host.name);
         for run in 0_u32.. {
             rng.sleep_millis(0..=200).await;
             until(|| self.held_down.get() == 0).await;

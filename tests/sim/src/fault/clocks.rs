@@ -17,7 +17,8 @@ const TOLERANCE_MILLIS: u64 = 1_500;
 /// Calendar time must follow (T2), and log time must not (T1). A cluster that restarts as a whole cannot tell such a
 /// change from a downtime, so this waits for all other faults, and then adds those that leave a majority running.
 pub async fn corrected_clocks(injection: &FaultContext) {
-    let (cluster, rng) = (&injection.cluster, &injection.rng);
+    let cluster = &injection.cluster;
+    let rng = &injection.rng;
     let conditions = &cluster.conditions;
     if conditions.sets_clocks.replace(true) {
         return;

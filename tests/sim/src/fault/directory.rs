@@ -21,7 +21,8 @@ impl FaultContext {
     /// empty one.
     async fn outdated(&self, is_copy: bool) -> Option<(Rc<Machine>, SimDisk)> {
         let victim = self.victim();
-        let (status, others) = (victim.status()?, self.others(&victim));
+        let status = victim.status()?;
+        let others = self.others(&victim);
         // On an empty disk, a node that bootstrapped alone bootstraps again unless a member reaches it in time.
         let would_bootstrap = !is_copy && self.cluster.plan.initial_members == 1 && victim.start.is_some();
         if others.len() < 2 || would_bootstrap {

@@ -14,10 +14,8 @@ use crate::cluster::{DATA, until};
 pub async fn torn_write(injection: &FaultContext) {
     let victim = injection.victim();
     for _ in 0..injection.rng.draw(1..=3) {
-        let (after, loss) = (
-            injection.rng.draw(0..60),
-            injection.rng.pick(&[DataLoss::Nothing, DataLoss::Some, DataLoss::Some]),
-        );
+        let after = injection.rng.draw(0..60);
+        let loss = injection.rng.pick(&[DataLoss::Nothing, DataLoss::Some, DataLoss::Some]);
         let how = if loss == DataLoss::Nothing { "is killed" } else { "loses power" };
         trace_fault(format_args!("{} {how} after {after} more disk operations", victim.host.name));
         victim.loss.set(loss);
@@ -40,7 +38,8 @@ pub async fn io_error(injection: &FaultContext) {
     let operation = injection
         .rng
         .pick(&[Sync, Sync, Sync, Sync, Write, Write, Read, Allocate, Create, Rename, Remove, SyncDir]);
-    let (after, name) = (injection.rng.draw(0..8), &victim.host.name);
+    let after = injection.rng.draw(0..8);
+    let name = &victim.host.name;
     // Restart the node so that the error occurs during startup.
     if injection.rng.chance(0.3) {
         injection.part(1..=100).keep_down(&victim, "is killed").await;
@@ -56,7 +55,8 @@ pub async fn io_error(injection: &FaultContext) {
 }
 
 pub async fn full_disk(injection: &FaultContext) {
-    let (victim, room) = (injection.victim(), injection.rng.pick(&[0, 8 << 10, 100 << 10, 2 << 20]));
+    let victim = injection.victim();
+    let room = injection.rng.pick(&[0, 8 << 10, 100 << 10, 2 << 20]);
     // A new data directory cannot be initialized on a full disk, but an existing one must still open.
     if victim.disk().contents(&Path::new(DATA).join("state/CURRENT")).is_none() {
         return;
@@ -69,8 +69,10 @@ pub async fn full_disk(injection: &FaultContext) {
 
 /// A file of the history on disk gets flipped bits, loses its end, or is deleted, while the node is up or down.
 pub async fn damaged_history(injection: &FaultContext) {
-    let (victim, rng) = (injection.victim(), &injection.rng);
-    let (disk, directory) = (victim.disk(), Path::new(DATA).join("history"));
+    let victim = injection.victim();
+    let rng = &injection.rng;
+    let disk = victim.disk();
+    let directory = Path::new(DATA).join("history");
     let mut files = disk.paths();
     files.retain(|path| path.starts_with(&directory) && disk.contents(path).is_some_and(|it| !it.is_empty()));
     if files.is_empty() {
@@ -119,8 +121,8 @@ pub async fn stalled_disk(injection: &FaultContext) {
 /// The disks of all followers are slow at once, as volumes on one storage backend are.
 pub async fn slow_followers(injection: &FaultContext) {
     let Some(leader) = injection.cluster.leader() else { return };
-    let (part, each) =
-        (injection.part(2500..=5000), Duration::from_millis(injection.rng.pick(&[400, 1200, 1200, 5000])));
+    let part = injection.part(2500..=5000);
+    let each = Duration::from_millis(injection.rng.pick(&[400, 1200, 1200, 5000]));
     for follower in injection.others(&leader) {
         follower.host.slow_down_disk(each, part.lasts);
     }

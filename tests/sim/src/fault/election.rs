@@ -72,7 +72,8 @@ impl FaultContext {
 pub async fn slow_takeover(injection: &FaultContext) {
     let Some((leader, term)) = injection.replaceable_leader() else { return };
     let takeover = async {
-        let (followers, muted) = (injection.others(&leader), injection.part(2000..=4500));
+        let followers = injection.others(&leader);
+        let muted = injection.part(2000..=4500);
         for machine in injection.cluster.machines() {
             machine.host.slow_down_disk(SLOW_FSYNC, muted.lasts);
         }

@@ -31,7 +31,8 @@ fn restart_on(machine: &Machine, disk: SimDisk) -> SimDisk {
 /// A member with `--auto-replace` loses its disk, and must become a voter with a new ID.
 pub async fn lost_disk(injection: &FaultContext) {
     let Some(_operator) = injection.established().await else { return };
-    let (cluster, victim) = (&injection.cluster, injection.victim());
+    let cluster = &injection.cluster;
+    let victim = injection.victim();
     // The only initial member has nobody to ask whether the cluster exists.
     if cluster.machines().len() < 3 || (cluster.plan.initial_members == 1 && victim.start.is_some()) {
         return;

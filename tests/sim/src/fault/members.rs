@@ -124,7 +124,8 @@ pub async fn relocate(injection: &FaultContext) {
         injection.cluster.world.ledger.borrow().membership.nodes().all(|(_, member)| member.key.is_some())
     })
     .await;
-    let (victim, address) = (injection.victim(), injection.cluster.address());
+    let victim = injection.victim();
+    let address = injection.cluster.address();
     victim.host.address.set(address);
     injection.keep_down(&victim, &format!("moves to {address}")).await;
     until(|| injection.cluster.agrees_on_members()).await;

@@ -32,13 +32,15 @@ impl FaultContext {
 }
 
 pub async fn loss(injection: &FaultContext) {
-    let (victim, part) = (injection.victim(), injection.rng.pick(&[0.02, 0.1, 0.4]));
+    let victim = injection.victim();
+    let part = injection.rng.pick(&[0.02, 0.1, 0.4]);
     injection.impair_all_links(&victim, Impairment::Loss(part));
     injection.announce_and_wait(format_args!("{} loses {part} of its packets", victim.host.name)).await;
 }
 
 pub async fn delay(injection: &FaultContext) {
-    let (victim, most) = (injection.victim(), injection.rng.pick(&[30, 200, 900]));
+    let victim = injection.victim();
+    let most = injection.rng.pick(&[30, 200, 900]);
     injection.impair_all_links(&victim, Impairment::Delay(most));
     injection.announce_and_wait(format_args!("packets of {} take up to {most}ms", victim.host.name)).await;
 }
@@ -61,7 +63,8 @@ pub async fn isolation(injection: &FaultContext) {
 }
 
 pub async fn one_way_cut(injection: &FaultContext) {
-    let (victim, is_deaf) = (injection.victim(), injection.rng.chance(0.5));
+    let victim = injection.victim();
+    let is_deaf = injection.rng.chance(0.5);
     for other in injection.others(&victim) {
         let (from, to) = if is_deaf { (&other, &victim) } else { (&victim, &other) };
         injection.impair(from, to, CUT);
@@ -80,7 +83,8 @@ pub async fn half_failure(injection: &FaultContext) {
 
 /// Cuts random links, which can produce halves, bridges or rings.
 pub async fn partition(injection: &FaultContext) {
-    let (machines, mut cut) = (injection.cluster.machines(), Vec::new());
+    let machines = injection.cluster.machines();
+    let mut cut = Vec::new();
     for (at, one) in machines.iter().enumerate() {
         for other in machines[..at].iter().filter(|_| injection.rng.chance(0.5)) {
             injection.sever(one, other);
@@ -97,7 +101,8 @@ pub async fn unrest(injection: &FaultContext) {
         let newest = || injection.cluster.leader().and_then(|leader| Some((leader.status()?.term, leader)));
         let _ = timeout(Duration::from_secs(3), until(|| newest().map(|(term, _)| term) > previous)).await;
         let Some((term, leader)) = newest() else { break };
-        let (part, mut cut) = (injection.part(1000..=2000), injection.others(&leader));
+        let part = injection.part(1000..=2000);
+        let mut cut = injection.others(&leader);
         cut.retain(|_| injection.rng.chance(0.8));
         for other in &cut {
             part.sever(&leader, other);
@@ -121,7 +126,8 @@ pub async fn reset(injection: &FaultContext) {
 /// Briefly shows some of the signs of an exited leader to all followers, or all of them to one follower.
 pub async fn refusals(injection: &FaultContext) {
     let Some(leader) = injection.cluster.leader() else { return };
-    let (part, mut followers) = (injection.part(50..=150), injection.others(&leader));
+    let part = injection.part(50..=150);
+    let mut followers = injection.others(&leader);
     let is_mutual = injection.rng.chance(0.5);
     if is_mutual {
         followers.truncate(1);

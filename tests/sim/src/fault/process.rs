@@ -123,7 +123,8 @@ pub async fn clock_jump(injection: &FaultContext) {
 
 /// Performs a rolling upgrade. Sometimes it holds the feature level and temporarily downgrades one machine.
 pub async fn upgrade(injection: &FaultContext) {
-    let (older, rng) = (injection.cluster.plan.build, injection.rng.derive("hold"));
+    let older = injection.cluster.plan.build;
+    let rng = injection.rng.derive("hold");
     let holds = rng.chance(0.3);
     let mut upgraded = Vec::new();
     let is_older = |machine: &Rc<Machine>| machine.host.build.get() < FeatureLevel::NEWEST;
@@ -201,7 +202,8 @@ mod tests {
     fn bootstrap_with_fault(member_count: usize, kind: &'static FaultKind) {
         for seed in 0..10 {
             let faults = vec![PlannedFault { kind, at: Time::ZERO, lasts: Time::from_secs(3), seed }];
-            let (build, loads) = (FeatureLevel::NEWEST, Vec::new());
+            let build = FeatureLevel::NEWEST;
+            let loads = Vec::new();
             assert_eq!(
                 simulate(&Plan {
                     initial_members: member_count,

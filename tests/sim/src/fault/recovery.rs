@@ -31,7 +31,8 @@ pub async fn recovery(injection: &FaultContext) {
         return;
     }
     trace_fault(format_args!("a copy of the directory of {} is recovered", victim.name));
-    let (world, host) = (injection.cluster.world.clone(), injection.cluster.host(FeatureLevel::NEWEST));
+    let world = injection.cluster.world.clone();
+    let host = injection.cluster.host(FeatureLevel::NEWEST);
     host.disk.replace(victim.disk().copy());
     host.disk.borrow().set_capacity(None);
     let process = Process::new(world.clone(), Rc::new(host), injection.rng.derive("recovery"));
@@ -51,8 +52,9 @@ pub async fn recovery(injection: &FaultContext) {
 
 /// Restores the directory and returns the state that a node would serve once its first leader has started the epoch.
 async fn recover() -> Result<(RestoreReport, Store), String> {
-    let (source, data, mut see) =
-        (RestoreSource::Directory(Path::new(DATA)), Path::new(NEW), Rows::default());
+    let source = RestoreSource::Directory(Path::new(DATA));
+    let data = Path::new(NEW);
+    let mut see = Rows::default();
     let made = restore_cluster(source, data, RestoreOptions::default(), || Box::new(Recipes), &mut see).await;
     let made = made.map_err(|error| error.to_string())?;
     let mut loader = Loader::new(Box::new(Recipes));
@@ -63,7 +65,8 @@ async fn recover() -> Result<(RestoreReport, Store), String> {
     if Rows::of(&store) != see.0 {
         return Err("the rows on disk differ from the restored rows".into());
     }
-    let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(made.epoch));
+    let principal = Principal("cluster".into());
+    let action = Action::BeginEpoch(made.epoch);
     store.apply(store.now(), &Command { principal, idempotency: None, guards: Vec::new(), action }.encode());
     Ok((made, store))
 }
@@ -157,7 +160,8 @@ fn check_claims_ended(made: &RestoreReport, store: &Store) -> Verdict {
 
 /// Checks that timers pending in the old cluster expire in the new one.
 fn check_timers_finish(store: &mut Store) -> Verdict {
-    let (principal, later) = (Principal("cluster".into()), store.now().after(Millis(3_600_000)));
+    let principal = Principal("cluster".into());
+    let later = store.now().after(Millis(3_600_000));
     let advance =
         Command { principal, idempotency: None, guards: Vec::new(), action: Action::Advance }.encode();
     let is_at_rest = (0..1000).any(|_| {

@@ -23,7 +23,8 @@ impl Ledger {
 
     /// Picks any retained revision. It favors the oldest ones, and sometimes picks one that was just compacted.
     pub fn any_revision(&self, rng: &SeededRng) -> Revision {
-        let (oldest, newest) = (self.compacted().0, self.revision().0);
+        let oldest = self.compacted().0;
+        let newest = self.revision().0;
         let range =
             if rng.chance(0.3) { oldest.saturating_sub(2)..=newest.min(oldest + 2) } else { oldest..=newest };
         Revision(rng.draw(range))

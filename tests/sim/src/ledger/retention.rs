@@ -20,7 +20,8 @@ impl Ledger {
         if &*principal.0 != "cluster" || entry.compacted == before.compacted || self.may_compact_early {
             return Ok(());
         }
-        let (target, limits) = (entry.compacted, store.settings());
+        let target = entry.compacted;
+        let limits = store.settings();
         let changes = || self.changes().map(|(_, change)| change).skip_while(|it| it.revision < target);
         let exceeds_limit = store.revision() >= Revision(target.0.saturating_add(limits.history_count))
             || target <= store.etcd_compact_revision()

@@ -72,7 +72,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         ..Config::default()
     };
     let queue = Queue::configure(&load_context, NAME, config).await;
-    let (workers, notes) = (Workers::new(&load_context, queue), RefCell::default());
+    let workers = Workers::new(&load_context, queue);
+    let notes = RefCell::default();
     let producers = load_context
         .callers("producer", 2..=3, async |client| produce(&load_context, &client, delivery, &notes).await);
     let receivers = async {
@@ -91,7 +92,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
     let settled_by = load_context.ledger().revision();
     let drained = if has_workers { workers.drain("B2").await } else { Ok(()) };
 
-    let (model, notes) = (Model::replay(&load_context, queue, barrier)?, notes.take());
+    let model = Model::replay(&load_context, queue, barrier)?;
+    let notes = notes.take();
     queue.sent_once(&load_context, &notes.sends)?;
     workers.check()?;
     drained?;
@@ -128,11 +130,12 @@ async fn produce(
 ) {
     let rng = &client.rng;
     for number in (0..u64::MAX).take_while(|_| load_context.is_running()) {
-        let (value, name) =
-            (body(client, number), rng.pick(&[None, None, Some("north"), Some("east"), Some("south")]));
-        let (wait, ttl) = (Span::from(rng.millis(10..=2000)), Span::from_millis_saturating(1000));
-        let (is_bound, item) =
-            (rng.chance(0.4), Message { item: name.map(Into::into), ..message(value.clone()) });
+        let value = body(client, number);
+        let name = rng.pick(&[None, None, Some("north"), Some("east"), Some("south")]);
+        let wait = Span::from(rng.millis(10..=2000));
+        let ttl = Span::from_millis_saturating(1000);
+        let is_bound = rng.chance(0.4);
+        let item = Message { item: name.map(Into::into), ..message(value.clone()) };
         let what = format!("{value:?} id={name:?} with_session={is_bound}");
         let wanted = move || {
             let attach = if is_bound { session::private(Epoch::FIRST, ttl).0 } else { Attach::None };
@@ -203,7 +206,8 @@ async fn control(load_context: &LoadContext) {
             1 => ControlAction::Break("called off".into(), None),
             _ => ControlAction::Signal(SIGNAL.into()),
         };
-        let (what, control) = (format!("{act:?}"), Control { queue: NAME.into(), token: None, act });
+        let what = format!("{act:?}");
+        let control = Control { queue: NAME.into(), token: None, act };
         let request =
             async move |app, caller| Ok(app::control(&app, caller, control.clone()).await?.revision);
         attempt(&client, NAME, what, AT_ONCE, request).await;

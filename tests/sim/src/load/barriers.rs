@@ -31,7 +31,8 @@ struct Barrier {
 }
 
 pub async fn run(load_context: LoadContext) -> Verdict {
-    let (rng, host) = (&load_context.rng, load_context.client("host"));
+    let rng = &load_context.rng;
+    let host = load_context.client("host");
     let kind = rng.pick(&[Cyclic, Double]);
     let timeout = (kind == Cyclic && rng.chance(0.5)).then(|| Millis(rng.draw(200..=2000)));
     let config = Config { kind, parties: rng.draw(2..=3), exact: kind == Double && rng.chance(0.5), timeout };
@@ -84,7 +85,8 @@ fn meet<'a>(
             continue;
         }
         let has = |op| described.iter().any(|it| it.op == op && it.item.is_none());
-        let (at, before) = (entry.revision, Revision(entry.revision.0 - 1));
+        let at = entry.revision;
+        let before = Revision(entry.revision.0 - 1);
         if has("created") {
             generation = at;
         }
@@ -117,8 +119,11 @@ fn meet<'a>(
         let count = |is: &dyn Fn(&LoggedClaim) -> bool| {
             logged_claims.iter().filter(|logged_claim| is(logged_claim)).count() as u64
         };
-        let (pass, wait) = (count(&|it| it.is_granted_at(at)), count(&|it| it.waits(at)));
-        let (inside, parties, when) = (count(&|it| it.holds(at)), config.parties, entry.at);
+        let pass = count(&|it| it.is_granted_at(at));
+        let wait = count(&|it| it.waits(at));
+        let inside = count(&|it| it.holds(at));
+        let parties = config.parties;
+        let when = entry.at;
         let are_late = count(&|it| it.holds(before)) > 0 && !has("finished");
         if pass > 0 {
             ensure!(
@@ -204,13 +209,15 @@ impl ClaimKind for Barrier {
     }
 
     async fn serve(spec: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
-        let (id, attach) = (spec.id.map(Into::into), serving.patience.attach.clone());
+        let id = spec.id.map(Into::into);
+        let attach = serving.patience.attach.clone();
         let entering = barrier::BarrierClaim::new(NAME.into(), id, attach, serving.waits, None)?;
         serving.claim(entering, |entered| Ok((entered.session, Revision(entered.passed?.generation)))).await
     }
 
     async fn give_back(&self, client: &Client, spec: &ClaimSpec<()>, proof: ClaimReference) {
-        let (id, wait) = (spec.id.as_deref().map(Box::from), client.rng.millis(0..=600));
+        let id = spec.id.as_deref().map(Box::from);
+        let wait = client.rng.millis(0..=600);
         let leave = async move |app, caller| {
             let generation = proof.token.map(|token| token.0);
             let leaving =
@@ -266,7 +273,8 @@ mod tests {
             .await?;
             caller.idempotency = Some(IdempotencyKey { key: "enter".into(), fingerprint: 0 });
             let enter = async || {
-                let (id, second) = (generate_session_id(Epoch::FIRST), Duration::from_secs(1).into());
+                let id = generate_session_id(Epoch::FIRST);
+                let second = Duration::from_secs(1).into();
                 let attach = Attach::Private(OpenSession::new(id, Millis(1000)));
                 let claim =
                     barrier::BarrierClaim::new(NAME.into(), Some("ann".into()), attach.clone(), true, None)?;
@@ -299,10 +307,8 @@ mod tests {
             let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
             let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
             barrier::create(&app, caller.clone(), create).await?;
-            let (ids, wait) = (
-                [generate_session_id(Epoch::FIRST), generate_session_id(Epoch::FIRST)],
-                Duration::from_millis(500).into(),
-            );
+            let ids = [generate_session_id(Epoch::FIRST), generate_session_id(Epoch::FIRST)];
+            let wait = Duration::from_millis(500).into();
             let enter = async |id| {
                 let attach = Attach::Session(id);
                 let entering = barrier::BarrierClaim::new(NAME.into(), None, attach.clone(), true, None)?;
@@ -333,7 +339,8 @@ mod tests {
             let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
             let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
             barrier::create(&app, caller.clone(), create).await?;
-            let (id, wait) = (generate_session_id(Epoch::FIRST), Duration::from_millis(100));
+            let id = generate_session_id(Epoch::FIRST);
+            let wait = Duration::from_millis(100);
             session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
             let attach = Attach::Session(id);
             let entering = barrier::BarrierClaim::new(NAME.into(), None, attach.clone(), true, None)?;

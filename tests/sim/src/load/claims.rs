@@ -126,7 +126,8 @@ async fn program<K: ClaimKind>(
     kind: &K,
     client: &Client,
 ) -> Vec<ClaimAttempt<K::Terms>> {
-    let (rng, subject) = (&client.rng, kind.rules().subject);
+    let rng = &client.rng;
+    let subject = kind.rules().subject;
     if rng.chance(0.75) {
         return vec![ClaimAttempt::perform(load_context, kind, client, None).await];
     }

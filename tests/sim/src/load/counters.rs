@@ -30,13 +30,16 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         load_context.checking_callers("adder", 1..=4, async |client| add(&load_context, &client).await);
     let (additions, reads) = try_join(adders, read(&load_context)).await?;
     let mut undone: BTreeMap<_, _> = additions.iter().flatten().map(|it| (&it.key.key, it)).collect();
-    let (mut sum, mut sums) = (0, BTreeMap::new());
+    let mut sum = 0;
+    let mut sums = BTreeMap::new();
     for entry in &load_context.ledger().entries {
         let key = entry.command.as_ref().and_then(|command| command.idempotency.as_ref());
         let Some(Addition { key, delta, calls }) = key.and_then(|it| undone.remove(&it.key)) else {
             continue;
         };
-        let (key, previous, at) = (&key.key, sum, entry.revision);
+        let key = &key.key;
+        let previous = sum;
+        let at = entry.revision;
         sum += delta;
         sums.insert(at, sum);
         ensure!(
@@ -76,7 +79,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 }
 
 async fn add(load_context: &LoadContext, client: &Client) -> Result<Vec<Addition>, Violation> {
-    let (rng, mut all) = (&client.rng, Vec::<Addition>::new());
+    let rng = &client.rng;
+    let mut all = Vec::<Addition>::new();
     while load_context.is_running() {
         rest_or_rush(rng, 500).await;
         let which = match all.last() {
@@ -122,7 +126,8 @@ async fn ask(client: &Client, key: IdempotencyKey, delta: i64) -> Call<AppReply<
 }
 
 async fn read(load_context: &LoadContext) -> Result<Vec<(i64, Revision)>, Violation> {
-    let (reader, mut reads) = (Reader::new(load_context, load_context.client("auditor"), NAME), Vec::new());
+    let reader = Reader::new(load_context, load_context.client("auditor"), NAME);
+    let mut reads = Vec::new();
     while load_context.is_running() {
         rest_or_rush(&reader.client.rng, 500).await;
         let found = reader.read("read", async |app| counter::read(&app, NAME)).await?;

@@ -52,7 +52,8 @@ async fn observe(load_context: &LoadContext, client: &Client) -> Verdict {
         client.rng.sleep_millis(10..=500).await;
     }
 
-    let (ledger, who) = (load_context.ledger(), &client.name);
+    let ledger = load_context.ledger();
+    let who = &client.name;
     let terms: Vec<_> = logged_claims(&ledger, NAME)
         .into_iter()
         .filter(|logged_claim| logged_claim.granted.is_some())

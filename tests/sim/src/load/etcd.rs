@@ -53,7 +53,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 fn leases_have_their_keys(load_context: &LoadContext) -> Verdict {
     let ledger = load_context.ledger();
     for pair in ledger.entries.windows(2).filter(|pair| pair[0].leases != pair[1].leases) {
-        let (before, entry) = (&pair[0], &pair[1]);
+        let before = &pair[0];
+        let entry = &pair[1];
         if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(EtcdCommand::Grant(..)))) {
             ensure!(
                 entry.revision == before.revision,
@@ -74,10 +75,12 @@ fn leases_have_their_keys(load_context: &LoadContext) -> Verdict {
 
 /// Creates and uses one lease after another.
 async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
-    let (rng, mut leases) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut leases = Vec::new();
     while load_context.is_running() {
         rng.sleep_millis(0..=300).await;
-        let (id, ttl) = (SessionId(rng.any().max(1)), Millis(rng.pick(&[2000, 3000])));
+        let id = SessionId(rng.any().max(1));
+        let ttl = Millis(rng.pick(&[2000, 3000]));
         let grant = async move |app, caller| lease::grant(&app, caller, Some(id), ttl).await;
         let call = client.call(SUBJECT, format!("grant {id}"), random_timeout(rng), grant).await;
         if call.success().is_none() {
@@ -117,7 +120,8 @@ async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<L
 
 /// Checks that the node that acknowledged a write returns it immediately, even without a read barrier.
 async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (key, value) = (FOLDER.any_key(&client.rng), Some(client.key().key.as_bytes().into()));
+    let key = FOLDER.any_key(&client.rng);
+    let value = Some(client.key().key.as_bytes().into());
     let what = format!("put {key:?}");
     let put = EtcdPut { key, value, lease: Some(lease.session), keeps_lease: false, return_previous: false };
     let request = async move |app: App, caller: coracle_app::Caller| {
@@ -142,7 +146,9 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
 
 /// Checks that the lock is granted only to the oldest waiter (L1), and that this waiter is notified (L8).
 async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (load_context, id, rng) = (lease.scene, lease.session, &client.rng);
+    let load_context = lease.scene;
+    let id = lease.session;
+    let rng = &client.rng;
     let oldest = |at| {
         let line = load_context.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
         line.into_iter().min_by_key(|(_, record)| record.create_revision)

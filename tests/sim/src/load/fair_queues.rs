@@ -27,7 +27,8 @@ type Group = Option<Box<str>>;
 
 pub async fn run(load_context: LoadContext) -> Verdict {
     let rng = &load_context.rng;
-    let (per_group, in_total) = (rng.draw(1..=3), rng.draw(2..=5));
+    let per_group = rng.draw(1..=3);
+    let in_total = rng.draw(2..=5);
     let rate = rng.chance(0.4).then(|| Rate {
         count: rng.draw(5..=20),
         period: Millis(1_000),
@@ -65,7 +66,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 }
 
 async fn produce(load_context: &LoadContext, client: &Client) {
-    let (rng, mut number) = (&client.rng, 0);
+    let rng = &client.rng;
+    let mut number = 0;
     while load_context.is_running() {
         number += 1;
         let group: Group = rng.chance(0.8).then(|| client.name.as_str().into());
@@ -102,7 +104,8 @@ pub async fn work(client: &Client, name: &'static str) {
     if receipts.is_empty() || rng.chance(0.05) {
         return;
     }
-    let (receipts, is_done) = (Receipts { queue: name.into(), receipts, all: false }, rng.chance(0.85));
+    let receipts = Receipts { queue: name.into(), receipts, all: false };
+    let is_done = rng.chance(0.85);
     let settle = async move |app, caller| {
         if is_done {
             app::ack(&app, caller, receipts.clone()).await.map(drop)
@@ -145,7 +148,8 @@ impl Model {
         self.in_flight.extend(ids("received"));
         let served: Vec<Group> = ids("received").map(|id| self.groups[&id].clone()).collect();
         if let Some(rate) = self.rate.as_mut().filter(|_| !served.is_empty()) {
-            let (now, count) = (entry.time.0, served.len() as u64);
+            let now = entry.time.0;
+            let count = served.len() as u64;
             ensure!(rate.earliest(now, count) == now, "F3", NAME, "{count} deliveries exceed the rate");
             rate.record(now, count);
         }
@@ -169,7 +173,8 @@ impl Model {
     }
 
     fn check_limits(&self) -> Verdict {
-        let ((per_group, in_total), count) = (self.limits, self.in_flight.len());
+        let (per_group, in_total) = self.limits;
+        let count = self.in_flight.len();
         ensure!(count <= in_total, "F3", NAME, "{count} messages are in flight, with a limit of {in_total}");
         for group in self.in_flight.iter().map(|id| &self.groups[id]).filter(|group| group.is_some()) {
             ensure!(

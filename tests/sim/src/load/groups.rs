@@ -43,10 +43,12 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 
 /// Repeatedly waits for members and checks each response.
 async fn read(load_context: &LoadContext) -> Verdict {
-    let (client, mut all) = (load_context.client("onlooker"), Vec::new());
+    let client = load_context.client("onlooker");
+    let mut all = Vec::new();
     while load_context.is_running() {
-        let (least, wait, newest) =
-            (client.rng.draw(1..=3), client.rng.millis(0..=1000), load_context.ledger().revision());
+        let least = client.rng.draw(1..=3);
+        let wait = client.rng.millis(0..=1000);
+        let newest = load_context.ledger().revision();
         let request = async move |app, caller| {
             let (found, _) =
                 awaited(group::wait(&app, &caller, NAME, least, wait.into(), Some(SLOTS)).await?).await?;

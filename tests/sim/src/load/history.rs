@@ -30,7 +30,8 @@ async fn read(load_context: &LoadContext, client: &Client) -> Verdict {
     while load_context.is_running() {
         client.rng.sleep_millis(1..=500).await;
         let Some(query) = HistoryQuery::generate(&load_context.ledger(), &client.rng) else { continue };
-        let (sent, machine) = (query.clone(), load_context.any_machine(&client.rng));
+        let sent = query.clone();
+        let machine = load_context.any_machine(&client.rng);
         client.trace(FOLDER.0, format_args!("sends to {}: {query:?}", machine.host.name));
         let response = machine.operate(async move |node, _| sent.run(&node).await);
         let Ok(Ok(result)) = timeout(random_timeout(&client.rng), response).await else { continue };

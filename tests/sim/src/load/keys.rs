@@ -41,7 +41,8 @@ impl Folder {
 
     /// Selects either all keys of the folder or a random range.
     pub fn some_keys(self, rng: &SeededRng) -> KeySelector {
-        let (first, name) = (rng.draw(0..Self::SIZE), |number| self.key(number).name().to_vec());
+        let first = rng.draw(0..Self::SIZE);
+        let name = |number| self.key(number).name().to_vec();
         rng.pick(&[self.all(), KeySelector::Range(name(first), Some(name(first + 3)))])
     }
 }
@@ -70,7 +71,8 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
         let call =
             client.call(subject, format!("compact to {target}"), random_timeout(&client.rng), request).await;
         if let Some(done) = call.success() {
-            let (reported, real) = (done.outcome, load_context.ledger().compacted());
+            let reported = done.outcome;
+            let real = load_context.ledger().compacted();
             ensure!(
                 (target..=real).contains(&reported),
                 "C9",
@@ -80,7 +82,8 @@ pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
             load_context.count("keys: compacted by a client");
         }
     }
-    let (mut before, mut requested) = (Revision(0), Revision(0));
+    let mut before = Revision(0);
+    let mut requested = Revision(0);
     for entry in &load_context.ledger().entries {
         if let Some(Action::Compact(target) | Action::Etcd(EtcdCommand::Compact(target))) =
             entry.command.as_ref().map(|command| &command.action)

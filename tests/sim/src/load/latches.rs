@@ -80,7 +80,8 @@ async fn change(client: &Client, name: String) -> LatchCall {
 }
 
 async fn wait(client: &Client, name: String) -> LatchCall {
-    let (wait, awaits) = (client.rng.millis(0..=3000), name.clone());
+    let wait = client.rng.millis(0..=3000);
+    let awaits = name.clone();
     let request = async move |app, caller| {
         if awaits == GATE {
             let (is_open, revision) =
@@ -97,7 +98,8 @@ async fn wait(client: &Client, name: String) -> LatchCall {
 
 /// The model: a latch is a set of IDs, and a gate has the state that was last set.
 fn count_histories(ledger: &Ledger) -> BTreeMap<String, CountHistory<'_>> {
-    let (mut courses, mut counted) = (BTreeMap::<_, CountHistory>::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut courses = BTreeMap::<_, CountHistory>::new();
+    let mut counted = BTreeMap::<_, BTreeSet<_>>::new();
     for entry in ledger.entries.iter().filter(|it| !it.reply.replayed && it.reply.result.is_ok()) {
         let mut count = |latch: Box<str>, id| {
             let ids = counted.entry(latch.clone()).or_default();
@@ -137,7 +139,8 @@ fn check_call(load_context: &LoadContext, (name, call): &LatchCall, course: &Cou
     // By then the request is waiting at its node and cannot miss even a brief opening.
     let settled = request_time + PROMPT / 2;
     if let Some((opening, _)) = since(settled).iter().find(|(_, left)| *left == 0) {
-        let (at, due) = (opening.at, opening.at.max(request_time) + PROMPT);
+        let at = opening.at;
+        let due = opening.at.max(request_time) + PROMPT;
         let is_late = due < answered && load_context.was_quiet(request_time, due);
         ensure!(!is_late, "B2", name, "it opened at {at:?}, but a client waited until {answered:?}");
     }

@@ -35,12 +35,14 @@ pub async fn attempt<T: Debug + 'static>(
     wait: Span,
     request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
 ) -> Call<T> {
-    let (rng, request) = (&client.rng, Rc::new(request));
+    let rng = &client.rng;
+    let request = Rc::new(request);
     let key = rng.chance(0.75).then(|| client.key());
     let once = async |again: &str| {
         let hasty = rng.millis(1..=rng.pick(&[10, 50, 50 + wait.as_millis()]));
         let time_limit = if rng.chance(0.3) { hasty } else { wait.as_duration() + CALL_TIMEOUT };
-        let (idempotency, request) = (key.clone(), request.clone());
+        let idempotency = key.clone();
+        let request = request.clone();
         let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
         client.call(subject, format!("{what}{again}"), time_limit, keyed).await
     };

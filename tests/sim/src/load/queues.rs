@@ -33,7 +33,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
         ..Config::default()
     };
     let queue = Queue::configure(&load_context, NAME, config.clone()).await;
-    let (workers, operator) = (Workers::new(&load_context, queue), load_context.client("operator"));
+    let workers = Workers::new(&load_context, queue);
+    let operator = load_context.client("operator");
     let senders =
         load_context.callers("sender", 1..=2, async |client| send(&load_context, &client, config.kind).await);
     let (sends, observations, ()) =
@@ -59,7 +60,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 }
 
 async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> {
-    let (rng, mut sends) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut sends = Vec::new();
     let slowest = rng.pick(&[400, 1200]);
     while load_context.is_running() {
         let draw = |part| Message {
@@ -73,7 +75,8 @@ async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Se
         // A ttl that ends within the delay is rejected.
         let outlasting = |it: Message| Message { ttl: it.ttl.map(|ttl| Millis(it.delay.0 + ttl.0)), ..it };
         let messages: Vec<_> = (0..rng.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
-        let (first, what) = (messages[0].value.clone(), format!("send {messages:?}"));
+        let first = messages[0].value.clone();
+        let what = format!("send {messages:?}");
         let send =
             Send { queue: NAME.into(), messages, attach: Attach::None, generation: None, replaces: None };
         let request = async move |app, caller| Ok(app::send(&app, caller, send.clone()).await?.revision);
@@ -85,7 +88,8 @@ async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Se
 
 /// Reads the statistics repeatedly, and occasionally pauses or purges the queue.
 async fn operate(load_context: &LoadContext, client: &Client, queue: Queue) -> Vec<Counts> {
-    let (rng, mut observations) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut observations = Vec::new();
     while load_context.is_running() {
         let read_fn = async move |app, caller| {
             queue.read_statistics(&app, &caller).await.map(|(at, it)| Counts::shown(at, &it))

@@ -81,7 +81,8 @@ impl<'a> Reader<'a> {
         read_fn: impl AsyncFnOnce(App) -> (T, Revision) + 'static,
     ) -> Result<Option<(T, Revision)>, Violation> {
         let Self { scene, client, subject, seen } = self;
-        let (subject, age) = (*subject, client.rng.millis(0..=1000));
+        let subject = *subject;
+        let age = client.rng.millis(0..=1000);
         let newest_before = |age| scene.ledger().revision_before(trace::now().saturating_sub(age));
         let stale = Freshness { stale: true, ..Freshness::default() };
         let (rule, how, least, freshness) = match client.rng.draw(0..7) {
@@ -143,7 +144,8 @@ impl<T: Debug + 'static> Write<T> {
         request: impl AsyncFn(App, Caller) -> Result<AppReply<T>, ApiError> + 'static,
     ) -> Self {
         let author = Principal(format!("{subject}{}", client.key().key).into());
-        let (principal, is_repeated) = (author.clone(), client.rng.chance(0.4));
+        let principal = author.clone();
+        let is_repeated = client.rng.chance(0.4);
         let signed = async move |app, caller| {
             let caller = Caller { principal: principal.clone(), ..caller };
             match in_time(subject, caller, async |caller| request(app, caller).await).await {

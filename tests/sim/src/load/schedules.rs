@@ -29,7 +29,8 @@ const INTERVAL: u64 = 1_000;
 const STALL: Duration = Duration::from_secs(35);
 
 pub async fn run(load_context: LoadContext) -> Verdict {
-    let (rng, owner) = (&load_context.rng, load_context.client("planner"));
+    let rng = &load_context.rng;
+    let owner = load_context.client("planner");
     let config = Config {
         max_length: Some(rng.draw(1..=3)),
         visibility: Millis(1_000),
@@ -112,8 +113,8 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
     // That time, once the schedule has been redefined after a rewind.
     let mut omitted = None;
     for entry in &load_context.ledger().entries {
-        let (now, sent) =
-            (entry.calendar_time.0, described(entry, "sent").filter(|it| it.name == QUEUE).count());
+        let now = entry.calendar_time.0;
+        let sent = described(entry, "sent").filter(|it| it.name == QUEUE).count();
         let step = match recipe_call(entry) {
             Some((recipes::Operation::Schedule(operation), Some(recipes::Outcome::Schedule(outcome)))) => {
                 Some((operation, outcome))
@@ -129,7 +130,8 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                 omitted = just_missed;
             }
             Some((Operation::Rewind { name, times, .. }, Outcome::Done)) if &*name == NAME => {
-                (next, is_rewound) = (Some(times[0].0), true);
+                next = Some(times[0].0);
+                is_rewound = true;
             }
             Some((Operation::Step(Step { name, due, action, .. }), Outcome::Done)) if &*name == NAME => {
                 let due = due.0;
@@ -148,7 +150,8 @@ fn check_times(load_context: &LoadContext, definition: &Definition) -> Result<Op
                 match action {
                     Action::Fire(..) => {
                         ensure!(fired.insert(due), "J1", NAME, "at {now}, {due} fires again");
-                        (next, expected_sends) = (Some(due + INTERVAL), 1);
+                        next = Some(due + INTERVAL);
+                        expected_sends = 1;
                         just_missed = None;
                     }
                     Action::Miss { count, last: Timestamp(last), .. } => {

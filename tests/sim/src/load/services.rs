@@ -61,7 +61,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 
 /// Registers repeatedly, with IDs that other clients also use.
 async fn serve<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
-    let (rng, mut leases) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut leases = Vec::new();
     while load_context.is_running() {
         rng.sleep_millis(0..=500).await;
         let Some((named, mut lease)) = register(load_context, client).await else { continue };
@@ -84,12 +85,16 @@ async fn serve<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec
 
 async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<(InstanceRef, Lease<'a>)> {
     let rng = &client.rng;
-    let (id, ttl, status) = (rng.pick(&IDS), Millis(rng.pick(&[1000, 2500])), rng.pick(&STATUSES));
+    let id = rng.pick(&IDS);
+    let ttl = Millis(rng.pick(&[1000, 2500]));
+    let status = rng.pick(&STATUSES);
     let named = move |generation| InstanceRef { service: NAME.into(), id: id.into(), generation };
-    let (address, zone) = (client.name.as_str().into(), rng.pick(&ZONES).into());
+    let address = client.name.as_str().into();
+    let zone = rng.pick(&ZONES).into();
     let description =
         InstanceDescription { address, zone, weight: rng.draw(1..=3), ..InstanceDescription::default() };
-    let (note, unverified) = (rng.pick(&NOTES), rng.chance(0.5).then_some(true));
+    let note = rng.pick(&NOTES);
+    let unverified = rng.chance(0.5).then_some(true);
     let (note, unverified) = if has_notes(load_context) { (note, unverified) } else { (None, None) };
     let request = async move |app, caller| {
         let note = note.map(Into::into);

@@ -43,7 +43,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 
 /// Opens and uses one session after another.
 async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
-    let (rng, mut leases) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut leases = Vec::new();
     while load_context.is_running() {
         rng.sleep_millis(0..=300).await;
         let Some(mut lease) = open(load_context, client).await else { continue };
@@ -112,7 +113,8 @@ async fn open<'a>(load_context: &'a LoadContext, client: &Client) -> Option<Leas
 
 /// Renews a session. A renewal that reports progress goes through the log; with a guard it does that first.
 async fn renew(client: &Client, lease: &mut Lease<'_>, time_limit: Duration) -> Verdict {
-    let (rng, id) = (&client.rng, lease.session);
+    let rng = &client.rng;
+    let id = lease.session;
     let progress = rng.chance(0.2).then(|| rng.draw(0..100));
     let guards = Vec::from_iter(rng.chance(0.3).then_some(Condition::Alive(id)));
     let what = format!("renew {id} progress={progress:?} guards={}", guards.len());
@@ -134,7 +136,8 @@ async fn renew(client: &Client, lease: &mut Lease<'_>, time_limit: Duration) -> 
 }
 
 async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (key, id) = (FOLDER.any_key(&client.rng), lease.session);
+    let key = FOLDER.any_key(&client.rng);
+    let id = lease.session;
     let put = Put {
         key: key.clone(),
         value: client.name.as_bytes().into(),
@@ -181,7 +184,9 @@ enum Held {
 
 /// Lets a node renew the session for a while, then disconnects.
 async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (id, closes, sent_at) = (lease.session, client.rng.chance(0.2), trace::now());
+    let id = lease.session;
+    let closes = client.rng.chance(0.2);
+    let sent_at = trace::now();
     let request = async move |app: App, caller, out: ResponseSender<Held>| {
         let mut stream = session::hold(&app, caller, id, None, closes, app.admit_stream()?).await?.outcome;
         while let Some(frames) = stream.next().await {

@@ -26,7 +26,8 @@ const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
 const SUBJECTS: [&str; 2] = ["news.home", "news.*"];
 
 pub async fn run(load_context: LoadContext) -> Verdict {
-    let (rng, owner) = (&load_context.rng, load_context.client("editor"));
+    let rng = &load_context.rng;
+    let owner = load_context.client("editor");
     for topic in TOPICS {
         let max_age = rng.chance(0.3).then(|| Millis(rng.draw(300..=3000)));
         let retention = Retention {
@@ -66,7 +67,8 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 }
 
 async fn publish(load_context: &LoadContext, client: &Client) -> Vec<Sending> {
-    let (rng, mut sends) = (&client.rng, Vec::new());
+    let rng = &client.rng;
+    let mut sends = Vec::new();
     while load_context.is_running() {
         let draft = |part| NewTopicMessage {
             key: rng.pick(&[None, Some("sport"), Some("weather")]).filter(|_| part == 0).map(Into::into),
@@ -76,7 +78,8 @@ async fn publish(load_context: &LoadContext, client: &Client) -> Vec<Sending> {
             body: body(client, format_args!("{}.{part}", sends.len())),
             dead: None,
         };
-        let (topic, messages) = (rng.pick(&TOPICS), (0..rng.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>());
+        let topic = rng.pick(&TOPICS);
+        let messages = (0..rng.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>();
         let first = messages[0].body.clone();
         let what =
             format!("publish {} to {topic}, first {first:?} key={:?}", messages.len(), messages[0].key);

@@ -23,7 +23,8 @@ const NAME: &str = "unattended";
 const WAIT: Duration = Duration::from_secs(5);
 
 pub async fn run(load_context: LoadContext) -> Verdict {
-    let (rng, owner) = (&load_context.rng, load_context.client("owner"));
+    let rng = &load_context.rng;
+    let owner = load_context.client("owner");
     let definition = Definition {
         timing: Timing::Every(Millis(1_000)),
         target: Target::Queue(NAME.into()),

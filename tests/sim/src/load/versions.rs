@@ -47,7 +47,9 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 /// Sends one write. Its outcome is checked in the ledger, so it may remain unknown.
 async fn edit(load_context: &LoadContext, client: &Client) {
     let rng = &client.rng;
-    let (target, choice, keep) = (key(rng.pick(&["a", "b", "c"])), rng.draw(0..20), rng.draw(2..=8));
+    let target = key(rng.pick(&["a", "b", "c"]));
+    let choice = rng.draw(0..20);
+    let keep = rng.draw(2..=8);
     let scope = if rng.chance(0.5) { Scope::Key(target.clone()) } else { Scope::Prefix(key("")) };
     let value = Value::from(format!("{:x}", rng.any()).into_bytes());
     let revision =
@@ -59,7 +61,8 @@ async fn edit(load_context: &LoadContext, client: &Client) {
         8..=10 => format!("delete {target:?}"),
         _ => format!("put {target:?} = {value:?}"),
     };
-    let (precondition, return_previous) = (Precondition::None, false);
+    let precondition = Precondition::None;
+    let return_previous = false;
     let request = async move |app: App, caller| -> Result<Revision, ApiError> {
         Ok(match choice {
             0..=1 => versions::set_policy(&app, caller, key(""), keep, KEEP_DELETED).await?.revision,
@@ -71,7 +74,8 @@ async fn edit(load_context: &LoadContext, client: &Client) {
                     .revision
             }
             _ => {
-                let (content_type, attach) = (ContentType::Text, Attach::None);
+                let content_type = ContentType::Text;
+                let attach = Attach::None;
                 let put = Put {
                     key: target,
                     value,
@@ -137,7 +141,8 @@ fn check_rollbacks(load_context: &LoadContext) -> Verdict {
     for entry in ledger.entries.iter().filter(|entry| entry.reply.result.is_ok()) {
         let Some(Action::Versions(command)) = entry.command.as_ref().map(|it| &it.action) else { continue };
         let VersionCommand::Rollback { scope, revision, .. } = &**command else { continue };
-        let (then, now) = (values(&ledger, scope, *revision), values(&ledger, scope, entry.revision));
+        let then = values(&ledger, scope, *revision);
+        let now = values(&ledger, scope, entry.revision);
         ensure!(
             then == now,
             "V2",

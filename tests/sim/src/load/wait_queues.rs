@@ -50,7 +50,8 @@ pub async fn run(
 ) -> Verdict {
     let line = WaitQueueLoad { rules, names, terms, known: RefCell::default(), renewed: RefCell::default() };
     let claim_attempts = claims::visits(load_context, &line).await?;
-    let (ledger, rules) = (load_context.ledger(), &line.rules);
+    let ledger = load_context.ledger();
+    let rules = &line.rules;
     let mut logged_claims = claims::logged_claims(&ledger, rules.subject);
     for logged_claim in &mut logged_claims {
         logged_claim.is_transferred = model::giver(logged_claim.came).is_some();
@@ -106,7 +107,8 @@ impl ClaimKind for WaitQueueLoad {
     }
 
     async fn work(&self, client: &Client, spec: &ClaimSpec<Terms>, proof: ClaimReference) {
-        let (rng, name) = (&client.rng, spec.names[0]);
+        let rng = &client.rng;
+        let name = spec.names[0];
         self.known.borrow_mut().push(proof);
         // Occasionally the holder stalls, possibly beyond its ttl.
         rng.sleep_millis(0..=if rng.chance(0.05) { 2500 } else { 200 }).await;

@@ -69,9 +69,12 @@ fn freshness(rng: &SeededRng) -> Freshness {
 
 /// Reads one stream until it ends or the watcher disconnects.
 async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart) -> Verdict {
-    let (load_context, subject, rng) = (position.scene, position.subject, &client.rng);
+    let load_context = position.scene;
+    let subject = position.subject;
+    let rng = &client.rng;
     let scope = WatchScope { selection: position.keys.clone(), snapshot: WatchSnapshotKind::Records };
-    let (freshness, heartbeat) = (freshness(rng), Duration::from_millis(rng.pick(&[200, 5000])));
+    let freshness = freshness(rng);
+    let heartbeat = Duration::from_millis(rng.pick(&[200, 5000]));
     let slowness = rng.chance(0.2).then(|| rng.millis(100..=1500));
     let request = async move |app: App, caller, out: ResponseSender<Frame>| {
         let (_, mut stream) = app.watch_keys(&caller, scope, begin, freshness).await?;
@@ -82,7 +85,8 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
         Ok(())
     };
     let mut stream = client.stream(subject, format_args!("watch {begin:?}"), request);
-    let (opened, mut last_received) = (trace::now(), trace::now());
+    let opened = trace::now();
+    let mut last_received = trace::now();
     let end = opened + rng.millis(0..=8000);
     while trace::now() < end && load_context.is_running() {
         let next = timeout(PROMPT / 4, stream.next()).await;
@@ -113,10 +117,12 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
 
 /// Runs long polls. A poll may report a change spuriously, but must never miss one.
 async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
-    let (load_context, rng) = (position.scene, &client.rng);
+    let load_context = position.scene;
+    let rng = &client.rng;
     while load_context.is_running() {
-        let (wait, keys, freshness) =
-            (rng.millis(10..=rng.pick(&[300, 3000])), position.keys.clone(), freshness(rng));
+        let wait = rng.millis(10..=rng.pick(&[300, 3000]));
+        let keys = position.keys.clone();
+        let freshness = freshness(rng);
         let poll = LongPoll { wait: wait.into(), after: Some(position.after) };
         let request =
             async move |app: App, caller| match app.start_long_poll(&caller, poll, keys, freshness).await? {

@@ -23,7 +23,8 @@ fn followers(cluster: &Cluster, leader: &Rc<Machine>) -> Vec<Rc<Machine>> {
 /// Starts a write, which resolves to how long it took if it succeeded.
 fn write(machine: &Machine) -> impl Future<Output = Option<Duration>> + use<> {
     let write = machine.operate(async |node: Node, _| {
-        let (began, principal) = (Instant::now(), Principal("writer".into()));
+        let began = Instant::now();
+        let principal = Principal("writer".into());
         let command = Command { principal, idempotency: None, guards: Vec::new(), action: Action::Noop };
         node.propose(&command, began + LONG).await.ok().map(|_| began.elapsed())
     });
@@ -33,7 +34,8 @@ fn write(machine: &Machine) -> impl Future<Output = Option<Duration>> + use<> {
 /// For `seconds`, writes 20 times a second and requires prompt reads and renewals on every machine, all in one term.
 /// Returns how long each write took.
 async fn load(cluster: &Cluster, leader: &Machine, seconds: u64) -> Vec<Duration> {
-    let (term, end) = (leader.status().unwrap().term, Instant::now() + Duration::from_secs(seconds));
+    let term = leader.status().unwrap().term;
+    let end = Instant::now() + Duration::from_secs(seconds);
     let writer = async {
         let mut pending = Vec::new();
         while Instant::now() < end {
@@ -91,7 +93,8 @@ fn a_leader_that_depends_on_a_hung_disk_resigns() {
         let followers = followers(&cluster, &leader);
         followers[0].host.stall_disk(LONG);
         for follower in &followers[2..] {
-            let (one, other) = (leader.host.address.get(), follower.host.address.get());
+            let one = leader.host.address.get();
+            let other = follower.host.address.get();
             cluster.world.network.impair((one, other), Impairment::Loss(1.0), LONG);
             cluster.world.network.impair((other, one), Impairment::Loss(1.0), LONG);
         }

@@ -29,7 +29,8 @@ pub(super) fn run<const NODES: usize>(
         build: FeatureLevel::NEWEST,
         ..Plan::generate(0, &PlanOverrides::default())
     };
-    (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
+    plan.setup.network_millis = 3;
+    plan.setup.disk_millis = 1;
     // Each new segment takes further fsyncs, which add up on a slow disk.
     plan.setup.segment_bytes = 256 << 10;
     let life = crate::run::run(&plan, true, |cluster| {
@@ -118,7 +119,8 @@ fn killed_leader_is_replaced_in_one_election_without_a_timeout() {
         for _ in 0..4 {
             let leader = ready(&cluster).await;
             sleep(Duration::from_secs(2)).await;
-            let (term, killed) = (leader.status().unwrap().term, Instant::now());
+            let term = leader.status().unwrap().term;
+            let killed = Instant::now();
             leader.hold_down();
             until(|| cluster.leader().is_some()).await;
             let next = cluster.leader().unwrap();
@@ -230,7 +232,8 @@ fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
         assert!(renew(&old).await.is_ok());
 
         for other in [1, 2] {
-            let (here, there) = (old.host.address.get(), cluster.machine_at(other).host.address.get());
+            let here = old.host.address.get();
+            let there = cluster.machine_at(other).host.address.get();
             for way in [(here, there), (there, here)] {
                 cluster.world.network.impair(way, Impairment::Loss(1.0), Duration::from_mins(5));
             }

@@ -97,7 +97,8 @@ impl Network {
     }
 
     pub fn impair(&self, way: Route, harm: Impairment, lasts: Duration) {
-        let (mut wires, now) = (self.wires(), Instant::now());
+        let mut wires = self.wires();
+        let now = Instant::now();
         wires.harms.retain(|(.., until)| *until > now);
         wires.harms.push((way, harm, now + lasts));
         if matches!(harm, Impairment::Refusal) {
@@ -186,7 +187,8 @@ impl Network {
     }
 
     pub(super) async fn connect(self, from: IpAddr, to: SocketAddr) -> io::Result<Connection> {
-        let (there, back) = ((from, to.ip()), (to.ip(), from));
+        let there = (from, to.ip());
+        let back = (to.ip(), from);
         for way in [there, back] {
             sleep_until(self.arrival(way, there, Content::Opening, Instant::now())).await;
         }
@@ -197,7 +199,8 @@ impl Network {
             return Err(ErrorKind::ConnectionRefused.into());
         }
         let port = self.wires().ports.get(&to).cloned().ok_or(ErrorKind::ConnectionRefused)?;
-        let ((to_them, theirs), (to_us, ours)) = (unbounded_channel(), unbounded_channel());
+        let (to_them, theirs) = unbounded_channel();
+        let (to_us, ours) = unbounded_channel();
         let accepted = (self.end(back, there, to_us, theirs), SocketAddr::new(from, 0));
         port.send(accepted).map_err(|_| ErrorKind::ConnectionRefused)?;
         Ok(self.end(there, there, to_them, ours))

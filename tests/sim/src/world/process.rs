@@ -173,7 +173,8 @@ impl SimulatedProcess for Process {
     }
 
     fn disk_time(&self) -> Duration {
-        let (now, (slowdown, until)) = (Instant::now(), self.host.disk_slowdown.get());
+        let now = Instant::now();
+        let (slowdown, until) = self.host.disk_slowdown.get();
         (self.host.disk_stalls.get() - now).max(slowdown.min(until - now))
             + self.rng.millis(0..=self.host.disk_millis)
     }

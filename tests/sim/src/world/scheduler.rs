@@ -76,7 +76,8 @@ impl Scheduler {
     pub async fn run(&self, main: impl Future<Output = ()> + 'static) {
         let first = self.tasks.borrow().len();
         self.spawn(None, main);
-        let (mut moment, mut steps) = (Time::ZERO, 0);
+        let mut moment = Time::ZERO;
+        let mut steps = 0;
         poll_fn(|context| {
             if std::mem::replace(&mut moment, trace::now()) != moment {
                 steps = 0;

@@ -29,7 +29,9 @@ pub async fn role<'a>(client: &'a Coracle, entry: &'a Entry, txn: &mut AuthTxn) 
     }
     let before = found(client.auth().role_info(&entry.name).await)?.map(|stored| {
         let mut spec = RoleSpec::default();
-        (spec.allow, spec.limits, spec.write_rate) = (stored.allow, stored.limits, stored.write_rate);
+        spec.allow = stored.allow;
+        spec.limits = stored.limits;
+        spec.write_rate = stored.write_rate;
         spec
     });
     // The server keeps a write rate that is omitted.
@@ -94,7 +96,8 @@ pub async fn token<'a>(
     if wanted.ttl.is_none() && !wanted.permanent {
         return Err(Usage("either ttl or permanent = true is required".into()));
     }
-    let (auth, roles) = (client.auth(), known_roles(client, &wanted.roles, entries).await?);
+    let auth = client.auth();
+    let roles = known_roles(client, &wanted.roles, entries).await?;
     let user = wanted.user.as_deref().map(effective::auth_name).transpose().map_err(Usage)?;
     if let Some(user) = &user
         && declared(entries, Section::Users, user).is_none()

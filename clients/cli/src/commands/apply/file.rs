@@ -52,7 +52,8 @@ pub struct Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (section, name) = (json_name(self.section), &self.name);
+        let section = json_name(self.section);
+        let name = &self.name;
         let is_bare =
             !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
         if is_bare { write!(f, "{section}.{name}") } else { write!(f, "{section}.{name:?}") }
@@ -75,7 +76,8 @@ impl Entry {
                 let field = error.path().to_string();
                 let is_table = self.fields.get(&field).is_some_and(Value::is_object);
                 Failure::Usage(if is_table && error.inner().to_string().starts_with("unknown field") {
-                    let (section, name) = (json_name(self.section), &self.name);
+                    let section = json_name(self.section);
+                    let name = &self.name;
                     format!("{error}; a name with dots needs quotes, as in [{section}.\"{name}.{field}\"]")
                 } else {
                     error.to_string()
@@ -219,7 +221,8 @@ impl Source<'_> {
                 .map(|(at, item)| child(format!("{path}[{at}]"), item.span(), item))
                 .collect(),
             DeValue::Table(table) => {
-                let (dot, mut fields) = (if path.is_empty() { "" } else { "." }, Map::new());
+                let dot = if path.is_empty() { "" } else { "." };
+                let mut fields = Map::new();
                 for (key, value) in table {
                     let name = key.get_ref();
                     fields.insert(name.to_string(), child(format!("{path}{dot}{name}"), key.span(), value)?);

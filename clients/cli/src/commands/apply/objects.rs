@@ -16,7 +16,8 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
     if entry.fields.contains_key("paused") {
         return Err(Usage("paused: cannot be declared; use `coracle queue pause` and `resume`".into()));
     }
-    let (mut wanted, queue): (QueueSpec, _) = (entry.parse()?, client.queue(&entry.name));
+    let mut wanted: QueueSpec = entry.parse()?;
+    let queue = client.queue(&entry.name);
     let mut after = effective::queue(&entry.name, wanted.clone()).map_err(Usage)?;
     let stored = found(queue.info().await)?;
     if let Some(stored) = &stored {
@@ -51,7 +52,8 @@ pub async fn queue<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 }
 
 pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
-    let (wanted, topic): (TopicConfig, _) = (entry.parse()?, client.topic(&entry.name));
+    let wanted: TopicConfig = entry.parse()?;
+    let topic = client.topic(&entry.name);
     let after = effective::topic(&wanted).map_err(Usage)?;
     let stored = found(topic.show().await)?;
     if let Some(stored) = &stored {
@@ -76,7 +78,8 @@ pub async fn topic<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 }
 
 pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
-    let (wanted, schedule): (ScheduleConfig, _) = (entry.parse()?, client.schedule(&entry.name));
+    let wanted: ScheduleConfig = entry.parse()?;
+    let schedule = client.schedule(&entry.name);
     let before = found(schedule.show().await)?.map(|it| it.config);
     // A file that was applied before this time must still work on a new cluster.
     if before.is_none() && effective::is_past_schedule(&entry.name, wanted.clone()) {
@@ -99,7 +102,8 @@ pub async fn schedule<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entr
 }
 
 pub async fn service<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
-    let (wanted, service): (ServiceSpec, _) = (entry.parse()?, client.service(&entry.name));
+    let wanted: ServiceSpec = entry.parse()?;
+    let service = client.service(&entry.name);
     let after = effective::service(&wanted).map_err(Usage)?;
     let before = found(service.instances().await)?.and_then(|it| it.config);
     // The server keeps a strategy that is omitted.
@@ -113,7 +117,8 @@ pub async fn service<'a>(client: &'a Coracle, entry: &'a Entry) -> Planned<'a> {
 }
 
 pub async fn versioning<'a>(client: &'a Coracle, entry: &'a Entry, entries: &[Entry]) -> Planned<'a> {
-    let (after, prefix): (Versioning, _) = (entry.parse()?, entry.name.as_bytes());
+    let after: Versioning = entry.parse()?;
+    let prefix = entry.name.as_bytes();
     effective::check_versioning(&entry.name, after).map_err(Usage)?;
     if prefix.ends_with(b"*") {
         return Err(Usage("the name is already a prefix; write it without *".into()));

@@ -40,7 +40,8 @@ impl<'a> Step<'a> {
         after: T,
         write: impl Future<Output = Result<bool, Error>> + 'a,
     ) -> Planned<'a> {
-        let (before, after) = (serde_json::to_value(before)?, serde_json::to_value(after)?);
+        let before = serde_json::to_value(before)?;
+        let after = serde_json::to_value(after)?;
         Ok(Self { before, after, has_secret: false, warning_if_unchanged: None, write: Box::pin(write) })
     }
 
@@ -82,7 +83,8 @@ impl<'a> Step<'a> {
 
     /// The settings that differ, one on each line.
     pub fn diff(&self) -> String {
-        let (before, after) = (lines("", &self.before), lines("", &self.after));
+        let before = lines("", &self.before);
+        let after = lines("", &self.after);
         let mut text = String::new();
         for change in TextDiff::from_lines(&before, &after).iter_all_changes() {
             if change.tag() != similar::ChangeTag::Equal {

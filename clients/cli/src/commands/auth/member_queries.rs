@@ -35,7 +35,8 @@ pub async fn query_all_members<T>(
         request(client.auth()).await.map_err(|error| failed(&error))
     }))
     .await;
-    let (mut responses, mut unreachable) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut unreachable = Vec::new();
     for result in results {
         match result {
             Ok(response) => responses.push(response),
@@ -84,7 +85,8 @@ impl ClusterDryRun {
         known.missing.sort();
         known.missing.dedup();
         if new.last_seen > known.last_seen {
-            (known.last_seen, known.request) = (new.last_seen, new.request);
+            known.last_seen = new.last_seen;
+            known.request = new.request;
         }
     }
 

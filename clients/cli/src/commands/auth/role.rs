@@ -216,7 +216,8 @@ impl RoleSetArgs {
             bytes: either(self.bytes, before.limits.bytes),
         };
         let mut config = RoleSpec::default();
-        (config.allow, config.limits) = (allow, limits);
+        config.allow = allow;
+        config.limits = limits;
         config.write_rate = write_rate;
         Ok(config)
     }

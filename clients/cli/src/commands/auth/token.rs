@@ -165,7 +165,8 @@ async fn create(connection: &Connection, new: TokenNewArgs) -> Result<(), Failur
     let token = file.as_ref().map(|it| it.token.clone());
     let made = if own {
         let mut config = OwnTokenConfig::default();
-        (config.ttl, config.token) = (ttl, token);
+        config.ttl = ttl;
+        config.token = token;
         auth.create_own_token(&name, &config).await
     } else {
         let config = TokenConfig { roles, user: of, ttl, permanent, token };
@@ -197,8 +198,10 @@ async fn rotate(
     given: Option<TokenFile<'_>>,
 ) -> Result<(), Failure> {
     token_expiry::silence_expiry_warning();
-    let (auth, mut rotation) = (connection.client()?.auth(), Rotation::default());
-    (rotation.overlap, rotation.token) = (overlap, given.as_ref().map(|it| it.token.clone()));
+    let auth = connection.client()?.auth();
+    let mut rotation = Rotation::default();
+    rotation.overlap = overlap;
+    rotation.token = given.as_ref().map(|it| it.token.clone());
     if connection.curl {
         return Ok(auth.rotate_token(&rotation).await.map(drop)?);
     }
@@ -231,7 +234,8 @@ async fn rotate(
     let rotated = rotated.inspect_err(|error| file.iter().for_each(|file| file.discard_after(error)))?;
     if let Some((path, draft)) = in_place.as_ref().zip(draft.as_ref()) {
         std::fs::rename(draft, path).map_err(|error| {
-            let (path, draft) = (path.display(), draft.display());
+            let path = path.display();
+            let draft = draft.display();
             Failure::Other(format!(
                 "the token was rotated, but {path} cannot be replaced: {error}; the new secret is in {draft}"
             ))

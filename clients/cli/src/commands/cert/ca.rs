@@ -55,8 +55,8 @@ macro_rules! at {
 fn params(name: &str, until: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) =
-        (at!(now().as_secs().saturating_sub(BACKDATE_SECONDS)), at!(until));
+    params.not_before = at!(now().as_secs().saturating_sub(BACKDATE_SECONDS));
+    params.not_after = at!(until);
     params
 }
 
@@ -67,7 +67,8 @@ pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| path_error(dir, error))?;
     issued::create(dir)?;
     for side in CaKind::BOTH {
-        let (key, [key_file, own, _]) = (KeyPair::generate()?, side.files(dir));
+        let key = KeyPair::generate()?;
+        let [key_file, own, _] = side.files(dir);
         let certificate = side.params(&key, now().as_secs() + u64::from(days) * DAY).self_signed(&key)?;
         atomic_file::write(&key_file, &key.serialize_pem(), FileMode::Owner, false)?;
         atomic_file::write(&own, &certificate.pem(), FileMode::All, false)?;
@@ -104,7 +105,8 @@ pub struct CertificateAuthority {
 
 impl CertificateAuthority {
     pub fn open(dir: &Path, side: CaKind) -> Result<Self, Failure> {
-        let ([key_file, own, _], mut text) = (side.files(dir), String::new());
+        let [key_file, own, _] = side.files(dir);
+        let mut text = String::new();
         let opened = File::open(&key_file).and_then(|mut file| file.read_to_string(&mut text).map(|_| file));
         let locked = opened.map_err(|error| {
             path_error(
@@ -116,7 +118,8 @@ impl CertificateAuthority {
         let _ = locked.lock();
         let key = KeyPair::from_pem(&text)
             .map_err(|error| path_error(&key_file, format_args!("invalid CA key: {error}")))?;
-        let (name, all) = (side.common_name(&key), certificates(&own, Role::Client)?);
+        let name = side.common_name(&key);
+        let all = certificates(&own, Role::Client)?;
         let facts = Facts::of(&all[0]).filter(|facts| all.len() == 1 && facts.common_name() == Some(&name));
         let foreign = || {
             path_error(

@@ -100,7 +100,8 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
 /// The certificates of one CA, each once, without regard to revocation.
 fn signed_by(dir: &Path, side: CaKind) -> Result<Vec<IssuedCertificate>, Failure> {
     let ca = certificates(&side.files(dir)[1], Role::Client)?;
-    let (mut all, record) = (Vec::<IssuedCertificate>::new(), dir.join(FOLDER));
+    let mut all = Vec::<IssuedCertificate>::new();
+    let record = dir.join(FOLDER);
     for path in [pem_files(&record)?, pem_files(dir)?].concat() {
         let chain = match certificates(&path, Role::Client) {
             Ok(chain) => chain,

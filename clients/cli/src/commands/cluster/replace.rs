@@ -132,7 +132,8 @@ async fn wait_for_new_voter(
 ) -> Result<Option<Member>, Failure> {
     let settled = rest.iter().filter(|member| describe_change(member, rest).is_empty());
     let before: BTreeSet<&str> = settled.map(|member| member.id.as_str()).collect();
-    let (mut since, mut last_message) = (Instant::now(), String::new());
+    let mut since = Instant::now();
+    let mut last_message = String::new();
     loop {
         let member_list = match members_from_leader(connection, client).await {
             Ok(members) => match members.iter().find(|member| !before.contains(member.id.as_str())) {
@@ -163,7 +164,8 @@ async fn wait_for_new_voter(
         };
         if member_list != last_message {
             report!("{member_list}");
-            (last_message, since) = (member_list, Instant::now());
+            last_message = member_list;
+            since = Instant::now();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -86,7 +86,8 @@ impl ScaleDownArgs {
         let (surplus, kept): (Vec<_>, Vec<_>) =
             members.iter().partition(|member| self.ordinal(member) >= Some(self.replicas));
         if kept.iter().all(|member| self.ordinal(member).is_none()) {
-            let (name, last) = (&self.name, self.replicas - 1);
+            let name = &self.name;
+            let last = self.replicas - 1;
             return Err(Failure::Coded(NOT_FOUND, format!("no member is named {name}-0 to {name}-{last}")));
         }
         if self.if_surplus && surplus.is_empty() {

@@ -27,7 +27,8 @@ pub struct SummaryArgs {
 }
 
 pub async fn run(connection: &Connection, args: SummaryArgs) -> Result<(), Failure> {
-    let (cluster, output) = (connection.client()?.cluster(), connection.output());
+    let cluster = connection.client()?.cluster();
+    let output = connection.output();
     if !args.watch {
         let summary = cluster.summary().await?;
         return match output.format() {
@@ -139,7 +140,8 @@ fn member_row(member: &MemberSummary) -> Vec<String> {
 }
 
 fn contents(summary: &Summary) -> Vec<String> {
-    let (used, quota) = (human_bytes(summary.storage.used_bytes), human_bytes(summary.storage.quota_bytes));
+    let used = human_bytes(summary.storage.used_bytes);
+    let quota = human_bytes(summary.storage.quota_bytes);
     let counts = summary.counts.iter().filter(|count| count.total > 0);
     let counts: Vec<_> = counts.map(|count| format!("{} {}", count.family, count.total)).collect();
     let counts = match (counts.is_empty(), summary.counted_at.is_some()) {
@@ -151,7 +153,9 @@ fn contents(summary: &Summary) -> Vec<String> {
     let mut lines =
         vec![String::new(), format!("storage   {used} of {quota}"), format!("objects   {counts}")];
     if let Some(sample) = summary.samples.iter().flatten().next_back() {
-        let (writes, requests, errors) = (sample.writes, sample.requests, sample.errors);
+        let writes = sample.writes;
+        let requests = sample.requests;
+        let errors = sample.errors;
         let node = &summary.node;
         lines.push(format!(
             "activity  {writes} writes/s; on {node}, {requests} requests/s and {errors} errors/s"
@@ -193,7 +197,9 @@ mod tests {
         ] {
             let mut summary = Summary::new(1, Instant::from_unix_ms(0), String::new(), "n1".to_owned());
             summary.leader = leader.map(str::to_owned);
-            (summary.healthy_voters, summary.voters, summary.fault_tolerance) = (healthy, voters, tolerance);
+            summary.healthy_voters = healthy;
+            summary.voters = voters;
+            summary.fault_tolerance = tolerance;
             assert_eq!(verdict(&summary), expected);
         }
     }

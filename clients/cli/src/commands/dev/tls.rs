@@ -36,7 +36,8 @@ impl DevCertificates {
     pub fn for_node(&self, name: &str) -> Result<Vec<OsString>, Failure> {
         let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
         CertificateAuthority::open(&self.0, CaKind::Nodes)?.issue(name, &hosts, DAYS, true)?;
-        let ([pem, key], [_, nodes, nodes_list]) = (self.files(name), CaKind::Nodes.files(&self.0));
+        let [pem, key] = self.files(name);
+        let [_, nodes, nodes_list] = CaKind::Nodes.files(&self.0);
         let [_, clients, clients_list] = CaKind::Clients.files(&self.0);
         let files = [
             ("--tls-cert", &pem),
@@ -59,7 +60,8 @@ impl DevCertificates {
 
     /// The client's TLS environment variables, formatted for a shell's `export`.
     pub fn variables(&self) -> String {
-        let ([pem, key], [_, nodes, _]) = (self.files(USER), CaKind::Nodes.files(&self.0));
+        let [pem, key] = self.files(USER);
+        let [_, nodes, _] = CaKind::Nodes.files(&self.0);
         let [nodes, pem, key] = [nodes, pem, key].map(|file| quote(&file.to_string_lossy()));
         format!("CORACLE_CACERT={nodes} CORACLE_CERT={pem} CORACLE_KEY={key}")
     }

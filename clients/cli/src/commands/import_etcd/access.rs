@@ -64,7 +64,8 @@ pub async fn write(
     access: &AccessControl,
     left_behind: &mut LeftBehind,
 ) -> Result<(usize, usize), Failure> {
-    let (mut users, mut roles) = (0, 0);
+    let mut users = 0;
+    let mut roles = 0;
     for (name, permissions) in &access.roles {
         let existing = here.try_call("/v3/auth/role/get", &json!({"role": name})).await?;
         let existing: Vec<_> =

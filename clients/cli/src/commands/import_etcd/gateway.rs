@@ -218,13 +218,17 @@ impl RangePages<'_> {
     pub async fn next(&mut self) -> Result<Option<Vec<KeyEntry>>, Failure> {
         const PATH: &str = "/v3/kv/range";
         let Some(start) = self.start.take() else { return Ok(None) };
-        let (key, end, limit, revision) = (base64(&start), base64(&self.end), self.limit, self.revision);
+        let key = base64(&start);
+        let end = base64(&self.end);
+        let limit = self.limit;
+        let revision = self.revision;
         let request =
             format!(r#"{{"key":"{key}","range_end":"{end}","limit":"{limit}","revision":"{revision}"}}"#);
         let body = self.gateway.call_raw(PATH, request).await?;
         let response = self.gateway.parse(PATH, &body)?;
         if self.revision == 0 {
-            (self.revision, self.count) = (response.header.revision, response.count);
+            self.revision = response.header.revision;
+            self.count = response.count;
         }
         let entries: Vec<KeyEntry> = response.kvs.into_iter().map(KeyEntry::from).collect();
         let goes_on = entries.first().map_or(!response.more, |first| first.key >= start);

@@ -200,7 +200,9 @@ fn check_log_is_applied(log: &Path, database: &mut File) -> Result<(), String> {
 }
 
 async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<SnapshotContents, Failure> {
-    let (mut pages, mut keys, mut progress) = (gateway.pages(prefix), Vec::new(), None);
+    let mut pages = gateway.pages(prefix);
+    let mut keys = Vec::new();
+    let mut progress = None;
     while let Some(page) = pages.next().await? {
         let progress =
             progress.get_or_insert_with(|| ItemProgress::new("reading", pages.count.unsigned_abs()));

@@ -79,7 +79,8 @@ pub async fn read(
 async fn list(server: &GatewayClient) -> Result<Result<Tree, (u16, String)>, Failure> {
     let parse = |body: Vec<u8>| {
         let listing: Listing = serde_json::from_slice(&body).map_err(|error| (200, error.to_string()))?;
-        let (mut tree, mut pending) = (Tree::new(), listing.node.nodes);
+        let mut tree = Tree::new();
+        let mut pending = listing.node.nodes;
         while let Some(ListedNode { key, value, dir, ttl, nodes }) = pending.pop() {
             tree.insert(key, V2Entry { value: (!dir).then_some(value), ttl });
             pending.extend(nodes);

@@ -136,7 +136,8 @@ fn guarded(put: &PlannedPut, new_lease: Option<i64>) -> Option<GuardedPut<'_>> {
 }
 
 fn batches(puts: &[PlannedPut], new_lease: Option<i64>) -> Vec<Vec<GuardedPut<'_>>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    let mut batches = Vec::<Vec<_>>::new();
+    let mut bytes = 0;
     for guarded in puts.iter().filter_map(|put| guarded(put, new_lease)) {
         let more = guarded.0.request_bytes();
         bytes += more;

@@ -171,7 +171,9 @@ async fn export(
     writer: &mut TreeWriter<'_>,
     summary: &mut KvExportSummary,
 ) -> Result<(), Failure> {
-    let (prefix, keys, revision) = (bytes(&args.prefix), &listed.keys, listed.revision);
+    let prefix = bytes(&args.prefix);
+    let keys = &listed.keys;
+    let revision = listed.revision;
     let needed = writer.needed_paths(keys, prefix.len());
     // Only what is in the way is deleted first, so that an export that fails leaves the old files.
     if let Some(manifest) = writer.manifest.as_mut().filter(|_| args.delete) {

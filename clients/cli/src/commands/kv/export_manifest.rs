@@ -146,7 +146,8 @@ impl Manifest {
             let paths = names.filter_map(|name| Some((name.clone(), decode(name)?)));
             paths.filter(|(_, path)| !needed.contains(path) && selects(path)).collect()
         };
-        let (mut deleted, mut types) = (0, ContentTypes::default());
+        let mut deleted = 0;
+        let mut types = ContentTypes::default();
         let inode = |path: &Path| unique_inode(&self.root.join(path));
         let needed_inodes: LazyCell<BTreeMap<_, _>, _> =
             LazyCell::new(|| needed.files.iter().filter_map(|path| Some((inode(path)?, path))).collect());
@@ -263,7 +264,8 @@ mod tests {
     #[test]
     fn nothing_outside_the_directory_is_deleted() {
         let around = tempfile::tempdir().unwrap();
-        let (root, outside) = (around.path().join("root"), around.path().join("outside"));
+        let root = around.path().join("root");
+        let outside = around.path().join("outside");
         fs::create_dir_all(outside.join("empty")).unwrap();
         fs::create_dir(&root).unwrap();
         std::os::unix::fs::symlink(&outside, root.join("link")).unwrap();
@@ -289,7 +291,8 @@ mod tests {
     fn a_file_that_is_needed_under_another_spelling_is_kept() {
         // The link stands in for a file system that ignores case.
         let root = tempfile::tempdir().unwrap();
-        let (old, new) = (Path::new("conf/a"), Path::new("CONF/a"));
+        let old = Path::new("conf/a");
+        let new = Path::new("CONF/a");
         fs::create_dir(root.path().join("conf")).unwrap();
         if !root.path().join("CONF").exists() {
             std::os::unix::fs::symlink("conf", root.path().join("CONF")).unwrap();
@@ -308,7 +311,8 @@ mod tests {
     #[test]
     fn the_files_of_a_killed_export_belong_to_the_next_one() {
         let root = tempfile::tempdir().unwrap();
-        let (file, open) = (Path::new("d/a"), || Manifest::open(root.path(), b"p/").unwrap());
+        let file = Path::new("d/a");
+        let open = || Manifest::open(root.path(), b"p/").unwrap();
         let needed = NeededPaths {
             files: [file.into()].into(),
             directories: ["d".into()].into(),

@@ -99,7 +99,8 @@ fn classify(
     ancestors: &[PathBuf],
     filter: &ImportFilter,
 ) -> io::Result<ScannedItem> {
-    let (name, mut path) = (item.file_name(), item.path());
+    let name = item.file_name();
+    let mut path = item.path();
     // Kubernetes stores the versions of a mounted volume under such names, and links to them.
     if name.as_bytes().starts_with(b"..") {
         return Ok(ScannedItem::Skipped("its name begins with .."));

@@ -111,9 +111,12 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
         return Err(Failure::Usage("--delete cannot be combined with --curl, which reads no keys".into()));
     }
     let client = connection.client()?;
-    let (kv, prefix, mut tree) = (client.kv(), bytes(&args.prefix), scan(&args)?);
+    let kv = client.kv();
+    let prefix = bytes(&args.prefix);
+    let mut tree = scan(&args)?;
     let mut summary = KvImportSummary { skipped: tree.skipped.len() as u64, ..KvImportSummary::default() };
-    let (mut existing, mut stale) = (HashSet::new(), Vec::new());
+    let mut existing = HashSet::new();
+    let mut stale = Vec::new();
     if !connection.curl {
         let limits = client.server_limits().await?;
         let stored = kv.list(prefix).keys_only().limit(limits.list_items_max).read_all().await?.items;
@@ -166,7 +169,9 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
     summary.empty_directories = found.len() as u64 - summary.files;
     summary.bytes = found.iter().filter_map(|file| file.size).sum();
     summary.unchanged = found.len() as u64 - written.keys;
-    (summary.written, summary.steps, summary.revision) = (written.keys, written.steps, written.revision);
+    summary.written = written.keys;
+    summary.steps = written.steps;
+    summary.revision = written.revision;
     let mut fields = vec![
         ("files", summary.files.to_string()),
         ("empty directories", summary.empty_directories.to_string()),
@@ -210,7 +215,8 @@ fn scan(args: &KvImportArgs) -> Result<ScannedTree, Failure> {
 
 /// Whether the file or its key exceeds the server's limits. If so, this also prints a message.
 fn exceeds_limits(file: &ImportEntry, limits: &ServerLimits) -> bool {
-    let (size, key) = (file.size.unwrap_or(0), file.key.len() as u64);
+    let size = file.size.unwrap_or(0);
+    let key = file.key.len() as u64;
     let is_over = size > limits.value_bytes_max || key > limits.key_bytes_max;
     if is_over {
         report!(

@@ -39,9 +39,13 @@ pub async fn write(
     comment: &str,
 ) -> Result<KvImportTotals, Failure> {
     let mut changes = std::pin::pin!(changes.fuse());
-    let (mut first, mut txn, mut bytes, mut fits) = (Vec::new(), client.txn().comment(comment), 0, true);
+    let mut first = Vec::new();
+    let mut txn = client.txn().comment(comment);
+    let mut bytes = 0;
+    let mut fits = true;
     while fits && let Some(change) = changes.try_next().await? {
-        let (key, value) = (change.key[..].into(), change.value.clone());
+        let key = change.key[..].into();
+        let value = change.value.clone();
         let put = Operation::Put { key, value, session: None, keep_session: false };
         bytes += serde_json::to_vec(&put)?.len();
         txn = txn.operation(put);

@@ -67,7 +67,9 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     if args.desc {
         list = list.descending();
     }
-    let (mut entries, mut prefixes, mut cursor) = (Vec::new(), Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut prefixes = Vec::new();
+    let mut cursor = None;
     let mut left = args.limit.unwrap_or(u64::MAX);
     loop {
         let page = list.clone().limit(left.min(1000)).read_page(cursor.as_deref()).await?;

@@ -13,8 +13,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// Formats one item of `diff`.
 pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
-    let (before, after) = (value_of(difference.before.as_ref()), value_of(difference.after.as_ref()));
-    let (key, mut out) = (readable(difference.key.as_bytes()), String::new());
+    let before = value_of(difference.before.as_ref());
+    let after = value_of(difference.after.as_ref());
+    let key = readable(difference.key.as_bytes());
+    let mut out = String::new();
     let types_differ = before.zip(after).is_some_and(|(old, new)| old.content_type != new.content_type);
     for (sign, revision, value, deadline) in [
         ("---", diff.from, before, difference.before_expires_at),

@@ -83,7 +83,8 @@ pub async fn run(connection: &Connection, command: VersioningCommand) -> Result<
 }
 
 async fn set(connection: &Connection, mut args: VersioningSetArgs) -> Result<(), Failure> {
-    let (kv, prefix) = (connection.client()?.kv(), bytes(&args.prefix));
+    let kv = connection.client()?.kv();
+    let prefix = bytes(&args.prefix);
     // The server resets an omitted setting, which would remove versions if the default is lower.
     if args.keep.is_none() || args.keep_deleted.is_none() {
         if connection.curl {

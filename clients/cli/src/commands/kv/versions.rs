@@ -120,7 +120,8 @@ pub struct KvRollbackArgs {
 }
 
 pub async fn history(connection: &Connection, args: KvHistoryArgs) -> Result<(), Failure> {
-    let (key, limit) = (args.scope.key.as_deref().map(bytes), args.limit.unwrap_or(u64::MAX));
+    let key = args.scope.key.as_deref().map(bytes);
+    let limit = args.limit.unwrap_or(u64::MAX);
     let source = args.source.or(connection.curl.then_some(Source::History));
     if let (Some(key), Some(Source::History)) = (key, source) {
         return list::history(connection, key, limit).await;

@@ -70,7 +70,8 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
         );
     }
     let kv = connection.client()?.kv();
-    let (key, is_prefix) = (args.keys.bytes()?, args.keys.prefix.is_some());
+    let key = args.keys.bytes()?;
+    let is_prefix = args.keys.prefix.is_some();
     let watch = match (is_prefix, key.is_empty()) {
         (true, _) => kv.watch_prefix(key),
         (false, false) => {

@@ -21,7 +21,8 @@ pub async fn run_on_each_change(
     mut watch: Watcher<Entry>,
     args: &KvWatchArgs,
 ) -> Result<(), Failure> {
-    let (mut reloads, mut read_at) = (Reloads::new(!args.no_retry), 0);
+    let mut reloads = Reloads::new(!args.no_retry);
+    let mut read_at = 0;
     let mut minimum = MinimumItems::new("keys", args.min);
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| {
         Ok(needs_read(&update?, read_at))

@@ -78,7 +78,8 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
                 let fields = [("view", joined.view.to_string()), ("size", joined.size.to_string())];
                 connection.output().item(&joined, &fields)?;
             }
-            let (group, id) = (readable(group.as_bytes()), readable(id.as_bytes()));
+            let group = readable(group.as_bytes());
+            let id = readable(id.as_bytes());
             report!("coracle: joined the group until interrupted group={group} id={id}");
             let mut membership_changes = membership.changes();
             loop {

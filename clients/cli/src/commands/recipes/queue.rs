@@ -318,7 +318,8 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         QueueCommand::Pause { queue } => print_control_result(connection, named(&queue)?.close().await?),
         QueueCommand::Resume { queue } => print_control_result(connection, named(&queue)?.open().await?),
         QueueCommand::Open { queue, now, signal, guard } => {
-            let (queue, fence) = (named(&queue)?, guard.into_fence());
+            let queue = named(&queue)?;
+            let fence = guard.into_fence();
             let done = match signal {
                 Some(signal) => queue.signal(&signal, fence.as_ref()).await?,
                 None if now => queue.release(fence.as_ref()).await?,
@@ -332,7 +333,8 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
                 OnBreakArg::DeadLetter => OnBreak::DeadLetter,
                 OnBreakArg::Drop => OnBreak::Drop,
             });
-            let (queue, fence) = (named(&queue)?, guard.into_fence());
+            let queue = named(&queue)?;
+            let fence = guard.into_fence();
             print_control_result(
                 connection,
                 queue.break_generation_with(&reason, items, fence.as_ref()).await?,

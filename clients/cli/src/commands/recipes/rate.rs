@@ -112,7 +112,8 @@ async fn take(connection: &Connection, args: RateTakeArgs) -> Result<(), Failure
         return printed;
     }
     // A closed pipe counts as success, which must not hide a denial.
-    let (name, retry_after) = (args.name, taken.retry_after);
+    let name = args.name;
+    let retry_after = taken.retry_after;
     Err(Failure::Coded(
         CONDITION_FAILED,
         format!("the rate limit is used up name={name} retry_after={retry_after}"),

@@ -109,7 +109,8 @@ pub struct ScheduleRunArgs {
 }
 
 pub async fn run(connection: &Connection, schedule: ScheduleCommand) -> Result<(), Failure> {
-    let (client, output) = (connection.client()?, connection.output());
+    let client = connection.client()?;
+    let output = connection.output();
     let shown = match schedule {
         ScheduleCommand::Set(ScheduleSetArgs { name, definition, topic }) => {
             let mut config = definition.into_config().unwrap_or_default();

@@ -167,7 +167,8 @@ async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         None => session.to_string(),
     };
     fields.extend(semaphore.holders.iter().map(|holder| {
-        let (who, token) = (who(&holder.owner, holder.session), holder.token);
+        let who = who(&holder.owner, holder.session);
+        let token = holder.token;
         ("holder", format!("{who} permits={} token={token}", holder.permits))
     }));
     fields.extend(semaphore.waiters.iter().map(|waiter| {

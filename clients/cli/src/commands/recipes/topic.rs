@@ -273,7 +273,8 @@ pub fn write(out: &mut impl Write, format: OutputFormat, message: &TopicMessage)
         OutputFormat::Table => {
             let TopicMessage { topic, seq, revision, value, .. } = message;
             let key = message.key.as_deref().map(|key| format!("{} = ", readable(key.as_bytes())));
-            let (topic, value) = (readable(topic.as_bytes()), truncate_value(&value.bytes));
+            let topic = readable(topic.as_bytes());
+            let value = truncate_value(&value.bytes);
             writeln!(out, "{revision}  {topic} {seq}  {}{value}", key.unwrap_or_default())?;
         }
     }

@@ -85,7 +85,8 @@ fn prepare(data: &Path) -> io::Result<TempDir> {
 }
 
 fn swap(data: &Path, new: &TempDir) -> io::Result<()> {
-    let (_lock, new) = (lock(data)?, new.path());
+    let _lock = lock(data)?;
+    let new = new.path();
     for name in ["peer.secret", "admin.token"].iter().filter(|name| data.join(name).exists()) {
         // Root must not copy a link's target into a file that the node's user can read.
         if let Ok(target) = data.join(name).read_link() {

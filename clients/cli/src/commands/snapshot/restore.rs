@@ -206,7 +206,8 @@ fn copy_pipe(file: &Path, data: &Path) -> io::Result<Option<NamedTempFile>> {
 }
 
 pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<(), Failure> {
-    let (data, in_place) = (recover.data.as_ref().unwrap_or(&recover.from), recover.begin.in_place);
+    let data = recover.data.as_ref().unwrap_or(&recover.from);
+    let in_place = recover.begin.in_place;
     let beginning = recover.begin.into_options(true);
     let replacement = beginning.replacement;
     let fill = async |data: &Path| {
@@ -290,7 +291,8 @@ fn print_summary(
     start: StartCommand,
 ) -> Result<(), Failure> {
     let RestoreReport { name, revision, term, index, epoch, ended, .. } = &restored.cluster;
-    let (data, written) = (data.display().to_string(), last_write_time(&restored.cluster));
+    let data = data.display().to_string();
+    let written = last_write_time(&restored.cluster);
     let advanced: serde_json::Map<_, _> =
         restored.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
     let summary = json!({

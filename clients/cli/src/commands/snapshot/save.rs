@@ -97,7 +97,8 @@ impl SnapshotSaveArgs {
 }
 
 pub async fn run(connection: &Connection, save: SnapshotSaveArgs) -> Result<(), Failure> {
-    let (target, client) = (save.target()?, connection.client()?);
+    let target = save.target()?;
+    let client = connection.client()?;
     if connection.curl {
         return print_curl(&client, &target).await;
     }
@@ -241,8 +242,8 @@ impl BackupSaver<'_> {
 /// Downloads a snapshot into `draft` or, without one, to standard output.
 async fn download(client: &Coracle, draft: Option<&TempBackup>) -> Result<SnapshotSummary, SaveError> {
     let snapshot = client.cluster().snapshot().await.map_err(|e| SaveError::Fatal(e.into()))?;
-    let (mut progress, taken) =
-        (DownloadProgress::new("saving", snapshot.raw_bytes), CopyProgress::default());
+    let mut progress = DownloadProgress::new("saving", snapshot.raw_bytes);
+    let taken = CopyProgress::default();
     let counted = taken.clone();
     let pieces = snapshot.inspect_ok(move |_| progress.set_position(counted.load(Ordering::Relaxed)));
     let pieces = pieces.map_err(|error| match error {

@@ -59,7 +59,8 @@ impl Job {
                     renewed,
                     refused,
                 );
-                let (source, receipt) = (queue.delivery_source(), receipt.clone());
+                let source = queue.delivery_source();
+                let receipt = receipt.clone();
                 let guard = source.client.lifecycle.guard();
                 let task = tokio::spawn(async move {
                     let reason = tokio::select! {
@@ -236,17 +237,21 @@ async fn renew_loop(
     renewed: watch::Sender<BootInstant>,
     rejection: watch::Sender<Option<LossReason>>,
 ) -> LossReason {
-    let (mut due, mut until) = (since + visibility / 3, since + visibility);
-    let (inbox, mut backoff) = (queue.delivery_source(), Backoff::default());
+    let mut due = since + visibility / 3;
+    let mut until = since + visibility;
+    let inbox = queue.delivery_source();
+    let mut backoff = Backoff::default();
     let transport = &queue.client.transport;
     loop {
         clock::sleep_until(due.min(until)).await;
-        let (requested_at, generation) = (BootInstant::now(), transport.rotation.generation());
+        let requested_at = BootInstant::now();
+        let generation = transport.rotation.generation();
         let renewal = inbox.renew_hedged::<ReceiptResults>(vec![receipt.clone()], requested, visibility);
         match clock::timeout_at(until, renewal).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
-                (due, until) = (requested_at + visibility / 3, requested_at + visibility);
+                due = requested_at + visibility / 3;
+                until = requested_at + visibility;
                 renewed.send_replace(until);
                 rejection.send_replace(None);
                 backoff.reset();

@@ -109,7 +109,8 @@ impl MessageSearch {
             .query_some("group", self.group)
             .query_some("contains", self.contains)
             .query_some("preview", self.preview.map(|bytes| bytes.to_string()));
-        let (mut messages, mut cursor) = (Vec::new(), None);
+        let mut messages = Vec::new();
+        let mut cursor = None;
         while (messages.len() as u64) < self.limit {
             let limit = (self.limit - messages.len() as u64).min(MAX_PAGE);
             let call = call.clone().query("limit", limit.to_string()).query_some("cursor", cursor);

@@ -138,7 +138,8 @@ impl HealthCheck {
 
     /// Probes until it is dropped, and calls `on_change` after each change of `state`.
     pub(super) async fn run(self, state: watch::Sender<CheckState>, on_change: impl Fn()) {
-        let (started, mut streak) = (Instant::now(), Streak::default());
+        let started = Instant::now();
+        let mut streak = Streak::default();
         let mut startup_pause = STARTUP_PAUSES.0;
         loop {
             let result = self.probe_once().await;
@@ -222,7 +223,8 @@ mod tests {
 
     /// Returns the first letter of the status after each result.
     fn statuses(results: &str, is_early: bool) -> String {
-        let (mut streak, mut state) = (Streak::default(), CheckState::default());
+        let mut streak = Streak::default();
+        let mut state = CheckState::default();
         let mut record = |letter| {
             let result = match letter {
                 'p' => Health::Passing,

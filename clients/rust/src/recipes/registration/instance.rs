@@ -24,7 +24,8 @@ pub struct Instance {
 impl Instance {
     pub fn new(address: impl Into<String>, port: u16) -> Self {
         let mut body = InstanceSpec::default();
-        (body.address, body.port) = (address.into(), Some(port));
+        body.address = address.into();
+        body.port = Some(port);
         Self::from_spec(body)
     }
 

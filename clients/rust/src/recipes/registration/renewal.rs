@@ -84,7 +84,8 @@ pub(super) async fn renew_loop(
                 Ok(first) => {
                     backoff.reset();
                     rejections.reset();
-                    (due, must_register) = (first, false);
+                    due = first;
+                    must_register = false;
                     continue;
                 }
                 Err(error) => {

@@ -94,13 +94,14 @@ impl Feed {
                 backoff.reset();
                 continue;
             };
-            let (pause, is_closed) =
-                (error.retry_delay(backoff.next()), matches!(error, Error::Closed { .. }));
+            let pause = error.retry_delay(backoff.next());
+            let is_closed = matches!(error, Error::Closed { .. });
             self.record_failure(error);
             if is_closed {
                 return;
             }
-            (self.watch, self.polled) = (None, None);
+            self.watch = None;
+            self.polled = None;
             tokio::time::sleep(pause).await;
         }
     }
@@ -111,7 +112,8 @@ impl Feed {
             tokio::time::sleep(MIN_DOWNLOAD_INTERVAL).await;
             return self.poll().await;
         }
-        let (client, call) = (&self.service.client, self.call());
+        let client = &self.service.client;
+        let call = self.call();
         let frames = || ServiceFrames(WatchFrameHandler::from_snapshot());
         let watch =
             self.watch.get_or_insert_with(|| open_resumable(client.clone(), call, HEARTBEAT, frames()));

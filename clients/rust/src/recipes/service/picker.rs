@@ -63,7 +63,8 @@ impl Picker {
         self.remove(id);
         let Some(interval) = interval else { return };
         // A random first turn keeps the clients of a service from all choosing the same instance.
-        let (id, due) = (Arc::<str>::from(id), self.now + rand::random_range(1..=interval));
+        let id = Arc::<str>::from(id);
+        let due = self.now + rand::random_range(1..=interval);
         self.turns.insert((due, Arc::clone(&id)));
         self.index_of.insert(Arc::clone(&id), self.candidates.len());
         self.candidates.push(Candidate { id, interval, due });
@@ -85,7 +86,8 @@ impl Picker {
         }
         let (due, id) = self.turns.pop_first()?;
         let candidate = &mut self.candidates[self.index_of[&id]];
-        (self.now, candidate.due) = (due, due + candidate.interval);
+        self.now = due;
+        candidate.due = due + candidate.interval;
         self.turns.insert((candidate.due, id));
         Some(&candidate.id)
     }
@@ -115,7 +117,8 @@ mod tests {
         for (id, weight) in [("a", 1), ("b", 5), ("c", 9)] {
             picker.set(id, weight);
         }
-        let (round, mut later) = (picks(&mut picker, 3), String::new());
+        let round = picks(&mut picker, 3);
+        let mut later = String::new();
         for weight in 1..=6 {
             picker.set("a", weight);
             picker.set("new", 1);

@@ -75,7 +75,8 @@ impl AckSender {
     }
 
     async fn send_all(&self) {
-        let (mut batch, mut results) = (self.next_batch(), Vec::new());
+        let mut batch = self.next_batch();
+        let mut results = Vec::new();
         while !batch.is_empty() {
             let has_waited = !results.is_empty();
             results.extend(self.send(batch).await);

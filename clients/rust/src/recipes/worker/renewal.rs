@@ -59,7 +59,8 @@ impl Renewer {
             opened: Notify::new(),
             acks,
         });
-        let (renewer, guard) = (Arc::clone(&shared), shared.source.client.lifecycle.guard());
+        let renewer = Arc::clone(&shared);
+        let guard = shared.source.client.lifecycle.guard();
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -109,7 +110,8 @@ impl RenewerShared {
 
     /// Renews all deliveries whenever one of them has used a third of its visibility timeout.
     async fn renew_loop(&self) {
-        let (mut backoff, mut not_before) = (Backoff::default(), BootInstant::now());
+        let mut backoff = Backoff::default();
+        let mut not_before = BootInstant::now();
         loop {
             let first_end = self.open().values().filter_map(|delivery| *delivery.end.borrow()).min();
             let Some(first_end) = first_end else {

@@ -3,7 +3,8 @@ use crate::fixture::Cluster;
 
 #[test]
 fn joint_config_needs_a_majority_of_each_set() {
-    let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5, 6]));
+    let old = BTreeSet::from([1, 2, 3]);
+    let new = BTreeSet::from([3, 4, 5, 6]);
     let is_quorum = |voters: &[&BTreeSet<NodeId>], these: &[NodeId]| {
         let voters: Vec<_> = voters.iter().map(|set| (*set).clone()).collect();
         super::is_quorum(&voters, &these.iter().copied().collect())

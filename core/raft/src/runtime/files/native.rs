@@ -97,7 +97,8 @@ impl FileSystem for NativeFileSystem {
 
     fn space(&self, dir: &Path) -> Option<DiskSpace> {
         let disk = rustix::fs::statvfs(dir).ok()?;
-        let (size, free) = (disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
+        let size = disk.f_blocks * disk.f_frsize;
+        let free = disk.f_bavail * disk.f_frsize;
         (size > 0).then_some(DiskSpace { size, free })
     }
 }

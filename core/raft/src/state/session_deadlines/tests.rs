@@ -111,7 +111,8 @@ fn renewal_moves_deadline_and_stale_queue_entry_is_skipped() {
 fn reused_lease_id_gets_its_full_ttl() {
     let (mut table, t0) = new_table();
     table.arm(&session(1, 1), t0);
-    let (now, longer) = (t0 + TTL / 3, Session { ttl: Millis(18_000), ..session(1, 1) });
+    let now = t0 + TTL / 3;
+    let longer = Session { ttl: Millis(18_000), ..session(1, 1) };
     assert_eq!(table.remaining(&session(1, 1), now), Some(TTL * 2 / 3));
     assert_eq!(table.remaining(&session(1, 2), now), Some(TTL));
     assert_eq!(table.remaining(&longer, now), Some(TTL * 2));

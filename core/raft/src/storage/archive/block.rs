@@ -37,7 +37,8 @@ pub(super) struct Run {
 impl Run {
     /// Describes consecutive changes. Returns `None` if there are none.
     pub fn of<C: AsRef<Change>>(changes: &[C]) -> Option<Self> {
-        let (first, last) = (changes.first()?.as_ref(), changes.last()?.as_ref());
+        let first = changes.first()?.as_ref();
+        let last = changes.last()?.as_ref();
         Some(Self {
             after: Revision(first.revision.0.checked_sub(1)?),
             last: last.revision,
@@ -49,7 +50,8 @@ impl Run {
 
     /// Appends the run that directly follows this one.
     pub fn extend(&mut self, next: &Self) {
-        (self.last, self.last_time) = (next.last, next.last_time);
+        self.last = next.last;
+        self.last_time = next.last_time;
         self.bytes = self.bytes.saturating_add(next.bytes);
     }
 }

@@ -62,7 +62,8 @@ impl ReadBudget {
     pub(super) fn charge(elapsed: Duration, queued: Duration) {
         let Self { class, left, used } = Self::current();
         if class != ReadClass::Background {
-            let (left, used) = (left.saturating_sub(elapsed), used + elapsed.saturating_sub(queued));
+            let left = left.saturating_sub(elapsed);
+            let used = used + elapsed.saturating_sub(queued);
             BUDGET.with(|budget| budget.set(Self { class, left, used }));
         }
     }

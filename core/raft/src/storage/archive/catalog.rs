@@ -95,7 +95,8 @@ impl Catalog {
             return clipped(self.end, upto, Source::Hole(None));
         }
         if revision > start {
-            let (mut from, mut to) = (after.max(start).0, upto.min(self.end).0);
+            let mut from = after.max(start).0;
+            let mut to = upto.min(self.end).0;
             match order {
                 Order::Ascending => to = to.min(from + QUEUE_SLICE),
                 Order::Descending => from = from.max(to.saturating_sub(QUEUE_SLICE)),

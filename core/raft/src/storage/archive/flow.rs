@@ -82,7 +82,8 @@ impl Archive {
         let shared = &self.shared;
         let mut progress = None;
         while shared.backlog_bytes.load(Ordering::Acquire) > BEHIND_BYTES && !shared.is_stuck() {
-            let (written, now) = (shared.counters.written_bytes.load(Ordering::Relaxed), Instant::now());
+            let written = shared.counters.written_bytes.load(Ordering::Relaxed);
+            let now = Instant::now();
             let (_, since) =
                 *progress.insert(progress.filter(|(seen, _)| *seen == written).unwrap_or((written, now)));
             if now - since >= STALL_TIMEOUT {

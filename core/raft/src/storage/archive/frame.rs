@@ -154,12 +154,15 @@ impl FrameFile {
         }
         let field =
             |at: usize| u32::from_le_bytes([fields[at], fields[at + 1], fields[at + 2], fields[at + 3]]);
-        let (raw, stored, crc) = (field(4) as usize, field(8) as usize, field(12));
+        let raw = field(4) as usize;
+        let stored = field(8) as usize;
+        let crc = field(12);
         let start = offset + HEADER_BYTES as u64;
         if start + stored as u64 > self.length || raw > stored.saturating_mul(MAX_RATIO) {
             return Err(damaged("a frame is longer than its file allows", offset));
         }
-        let (known, end) = (frame.len(), HEADER_BYTES + stored);
+        let known = frame.len();
+        let end = HEADER_BYTES + stored;
         if known < end {
             frame.resize(end, 0);
             self.read_exact(&mut frame[known..], offset + known as u64)?;

@@ -58,7 +58,8 @@ impl<'a> Entry<'a> {
         let (block, rest) = rest.split_first_chunk()?;
         let (previous, rest) = rest.split_first_chunk()?;
         *bytes = rest;
-        let (block, previous) = (u32::from_le_bytes(*block), u32::from_le_bytes(*previous));
+        let block = u32::from_le_bytes(*block);
+        let previous = u32::from_le_bytes(*previous);
         Some(Self { key, revision: Revision(u64::from_le_bytes(*revision)), block, previous })
     }
 }
@@ -297,7 +298,8 @@ impl IndexFile {
             }
             let offset = pages.0[page].1;
             let (payload, _) = self.file.read(offset)?;
-            let (mut bytes, mut entries) = (&payload[..], Vec::new());
+            let mut bytes = &payload[..];
+            let mut entries = Vec::new();
             while !bytes.is_empty() {
                 let entry = Entry::take(&mut bytes);
                 entries.push(entry.ok_or_else(|| damaged("an index page cannot be decoded", offset))?);

@@ -132,7 +132,8 @@ fn previous_records(
         Changes::Memory(changes) => take_from(changes),
         Changes::Segment(segment) => {
             let blocks = segment.blocks()?;
-            let (mut positions, mut split) = (BTreeSet::new(), BTreeMap::new());
+            let mut positions = BTreeSet::new();
+            let mut split = BTreeMap::new();
             for (revision, key) in wanted {
                 let first = blocks.partition_point(|block| block.run.last < *revision);
                 if blocks.get(first + 1).is_none_or(|next| next.run.after >= *revision) {
@@ -199,8 +200,8 @@ impl Archive {
         mut upto: Revision,
     ) -> Result<Option<(Arc<Change>, usize)>, HistoryError> {
         while after < upto {
-            let (location, wanted) =
-                (self.shared.catalog().locate(after, upto, Order::Descending), key.clone());
+            let location = self.shared.catalog().locate(after, upto, Order::Descending);
+            let wanted = key.clone();
             upto = location.after;
             if let Some(revision) =
                 self.read(location, move |reader| newest_revision(reader, &wanted)).await?
@@ -230,7 +231,9 @@ impl Archive {
     ) -> Result<PriorRecords, HistoryError> {
         let limit = limit.max(1);
         let keys = self.changed_keys(span, at, upto, order, limit).await?;
-        let (mut records, mut wanted, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
+        let mut records = BTreeMap::new();
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
         for (key, event) in in_order(keys.found.iter(), order).take(limit) {
             if bytes >= MAX_RECORD_BYTES {
                 break;

@@ -30,7 +30,8 @@ impl ReadQueue {
 
     /// Queues a reader that has already read for the time `used`. Dropping the result leaves the queue.
     pub fn enter(&self, used: Duration) -> oneshot::Receiver<ReadSlot> {
-        let ((sender, slot), mut slots) = (oneshot::channel(), lock(&self.0));
+        let (sender, slot) = oneshot::channel();
+        let mut slots = lock(&self.0);
         if slots.free > 0 {
             slots.free -= 1;
             let _ = sender.send(ReadSlot(Some(self.0.clone())));

@@ -61,7 +61,8 @@ impl Shared {
         location: &Location,
         read: impl FnOnce(&mut Reader<'_>) -> io::Result<T>,
     ) -> Result<T, HistoryError> {
-        let (after, last) = (location.after, location.last);
+        let after = location.after;
+        let last = location.last;
         let in_memory = |changes| Reader { after, last, changes: Changes::Memory(changes) };
         let (number, open) = match &location.source {
             Source::Queue(changes) => {
@@ -128,7 +129,8 @@ impl SegmentReader<'_> {
         if let Some(known) = self.shared.block_lists.find(|all| all.iter().find(is_current)) {
             return Ok(known.blocks);
         }
-        let (summary, blocks) = (index.summary.clone(), Arc::<[_]>::from(index.blocks()?));
+        let summary = index.summary.clone();
+        let blocks = Arc::<[_]>::from(index.blocks()?);
         self.shared.block_lists.add(BlockList { segment: self.number, summary, blocks: blocks.clone() });
         Ok(blocks)
     }
@@ -214,7 +216,8 @@ impl SegmentReader<'_> {
     }
 
     fn open_entries<'a>(&self, blocks: &'a OpenIndex) -> impl Iterator<Item = Entry<'a>> + use<'a> {
-        let (after, last) = (self.after, self.last);
+        let after = self.after;
+        let last = self.last;
         let covered =
             blocks.iter().filter(move |block| block.info.run.last > after && block.info.run.after < last);
         covered.flat_map(|block| block.entries())

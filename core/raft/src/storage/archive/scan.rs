@@ -105,7 +105,8 @@ impl Scan {
     }
 
     fn run(&mut self, reader: &mut Reader<'_>) -> io::Result<()> {
-        let (after, last) = (reader.after, reader.last);
+        let after = reader.after;
+        let last = reader.last;
         let is_complete = match &mut reader.changes {
             Changes::Memory(changes) => self.examine(changes),
             Changes::Segment(segment) => self.examine_segment(segment, after, last)?,
@@ -188,7 +189,8 @@ impl Scan {
         blocks: &[BlockInfo],
         is_trimmed: bool,
     ) -> io::Result<Option<Arc<Change>>> {
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         for block in blocks {
             for piece in self.read_block(segment, block)? {
                 let piece =

@@ -67,7 +67,8 @@ impl Seek {
         let passes =
             is_single || run.last <= self.until || run.last_time < self.before || bytes <= self.bytes;
         if passes {
-            (self.at, self.passed_bytes) = (run.last, bytes);
+            self.at = run.last;
+            self.passed_bytes = bytes;
         }
         passes
     }

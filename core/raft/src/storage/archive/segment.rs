@@ -153,7 +153,8 @@ impl SegmentWriter {
                 // Retrying is safe here, and opening the directory may fail for lack of file descriptors.
                 shared.directory.files.sync_dir(&shared.directory.path)?;
             }
-            (self.unsynced, self.is_name_synced) = (0, true);
+            self.unsynced = 0;
+            self.is_name_synced = true;
             if self.length > LARGE_BLOCK_BYTES * self.blocks.len() as u64 {
                 self.file.file.release_cache();
             }
@@ -177,7 +178,9 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
     };
     let mut blocks: Vec<Arc<OpenBlock>> = Vec::new();
     // The blocks before `complete` hold whole changes. Those after it hold the first `events` events of another one.
-    let (mut complete, mut events, mut offset) = (0, 0, 0);
+    let mut complete = 0;
+    let mut events = 0;
+    let mut offset = 0;
     while offset < file.length {
         pause_if_due();
         // An I/O error that repeats counts as damage, or one bad sector would make the whole segment unreadable.
@@ -205,7 +208,8 @@ pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Re
         blocks.push(OpenBlock::new(BlockInfo { offset: start, run }, blocks.len(), events_of(&changes)));
         events += changes[0].events.len();
         if piece.events_after == 0 {
-            (complete, events) = (blocks.len(), 0);
+            complete = blocks.len();
+            events = 0;
         }
     }
     blocks.truncate(complete);

@@ -66,7 +66,8 @@ impl Archive {
     #[must_use]
     pub fn stats(&self) -> ArchiveStats {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (counters, is_failing) = (&self.shared.counters, self.shared.failing_since().is_some());
+        let counters = &self.shared.counters;
+        let is_failing = self.shared.failing_since().is_some();
         let catalog = self.shared.catalog();
         let missing_changes = catalog.holes().iter().map(|(after, upto)| upto.0 - after.0).sum();
         ArchiveStats {

@@ -130,7 +130,8 @@ impl ArchiveWriter {
             && let Some(time) = seek.next_time
             && let Some(part) = self.shared.catalog().parts.first_mut()
         {
-            (part.run.after, part.run.first_time) = (seek.at, time);
+            part.run.after = seek.at;
+            part.run.first_time = time;
             part.run.bytes = part.run.bytes.saturating_sub(seek.passed_bytes);
         }
     }

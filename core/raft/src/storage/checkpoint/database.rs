@@ -183,7 +183,8 @@ impl Database {
     ) -> Result<WriteSizes, Error> {
         let mut txn = self.begin()?;
         let mut moved = WriteSizes::default();
-        let (mut first, mut dirty) = (true, 0);
+        let mut first = true;
+        let mut dirty = 0;
         let mut sealed = Vec::new();
         let mut row = rows.next();
         while let Some((table, ..)) = row {
@@ -222,7 +223,8 @@ impl Database {
         mut each: impl FnMut(Table, &[u8], &[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
         let mut txn = self.begin()?;
-        let (mut first, mut total) = (true, 0);
+        let mut first = true;
+        let mut total = 0;
         let mut sealed = Vec::new();
         let mut row = rows.next()?;
         while let Some((table, ..)) = row {

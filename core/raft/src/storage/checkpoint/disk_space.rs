@@ -89,7 +89,8 @@ impl Checkpoint {
     pub(crate) fn available_bytes(&self) -> u64 {
         // Some file systems do not report their free space.
         let Some(disk) = self.space() else { return u64::MAX / 2 };
-        let (free, files) = (disk.free, self.total_allocated_bytes());
+        let free = disk.free;
+        let files = self.total_allocated_bytes();
         let aim = lock(&self.planned_usage).unwrap_or(PlannedUsage { peak: 0, after: files });
         if free + files < aim.peak {
             return 0;

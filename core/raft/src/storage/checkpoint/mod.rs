@@ -165,7 +165,8 @@ impl Checkpoint {
         position: &CheckpointPosition,
         extent: CheckpointSize,
     ) -> Result<(), Error> {
-        let (beside, anew) = (self.in_place_growth(extent), new_file_bytes(extent.state));
+        let beside = self.in_place_growth(extent);
+        let anew = new_file_bytes(extent.state);
         let into_file = || {
             let files = self.total_allocated_bytes() + beside;
             *lock(&self.planned_usage) = Some(PlannedUsage { peak: files, after: files });

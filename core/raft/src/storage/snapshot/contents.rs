@@ -90,7 +90,8 @@ pub fn verify_and_summarize(
         source: e.into(),
     };
     let mut reader = SnapshotReader::new(bytes, file)?;
-    let (mut head, mut families) = (None, BTreeMap::<ResourceType, RecordTotals>::new());
+    let mut head = None;
+    let mut families = BTreeMap::<ResourceType, RecordTotals>::new();
     while let Some((table, key, value)) = reader.next()? {
         match (table, key.first()) {
             (Table::Head, _) => head = Some(SnapshotHeadRow::parse(value).map_err(|e| wrong(table, e))?),

@@ -176,7 +176,8 @@ impl SnapshotDir {
                 files.remove(&path).map_err(Error::io("remove", &path))?;
             }
         }
-        let (building, current) = (Mutex::new(()), Mutex::new(None));
+        let building = Mutex::new(());
+        let current = Mutex::new(None);
         Ok(Self { files, dir: dir.to_owned(), next: AtomicU64::new(1), building, current })
     }
 

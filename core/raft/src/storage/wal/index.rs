@@ -125,7 +125,8 @@ impl EntryIndex {
     #[must_use]
     pub fn extents(&self, start: u64, end: u64, limit: u64) -> Vec<SegmentExtent> {
         let mut extents = Vec::new();
-        let (mut next, mut bytes) = (start, 0);
+        let mut next = start;
+        let mut bytes = 0;
         for indexed in &self.segments {
             if next >= end || next < indexed.first || next >= indexed.end() {
                 continue;

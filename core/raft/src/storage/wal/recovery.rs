@@ -155,10 +155,12 @@ impl LogReplay {
     ) -> Result<(), WalError> {
         let (segment, header) = Segment::open(files, dir, number)?;
         if header.identity != self.options.identity {
-            let (found, expected) = (header.identity, self.options.identity);
+            let found = header.identity;
+            let expected = self.options.identity;
             return Err(WalError::Foreign { path: segment.path, found, expected });
         }
-        let (found, expected) = (header.directory_id, self.options.directory_id);
+        let found = header.directory_id;
+        let expected = self.options.directory_id;
         if found != 0 && expected != 0 && found != expected {
             return Err(corrupt(
                 &segment.path,

@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn slow_fsync_is_logged_at_once_then_throttled() {
-        let (mut slow, start) = (SlowFsyncThrottle::default(), Instant::now());
+        let mut slow = SlowFsyncThrottle::default();
+        let start = Instant::now();
         let fsyncs = [(0, 249), (1, 250), (2, 900), (3, 5), (60, 300), (61, 300), (500, 1), (501, 300)];
         let logged = fsyncs.map(|(second, millis)| {
             slow.is_due(start + Duration::from_secs(second), Duration::from_millis(millis))

@@ -180,7 +180,8 @@ impl WalWriter {
             }
         }
         let bytes = &mut batch.bytes[..];
-        let (mut written, mut sealed) = (0, 0);
+        let mut written = 0;
+        let mut sealed = 0;
         while sealed < bytes.len() {
             let size = record::claimed_size(&bytes[sealed..]);
             let offset = self.end.offset + length(sealed - written);

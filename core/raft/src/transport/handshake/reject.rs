@@ -150,7 +150,8 @@ fn put_incarnation(out: &mut Vec<u8>, incarnation: Option<Incarnation>) {
 }
 
 fn incarnation(input: &mut Input<'_>) -> Result<Option<Incarnation>, Malformed> {
-    let (is_known, id) = (input.u8()? != 0, input.u64()?);
+    let is_known = input.u8()? != 0;
+    let id = input.u64()?;
     Ok(is_known.then_some(Incarnation(id)))
 }
 

@@ -138,7 +138,8 @@ mod tests {
     fn the_rejection_carries_both_incarnations() {
         for (of_root, of_predecessor) in [(Some(0), None), (None, Some(u64::MAX))] {
             let restored = RestoredCluster { root: root(of_root), ..recovered(of_predecessor) };
-            let (reject, mut out) = (RejectReason::Restored(Box::new(restored)), Vec::new());
+            let reject = RejectReason::Restored(Box::new(restored));
+            let mut out = Vec::new();
             reject.put_body(&mut out);
             assert_eq!(RejectReason::read(&out).unwrap(), reject);
         }

@@ -147,7 +147,9 @@ pub fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<RaftTypes
 
 pub fn transfer(body: &[u8]) -> Result<TransferLeaderRequest<RaftTypes>, Malformed> {
     let mut input = Input(body);
-    let (from, to, last) = (codec::vote(&mut input)?, input.u64()?, log_id(&mut input)?);
+    let from = codec::vote(&mut input)?;
+    let to = input.u64()?;
+    let last = log_id(&mut input)?;
     input.end()?;
     Ok(TransferLeaderRequest::new(from, to, last))
 }

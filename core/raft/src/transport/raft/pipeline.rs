@@ -34,7 +34,8 @@ pub fn pipelined<F: Future>(
     mut send: impl FnMut(AppendEntriesRequest<RaftTypes>) -> F,
 ) -> impl Stream<Item = F::Output> {
     let mut requests = requests.fuse();
-    let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
+    let mut in_flight = FuturesOrdered::new();
+    let mut bytes = 0;
     let mut stalled = Box::pin(sleep(STALLED_INTERVAL));
     let fits_round_trip = move |appends: usize| {
         appends < STALLED_APPENDS / 2

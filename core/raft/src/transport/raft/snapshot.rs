@@ -253,7 +253,9 @@ async fn receive_and_install<S: PeerService>(
         return Err(protocol_error("the first frame does not begin a snapshot"));
     }
     let head = SnapshotHead::read(&begin.body)?;
-    let (meta, bytes, node) = (head.meta.clone(), head.bytes, service.clone());
+    let meta = head.meta.clone();
+    let bytes = head.bytes;
+    let node = service.clone();
     let mut incoming = blocking(move || node.incoming(&meta, bytes)).await?;
     let mut received = 0;
     loop {

@@ -88,7 +88,8 @@ impl Acceptor {
         let mut first = [0; 3];
         tcp.peek(&mut first).await?;
         let advice = Some(if self.is_for_peers { PEER_PORT_ADVICE } else { TLS_PORT_ADVICE });
-        let (credentials, speaks_tls) = (self.keyring.current(), matches!(first, [0x16, 3, 1..=4]));
+        let credentials = self.keyring.current();
+        let speaks_tls = matches!(first, [0x16, 3, 1..=4]);
         let (tcp, reason, advice) = match &credentials.servers[..] {
             _ if first.iter().all(u8::is_ascii_uppercase) => {
                 (tcp, "the client sent plain HTTP".to_owned(), advice)

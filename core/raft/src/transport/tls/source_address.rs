@@ -10,7 +10,8 @@ use coracle_tls::Facts;
 /// A reverse lookup returns only one name of an address, so a wildcard is also compared with `members` (`host:port`).
 pub async fn is_certified(certificate: &[u8], from: IpAddr, members: Vec<String>) -> io::Result<bool> {
     let Some(facts) = Facts::of(certificate) else { return Ok(false) };
-    let ((addresses, names), from) = (facts.hosts(), from.to_canonical());
+    let (addresses, names) = facts.hosts();
+    let from = from.to_canonical();
     let is_listed = addresses.contains(&from);
     if is_listed || names.is_empty() {
         return Ok(is_listed || addresses.is_empty());

@@ -13,7 +13,8 @@ use super::readers::{Reads, count_missing};
 
 /// Runs reads that together use every byte of [`Fixture::small`]. Returns how many reported missing history.
 async fn read_small(fixture: &Fixture) -> usize {
-    let (all, later) = (fixture.reads(), Reads { fixture, after: 2, upto: 4 });
+    let all = fixture.reads();
+    let later = Reads { fixture, after: 2, upto: 4 };
     count_missing(&[
         all.forward(&[Selection::All], usize::MAX).await,
         all.backward(&[Selection::Session(SessionId(1))], usize::MAX).await,
@@ -30,7 +31,8 @@ fn length(fixture: &Fixture, file: &Path) -> usize {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow tier: repairs the archive once for each byte of a segment"]
 async fn a_flipped_bit_in_a_segment_is_an_error_and_loses_only_its_block() {
-    let (mut fixture, file) = (Fixture::small(), path(1, "seg"));
+    let mut fixture = Fixture::small();
+    let file = path(1, "seg");
     let intact = fixture.disk.copy();
     for byte in 0..length(&fixture, &file) {
         fixture.reset_disk(&intact);
@@ -50,7 +52,8 @@ async fn a_flipped_bit_in_a_segment_is_an_error_and_loses_only_its_block() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow tier: repairs the archive once for each byte of an index"]
 async fn a_flipped_bit_in_an_index_is_detected_and_loses_nothing() {
-    let (mut fixture, file) = (Fixture::small(), path(1, "idx"));
+    let mut fixture = Fixture::small();
+    let file = path(1, "idx");
     let intact = fixture.disk.copy();
     for byte in 0..length(&fixture, &file) {
         fixture.reset_disk(&intact);
@@ -130,7 +133,8 @@ async fn the_files_of_another_data_directory_are_discarded() {
 #[tokio::test(start_paused = true)]
 async fn an_archive_that_is_ahead_of_the_checkpoint_does_not_leak_into_a_new_history() {
     let mut fixture = Fixture::with_changes(100);
-    (fixture.durable.end, fixture.history) = (0, History::new(2, 0));
+    fixture.durable.end = 0;
+    fixture.history = History::new(2, 0);
     fixture.restart(DataLoss::All);
     fixture.evict_to(120);
     assert!(fixture.checkpoint());

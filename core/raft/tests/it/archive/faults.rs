@@ -155,7 +155,8 @@ async fn size_and_age_are_exact_after_a_compaction_and_a_restart() {
                 fixture.restart(DataLoss::Nothing);
             }
             assert!(fixture.settle());
-            let (stats, retained) = (fixture.archive.stats(), fixture.history.range(compacted, 200));
+            let stats = fixture.archive.stats();
+            let retained = fixture.history.range(compacted, 200);
             let bytes: usize = retained.iter().map(|change| change.bytes()).sum();
             let files: usize = fixture.disk.image().iter().map(|(_, bytes)| bytes.len()).sum();
             assert_eq!(
@@ -195,7 +196,9 @@ async fn an_oversized_change_is_read_in_bounded_parts() {
     fixture.install_snapshot(1);
     fixture.evict_to(2);
     assert!(fixture.checkpoint() && fixture.settle());
-    let (archive, after, upto) = (&fixture.archive, Revision(1), Revision(2));
+    let archive = &fixture.archive;
+    let after = Revision(1);
+    let upto = Revision(2);
 
     Reads { fixture: &fixture, after: 1, upto: 2 }.time_of_last().await.unwrap();
     let run = archive.changes_after(after, upto, &[Selection::Key(key("07"))], 0).await.unwrap();

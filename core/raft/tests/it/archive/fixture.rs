@@ -41,7 +41,8 @@ fn open(
     segment_bytes: u64,
     at: Bounds,
 ) -> std::io::Result<(Archive, ArchiveWriter)> {
-    let (compacted, tail_start) = (Revision(at.compacted), Revision(at.end));
+    let compacted = Revision(at.compacted);
+    let tail_start = Revision(at.end);
     let options = ArchiveOptions { directory: DIRECTORY.into(), owner, segment_bytes, compacted, tail_start };
     Archive::open(Arc::new(disk.clone()), options)
 }
@@ -53,7 +54,8 @@ pub fn path(segment: u64, extension: &str) -> PathBuf {
 
 impl Fixture {
     pub fn new(seed: u64, segment_bytes: u64, history: History) -> Self {
-        let (disk, bounds) = (SimDisk::new(seed), Bounds::default());
+        let disk = SimDisk::new(seed);
+        let bounds = Bounds::default();
         let (archive, writer) = open(&disk, OWNER, segment_bytes, bounds).unwrap();
         Self { disk, archive, writer, history, bounds, durable: bounds, owner: OWNER, segment_bytes }
     }

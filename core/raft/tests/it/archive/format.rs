@@ -31,7 +31,8 @@ fn frame(extension: &str, offset: usize, payload: &[u8]) -> Vec<u8> {
 
 /// Returns the offset and the payload of each frame of a file.
 fn frames(file: &[u8]) -> Vec<(usize, Vec<u8>)> {
-    let (mut frames, mut offset) = (Vec::new(), 0);
+    let mut frames = Vec::new();
+    let mut offset = 0;
     while file.len() - offset > HEADER_BYTES {
         let field = |at: usize| u32::from_le_bytes(*file[offset + at..].first_chunk().unwrap()) as usize;
         let packed = &file[offset + HEADER_BYTES..][..field(8)];
@@ -76,7 +77,9 @@ async fn the_files_match_the_golden_ones() {
 async fn read_everything(fixture: &mut Fixture) {
     fixture.reopen().unwrap();
     for _ in 0..2 {
-        let (archive, start, end) = (&fixture.archive, Revision(0), Revision(4));
+        let archive = &fixture.archive;
+        let start = Revision(0);
+        let end = Revision(4);
         for selection in [Selection::All, Selection::Key(key("a"))] {
             let _ = archive.changes_after(start, end, std::slice::from_ref(&selection), usize::MAX).await;
             let _ = archive.changes_up_to(start, end, &[selection], usize::MAX).await;

@@ -104,7 +104,8 @@ impl Run {
 
     async fn check(&mut self) {
         let Self { fixture, random, may_lack } = self;
-        let (bounds, holes) = (fixture.bounds, fixture.holes());
+        let bounds = fixture.bounds;
+        let holes = fixture.holes();
         let lost = holes.iter().flat_map(|(after, upto)| after + 1..=*upto).find(|it| !may_lack.contains(it));
         assert_eq!(lost, None, "holes={holes:?} {bounds:?}");
         let after = random.random_range(bounds.compacted..=bounds.end);
@@ -114,7 +115,8 @@ impl Run {
         assert_eq!(fixture.archive.stats().damaged_blocks, 0);
         if holes.last().is_none_or(|hole| hole.1 <= after) {
             let time = fixture.history.range(0, reads.upto).last().map_or(Timestamp(0), |change| change.time);
-            let (changes, bytes) = (random.random_range(0..20), random.random_range(0..10_000));
+            let changes = random.random_range(0..20);
+            let bytes = random.random_range(0..10_000);
             let before = if random.random() { time } else { Timestamp(0) };
             reads.cut(Excess { changes, bytes, before }).await;
         }

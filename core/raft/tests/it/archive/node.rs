@@ -35,14 +35,17 @@ async fn until(condition: impl Fn() -> bool) {
 
 /// Reads all changes in both directions.
 async fn all_changes(node: &Node) -> Vec<Arc<Change>> {
-    let (all, newest) = ([Selection::All], node.read(Store::revision));
-    let (mut forward, mut after) = (Vec::new(), Revision(0));
+    let all = [Selection::All];
+    let newest = node.read(Store::revision);
+    let mut forward = Vec::new();
+    let mut after = Revision(0);
     while after < newest {
         let run = node.changes_after(after, newest, &all, 1000).await.unwrap();
         forward.extend(run.changes);
         after = run.scanned_to;
     }
-    let (mut backward, mut next) = (Vec::new(), Some(newest));
+    let mut backward = Vec::new();
+    let mut next = Some(newest);
     while let Some(newest) = next {
         let slice = node.changes_up_to(newest, &all, 1000).await.unwrap();
         backward.extend(slice.changes);

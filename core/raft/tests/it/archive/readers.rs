@@ -45,7 +45,8 @@ impl Reads<'_> {
             1 => Bound::Excluded(history.random_key(random)),
             _ => Bound::Unbounded,
         };
-        let (span, key) = ((bound(), bound()), history.random_key(random));
+        let span = (bound(), bound());
+        let key = history.random_key(random);
         let single = (Bound::Included(key.clone()), Bound::Included(key.clone()));
         let order = if random.random() { Order::Ascending } else { Order::Descending };
         let revision = random.random_range(self.after..=self.upto);
@@ -65,7 +66,8 @@ impl Reads<'_> {
     }
 
     pub async fn forward(&self, selections: &[Selection], max_bytes: usize) -> Checked {
-        let (mut at, Fixture { archive, history, .. }) = (self.after, self.fixture);
+        let mut at = self.after;
+        let Fixture { archive, history, .. } = self.fixture;
         while at < self.upto {
             let run = archive.changes_after(Revision(at), Revision(self.upto), selections, max_bytes).await?;
             assert!((at + 1..=self.upto).contains(&run.scanned_to.0), "after={at} {:?}", run.scanned_to);
@@ -78,7 +80,8 @@ impl Reads<'_> {
     }
 
     async fn events(&self, selections: &[Selection], max_bytes: usize) -> Checked {
-        let (mut at, Fixture { archive, history, .. }) = (self.after, self.fixture);
+        let mut at = self.after;
+        let Fixture { archive, history, .. } = self.fixture;
         let selected = |changes: &[std::sync::Arc<coracle_store::Change>]| {
             let all =
                 changes.iter().flat_map(|it| it.events.iter().map(|event| (it.revision, event.clone())));
@@ -98,7 +101,8 @@ impl Reads<'_> {
     }
 
     pub async fn backward(&self, selections: &[Selection], max_bytes: usize) -> Checked {
-        let (mut at, Fixture { archive, history, .. }) = (self.upto, self.fixture);
+        let mut at = self.upto;
+        let Fixture { archive, history, .. } = self.fixture;
         while at > self.after {
             let mut slice =
                 archive.changes_up_to(Revision(self.after), Revision(at), selections, max_bytes).await?;
@@ -166,7 +170,8 @@ impl Reads<'_> {
 
     /// Checks the compaction target for `excess`. The archive must have no hole from `after` on.
     pub async fn cut(&self, excess: Excess) {
-        let (mut expected, mut bytes) = (self.after, 0);
+        let mut expected = self.after;
+        let mut bytes = 0;
         for change in self.fixture.history.range(self.after, self.fixture.bounds.end) {
             if expected - self.after >= excess.changes
                 && bytes >= excess.bytes
@@ -174,7 +179,8 @@ impl Reads<'_> {
             {
                 break;
             }
-            (expected, bytes) = (change.revision.0, bytes + change.bytes() as u64);
+            expected = change.revision.0;
+            bytes = bytes + change.bytes() as u64;
         }
         assert_eq!(self.fixture.archive.cut(Revision(self.after), excess).await.0, expected, "{excess:?}");
     }

@@ -38,7 +38,8 @@ fn a_replacement_is_all_or_nothing_at_every_step() {
     assert_eq!(names(after.path()), ["CURRENT", "state-2.redb"]);
     let current_new = fs::read(after.path().join("CURRENT")).unwrap();
 
-    let (old_rows, new_rows) = ((rows_of(&sample(10)), at(20)), (rows_of(&sample(300)), at(50)));
+    let old_rows = (rows_of(&sample(10)), at(20));
+    let new_rows = (rows_of(&sample(300)), at(50));
     let check = |dir: &Path, step: &str, expected: &(Rows, CheckpointPosition)| {
         let (checkpoint, position) = open(dir).unwrap_or_else(|e| panic!("{step}: {e}"));
         assert_eq!(position, expected.1, "{step}");
@@ -115,7 +116,8 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
         seed ^= seed << 17;
         seed
     };
-    let (mut operations, mut outcomes) = (0, [0; 2]);
+    let mut operations = 0;
+    let mut outcomes = [0; 2];
     loop {
         let dir = TempDir::new().unwrap();
         let disk = Faulty::new();

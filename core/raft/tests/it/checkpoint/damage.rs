@@ -120,7 +120,8 @@ fn a_damaged_database_is_never_served() {
     let crashed = copy(dir.path());
     drop(checkpoint);
 
-    let (mut refused, mut unharmed) = (0, 0);
+    let mut refused = 0;
+    let mut unharmed = 0;
     for (dir, name) in [(dir.path(), "closed"), (crashed.path(), "crashed")] {
         let file = dir.join("state-1.redb");
         let good = fs::read(&file).unwrap();

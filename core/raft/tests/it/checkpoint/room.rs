@@ -28,7 +28,8 @@ fn a_file_that_is_mostly_empty_gets_smaller() {
     assert!(before > 30 << 20, "{before}");
 
     // A concurrent reader continues in the old file.
-    let (began, go_on) = (mpsc::channel(), mpsc::channel());
+    let began = mpsc::channel();
+    let go_on = mpsc::channel();
     std::thread::scope(|scope| {
         let checkpoint = &checkpoint;
         let reader = scope.spawn(move || {

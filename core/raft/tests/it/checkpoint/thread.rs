@@ -44,7 +44,8 @@ fn checkpoint_thread_writes_in_order_and_reports_the_durable_position() {
     let checkpointer = Checkpointer::start(checkpoint.clone()).unwrap();
     let (done, reports) = mpsc::channel();
     let submit = |value: &'static [u8], position: CheckpointPosition| {
-        let (done, durable) = (done.clone(), checkpoint.clone());
+        let done = done.clone();
+        let durable = checkpoint.clone();
         checkpointer.submit(Batch(vec![put(Table::Head, "", value)]), position, move |result| {
             done.send((result, durable.position().applied)).unwrap();
         });
@@ -126,8 +127,9 @@ fn delta_that_failed_on_a_full_disk_is_merged_with_later_deletes() {
 
 #[test]
 fn installed_snapshot_supersedes_a_delta_that_failed_on_a_full_disk() {
-    let (dir, source_dir, spool_dir) =
-        (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let source_dir = TempDir::new().unwrap();
+    let spool_dir = TempDir::new().unwrap();
     let (source, _) = open(source_dir.path()).unwrap();
     source.write(&sample(20), &at(50)).unwrap();
     let snapshot = SnapshotDir::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
@@ -154,8 +156,9 @@ fn installed_snapshot_supersedes_a_delta_that_failed_on_a_full_disk() {
 
 #[test]
 fn an_installation_on_a_full_disk_leaves_the_old_state() {
-    let (dir, source_dir, spool_dir) =
-        (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let source_dir = TempDir::new().unwrap();
+    let spool_dir = TempDir::new().unwrap();
     let (source, _) = open(source_dir.path()).unwrap();
     source.write(&sample(2000), &at(50)).unwrap();
     let snapshot = SnapshotDir::open(spool_dir.path()).unwrap().build(&source, None).unwrap();

@@ -138,8 +138,9 @@ async fn request_that_expires_while_connecting_is_never_sent() {
         let deadline = Instant::now() + Duration::from_millis(millis);
         pair.peers.forward_async(2, deadline, move |out| out.extend(text.as_bytes()))
     };
-    let (first, expired, last) =
-        (send_request("first", 30_000), send_request("expired", 80), send_request("last", 30_000));
+    let first = send_request("first", 30_000);
+    let expired = send_request("expired", 80);
+    let last = send_request("last", 30_000);
     assert_eq!(unreachable(expired.await), "no connection before the deadline");
     wire.set(Mode::Through);
     assert_eq!((first.await.unwrap(), last.await.unwrap()), ("first".into(), "last".into()));
@@ -192,7 +193,8 @@ async fn black_holed_connection_is_detected_by_its_silence() {
 
 #[tokio::test]
 async fn calls_follow_a_member_to_its_new_address() {
-    let (before, after) = (pair().await, pair().await);
+    let before = pair().await;
+    let after = pair().await;
     assert_eq!(before.ask("here").await.unwrap(), "here");
     let pending = before.ask("hold");
     let moved = async {

@@ -23,7 +23,8 @@ fn self_signed(folder: &Authority, name: &str, change: fn(&mut CertificateParams
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "127.0.0.1");
     change(&mut params);
-    let (key, file) = (KeyPair::generate().unwrap(), folder.path(name));
+    let key = KeyPair::generate().unwrap();
+    let file = folder.path(name);
     fs::write(&file, key.serialize_pem() + &params.self_signed(&key).unwrap().pem()).unwrap();
     PeerTls { certificate: file.clone(), key: file.clone(), ca: file, crl: None }
 }
@@ -74,8 +75,8 @@ async fn directly_trusted_certificate_is_checked_for_validity_host_and_usage() {
         (self_signed(&ca, "d", elsewhere), "names 127.0.0.2", None),
         (self_signed(&ca, "e", nameless), "names no host", None),
     ] {
-        let (verifier, bad) =
-            (PeerTls { ca: bad.ca.clone(), ..good.clone() }, PeerTls { ca: good.ca.clone(), ..bad });
+        let verifier = PeerTls { ca: bad.ca.clone(), ..good.clone() };
+        let bad = PeerTls { ca: good.ca.clone(), ..bad };
         assert_unreachable(&attempt(Some(&verifier), Some(&bad)).await, as_server);
         if let Some(as_client) = as_client {
             assert_unreachable(&attempt(Some(&bad), Some(&verifier)).await, as_client);
@@ -101,7 +102,8 @@ async fn trusted_non_ca_certificate_cannot_sign_others() {
     let silent = CertifiedIssuer::signed_by(named("alice", IsCa::NoCa), new_key(), &root).unwrap();
     let marked = CertifiedIssuer::self_signed(named("bob", IsCa::ExplicitNoCa), new_key()).unwrap();
     for (listed, may_sign) in [(root, true), (silent, false), (marked, false)] {
-        let (key, file) = (new_key(), folder.path("admin"));
+        let key = new_key();
+        let file = folder.path("admin");
         let signed = named("admin", IsCa::NoCa).signed_by(&key, &listed).unwrap();
         fs::write(&file, key.serialize_pem() + &signed.pem()).unwrap();
         let admin = PeerTls { certificate: file.clone(), key: file, ..good.clone() };
@@ -170,7 +172,8 @@ async fn pem_files_are_read_in_any_encoding() {
 fn wrong_pem_content_is_named_in_the_error() {
     let ca = Authority::new();
     let tls = ca.certify("one", "x");
-    let (certificate, key) = (text(&tls.certificate), text(&tls.key));
+    let certificate = text(&tls.certificate);
+    let key = text(&tls.key);
     for (file, content, why) in [
         (&tls.key, key.replace(" PRIVATE", " ENCRYPTED PRIVATE"), "encrypted"),
         (&tls.key, key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1), "encrypted"),
@@ -197,7 +200,8 @@ fn damaged_files_cause_no_panic() {
         self_signed(&folder, "good", |it| it.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth));
     let der = certificates(&tls.ca, Role::Client).unwrap()[0].to_vec();
     assert!((0..der.len()).all(|end| Facts::of(&der[..end]).is_none()));
-    let (file, mut random) = (folder.path("junk"), StdRng::seed_from_u64(1));
+    let file = folder.path("junk");
+    let mut random = StdRng::seed_from_u64(1);
     for whole in [der, fs::read(&tls.ca).unwrap()] {
         for _ in 0..500 {
             let mut junk = whole.clone();

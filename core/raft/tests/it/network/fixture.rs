@@ -133,7 +133,8 @@ impl RaftService for FakeRaft {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (appended, mut released) = (self.appended.clone(), self.released.subscribe());
+        let appended = self.appended.clone();
+        let mut released = self.released.subscribe();
         let answer = self.answer.lock().unwrap().clone();
         Box::pin(async move {
             let name = name(&request);
@@ -374,7 +375,8 @@ impl Wire {
                 let far = TcpStream::connect(server).await.unwrap();
                 let (mut near_in, mut near_out) = near.into_split();
                 let (mut far_in, mut far_out) = far.into_split();
-                let (there, back) = (shared.clone(), shared.clone());
+                let there = shared.clone();
+                let back = shared.clone();
                 tokio::spawn(async move {
                     let to_server = async { copy(&mut near_in, &mut far_out, &there).await };
                     let to_client = async { copy(&mut far_in, &mut near_out, &back).await };

@@ -96,13 +96,15 @@ fn has_seen_five(id: u64, hello_count: &Arc<AtomicUsize>) -> Arc<Myself> {
 #[tokio::test]
 async fn rolled_back_data_is_refused_on_either_side() {
     let hello_count = Arc::default();
-    let (old, seen) = (Myself::new(1), has_seen_five(2, &hello_count));
+    let old = Myself::new(1);
+    let seen = has_seen_five(2, &hello_count);
     let pair = pair_of(old.clone(), seen, None, None).await;
     let reject = RejectReason::RolledBack { seen: 5 };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(old.refusals(), [(2, reject.clone())]);
 
-    let (seen, old) = (has_seen_five(1, &hello_count), Myself::new(2));
+    let seen = has_seen_five(1, &hello_count);
+    let old = Myself::new(2);
     let pair = pair_of(seen, old.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     pair.node.until(|_| !old.refusals().is_empty()).await;
@@ -114,13 +116,15 @@ async fn rolled_back_data_is_refused_on_either_side() {
 #[tokio::test]
 async fn outdated_hello_is_requested_again() {
     let hello_count = Arc::default();
-    let (growing, seen) = (Myself::new(1), has_seen_five(2, &hello_count));
+    let growing = Myself::new(1);
+    let seen = has_seen_five(2, &hello_count);
     growing.grows.store(5, Ordering::SeqCst);
     let pair = pair_of(growing.clone(), seen, None, None).await;
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");
     assert_eq!(growing.refusals(), []);
 
-    let (seen, growing) = (has_seen_five(1, &hello_count), Myself::new(2));
+    let seen = has_seen_five(1, &hello_count);
+    let growing = Myself::new(2);
     growing.grows.store(5, Ordering::SeqCst);
     let pair = pair_of(seen, growing.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");

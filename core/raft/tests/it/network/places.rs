@@ -50,7 +50,8 @@ async fn member_is_reached_at_an_announced_address() {
 
 #[tokio::test]
 async fn foreign_node_at_one_address_is_ignored_if_the_member_is_at_another() {
-    let (pair, myself) = (pair().await, Myself::new(1));
+    let pair = pair().await;
+    let myself = Myself::new(1);
     let foreign_node = pair_of(Myself::new(1), Myself::of_cluster(2, 7), None, None).await;
     let peers = PeerClient::new(myself.clone(), Keyring::default());
     peers.set_member(2, &member(foreign_node.server.address()));
@@ -97,7 +98,8 @@ fn with_outdated_name(server: &PeerServer) -> Member {
 
 #[tokio::test]
 async fn member_is_reached_where_it_connects_from() {
-    let (moved, myself) = (pair().await, Myself::new(2));
+    let moved = pair().await;
+    let myself = Myself::new(2);
     let peers = PeerClient::new(Myself::new(1), Keyring::default());
     let server =
         PeerServer::start(listen().await, PeerServerLimits::default(), peers.clone(), FakeNode::new());
@@ -121,8 +123,8 @@ async fn a_hint_needs_the_member_and_a_certificate_for_its_name() {
         (Myself::of_cluster(2, 7), OUTDATED_NAME, false),
     ] {
         let other = pair_of(Myself::new(1), listener, None, Some(&authority.certify("other", host))).await;
-        let (myself, credentials) =
-            (Myself::new(1), TlsCredentials::for_peers(Some(&own), None, false).unwrap());
+        let myself = Myself::new(1);
+        let credentials = TlsCredentials::for_peers(Some(&own), None, false).unwrap();
         let peers = PeerClient::new(myself.clone(), Keyring::new(credentials));
         peers.set_member(2, &with_outdated_name(&other.server));
         peers.add_hint(2, other.server.address().ip());

@@ -17,14 +17,15 @@ type Issuer = CertifiedIssuer<'static, KeyPair>;
 fn params(name: &str, serial: u64, is_ca: IsCa) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.serial_number, params.is_ca) = (Some(serial.into()), is_ca);
+    params.serial_number = Some(serial.into());
+    params.is_ca = is_ca;
     params.use_authority_key_identifier_extension = true;
     params
 }
 
 fn authority(name: &str, serial: u64, above: Option<&Issuer>) -> Issuer {
-    let (params, key) =
-        (params(name, serial, IsCa::Ca(BasicConstraints::Unconstrained)), KeyPair::generate().unwrap());
+    let params = params(name, serial, IsCa::Ca(BasicConstraints::Unconstrained));
+    let key = KeyPair::generate().unwrap();
     match above {
         Some(above) => CertifiedIssuer::signed_by(params, key, above).unwrap(),
         None => CertifiedIssuer::self_signed(params, key).unwrap(),
@@ -101,10 +102,12 @@ fn only_complete_crls_of_trusted_cas_are_accepted() {
         let error_text = read(text, &[&ours]).unwrap_err();
         assert!(error_text.contains(why), "{error_text}");
     }
-    let (whole, mut random) = (list(&[7, 8], &ours).der().to_vec(), StdRng::seed_from_u64(1));
+    let whole = list(&[7, 8], &ours).der().to_vec();
+    let mut random = StdRng::seed_from_u64(1);
     let seven = leaf(7, &ours);
     for _ in 0..1000 {
-        let (mut junk, at) = (whole.clone(), random.random_range(0..whole.len()));
+        let mut junk = whole.clone();
+        let at = random.random_range(0..whole.len());
         match random.random_range(0..8_u8) {
             0 => junk.truncate(at),
             1 => junk.insert(at, random.random()),

@@ -43,8 +43,10 @@ async fn closed() -> (Pair, String) {
 
 /// Proxies one connection, and records what the client sends.
 async fn recorder(server: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
-    let (listener, sent) = (listen().await, Arc::new(Mutex::new(Vec::new())));
-    let (address, kept) = (listener.local_addr().unwrap(), sent.clone());
+    let listener = listen().await;
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let address = listener.local_addr().unwrap();
+    let kept = sent.clone();
     tokio::spawn(async move {
         let (mut near_in, mut near_out) = listener.accept().await.unwrap().0.into_split();
         let (mut far_in, mut far_out) = TcpStream::connect(server).await.unwrap().into_split();
@@ -78,7 +80,9 @@ fn has(bytes: &[u8], text: &str) -> bool {
 
 #[tokio::test]
 async fn nodes_connect_if_they_share_an_authentication_method() {
-    let (a, b, c) = (Secret::draw().unwrap(), Secret::draw().unwrap(), Secret::draw().unwrap());
+    let a = Secret::draw().unwrap();
+    let b = Secret::draw().unwrap();
+    let c = Secret::draw().unwrap();
     let ca = Authority::new();
     let tls = ca.certify("node", "127.0.0.1");
     // Certificates, secrets, and whether plain is allowed.
@@ -108,7 +112,8 @@ async fn nodes_connect_if_they_share_an_authentication_method() {
 
 #[tokio::test]
 async fn rejected_peer_gets_the_reason() {
-    let (a, b) = (Secret::draw().unwrap(), Secret::draw().unwrap());
+    let a = Secret::draw().unwrap();
+    let b = Secret::draw().unwrap();
     let ca = Authority::new();
     let tls = ca.certify("node", "127.0.0.1");
     for (dialler, reason) in [
@@ -181,7 +186,8 @@ async fn secrets_name_and_public_key_do_not_authenticate_a_peer() {
     let key = |config: &ClientConfig| {
         config.client_auth_cert_resolver.resolve(&[], &[SignatureScheme::ED25519]).unwrap()
     };
-    let (right, wrong) = (key(&client(&secret)), key(&client(&Secret::draw().unwrap())));
+    let right = key(&client(&secret));
+    let wrong = key(&client(&Secret::draw().unwrap()));
     for presented in [&right, &wrong] {
         let mut config = client(&secret);
         let forged = CertifiedKey::new(presented.cert.clone(), wrong.key.clone());

@@ -85,13 +85,15 @@ pub fn assert_unreachable(result: &Result<(), CallError>, reason: &str) {
 #[tokio::test]
 async fn peers_of_one_ca_connect() {
     let ca = Authority::new();
-    let (one, two) = (ca.certify("one", "127.0.0.1"), ca.certify("two", "127.0.0.1"));
+    let one = ca.certify("one", "127.0.0.1");
+    let two = ca.certify("two", "127.0.0.1");
     attempt(Some(&one), Some(&two)).await.unwrap();
 }
 
 #[tokio::test]
 async fn both_sides_reject_certificates_of_another_ca() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let theirs = Authority::new();
     let good = ours.certify("good", "127.0.0.1");
     // A client that trusts our server, but has no certificate from our CA.
     let mut foreign_node = theirs.certify("stranger", "127.0.0.1");
@@ -192,9 +194,11 @@ pub async fn edge(
 
 #[tokio::test]
 async fn client_port_verifies_certificates_according_to_its_mode() {
-    let (ca, foreign) = (Authority::new(), Authority::new());
+    let ca = Authority::new();
+    let foreign = Authority::new();
     let server = ca.certify("server", "127.0.0.1");
-    let (ann, eve) = (ca.certify("ann", "ann.example"), foreign.certify("eve", "eve.example"));
+    let ann = ca.certify("ann", "ann.example");
+    let eve = foreign.certify("eve", "eve.example");
     let edge_tls = |client_auth| ClientPortTls {
         tls12_ciphers: None,
         certificate: server.certificate.clone(),
@@ -234,7 +238,8 @@ async fn a_plain_acceptor_gives_the_same_stream() {
 #[test]
 fn unusable_files_are_named() {
     let ca = Authority::new();
-    let (one, two) = (ca.certify("one", "x"), ca.certify("two", "x"));
+    let one = ca.certify("one", "x");
+    let two = ca.certify("two", "x");
     let missing = ca.path("missing");
     let empty = ca.path("empty");
     fs::write(&empty, "").unwrap();

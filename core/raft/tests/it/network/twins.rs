@@ -21,7 +21,8 @@ struct Process {
 
 impl Process {
     fn start(id: u64, number: u64, listener: TcpListener) -> Self {
-        let (myself, node) = (Myself::new(id), FakeNode::new());
+        let myself = Myself::new(id);
+        let node = FakeNode::new();
         myself.process.store(number, Ordering::SeqCst);
         let peers = PeerClient::new(myself.clone(), Keyring::default());
         let server = PeerServer::start(listener, PeerServerLimits::default(), peers.clone(), node.clone());
@@ -57,7 +58,8 @@ fn twin_of(original: &Process) -> RejectReason {
 
 /// Starts members 1 and 2. Member 2 knows the address of member 1.
 async fn two() -> (Process, Process) {
-    let (one, two) = (Process::start(1, 10, listen().await), Process::start(2, 20, listen().await));
+    let one = Process::start(1, 10, listen().await);
+    let two = Process::start(2, 20, listen().await);
     one.knows(2, &two);
     two.knows(1, &one);
     (one, two)

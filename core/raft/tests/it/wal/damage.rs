@@ -65,7 +65,8 @@ fn open_error(disk: &SimDisk) -> WalError {
 fn every_flipped_byte_is_noticed() {
     let disk = SimDisk::new(1);
     let ends = six_batches(&disk);
-    let (end, image) = (ends[5], disk.image());
+    let end = ends[5];
+    let image = disk.image();
     // Corrupt the header and every byte of every record. The high-water mark records how far the log reached.
     for at in (0..160).chain((160..HEADER).step_by(61)).chain(HEADER..end) {
         let damaged = with_change(&image, &segment(1), |bytes| bytes[at] ^= 0x20);

@@ -234,7 +234,8 @@ proptest! {
         run(async {
             let disk = SimDisk::new(0);
             let mut wal = open_with(&disk, options()).expect("a new log opens").0;
-            let (mut term, mut next) = (1, 0);
+            let mut term = 1;
+            let mut next = 0;
             for step in &steps {
                 match *step {
                     Step::Append { count, size, .. } => {

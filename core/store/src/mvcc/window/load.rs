@@ -107,7 +107,8 @@ impl Window {
         let following = self.rows.loaded_keys(&session::key(first)).map_while(session::id_of);
         let following = following.take(ATTACHED_SESSIONS).filter(|id| *id != first);
         let is_unchanged = |key: &&Key| base.get(key).is_some_and(|record| record.mod_revision <= self.at);
-        let (mut keys, mut copied) = (BTreeMap::new(), 0);
+        let mut keys = BTreeMap::new();
+        let mut copied = 0;
         for id in [first].into_iter().chain(following).filter(|id| !self.attached.contains_key(id)) {
             let attached = base.attached(id).inspect(|_| copied += 1);
             keys.insert(id, attached.filter(is_unchanged).cloned().collect());
@@ -166,7 +167,9 @@ impl Window {
 
 /// Copies up to `limit` rows from one end of a span, and shortens the span to them.
 fn copy_rows(base: View<'_>, mut span: Span, order: Order, limit: usize) -> Load {
-    let (mut all, mut rows, mut bytes) = (base.range(span.bounds()), Vec::new(), 0);
+    let mut all = base.range(span.bounds());
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     while let Some((key, record)) = if order == Order::Ascending { all.next() } else { all.next_back() } {
         rows.push((key.clone(), record.clone()));
         bytes += record.value.len();

@@ -18,7 +18,8 @@ fn session_list_after_the_maximum_id_is_empty_at_any_revision() {
 
 #[test]
 fn revision_bump_can_reach_a_past_epoch_but_not_a_future_one() {
-    let (mut node, epoch) = (Node::new(), Epoch(1_800_000_000));
+    let mut node = Node::new();
+    let epoch = Epoch(1_800_000_000);
     node.now = epoch.0 * 1000;
     assert!(node.ask(EtcdCommand::BumpRevision(Revision(epoch.long_start().0 + 5))).result.is_ok());
     assert!(node.ask(EtcdCommand::BumpRevision(Epoch(epoch.0 + 10).long_start())).result.is_err());
@@ -38,7 +39,8 @@ fn long_key_is_accepted_only_from_level_5() {
 /// Rewrites each key with its current value, so that the row has each value twice. Returns whether the history keeps
 /// the change.
 fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> bool {
-    let (mut node, mut then) = (Node::new(), Vec::new());
+    let mut node = Node::new();
+    let mut then = Vec::new();
     for key in (0..count).map(|number| kv(&format!("{number:06}"))) {
         node.act(Action::One(Operation::Put(command::Put {
             key: key.clone(),
@@ -73,7 +75,8 @@ fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> b
 #[ignore = "slow tier: applies a change of the largest size"]
 fn the_largest_change_that_is_kept_fits_a_row_of_a_snapshot() {
     // With its key and the history's overhead per event, the value takes 1 MiB.
-    let (value, most) = (vec![0xff; (1 << 20) - 7 - 128], CHANGE_BYTES >> 20);
+    let value = vec![0xff; (1 << 20) - 7 - 128];
+    let most = CHANGE_BYTES >> 20;
     assert!(is_kept_in_a_row(most, &value, &ContentType::Binary));
     assert!(!is_kept_in_a_row(most + 1, &value, &ContentType::Binary));
     // The history does not count these names.

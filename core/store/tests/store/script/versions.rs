@@ -83,11 +83,13 @@ impl Script {
     }
 
     fn diff(&self, scope: &Scope, from: Revision) -> Result<Vec<String>, Rejection> {
-        let (versions, mut lines) = (self.store.versions(), Vec::new());
+        let versions = self.store.versions();
+        let mut lines = Vec::new();
         versions.check_revision(scope, from)?;
         for key in self.keys_with_versions(scope) {
             if let Some(it) = versions.difference_within(scope, &key, [from, self.store.revision()])? {
-                let (before, after) = (self.state(it.before.as_ref()), self.state(it.after.as_ref()));
+                let before = self.state(it.before.as_ref());
+                let after = self.state(it.after.as_ref());
                 lines.push(format!("{}: {before} -> {after}", self.name(&key)));
             }
         }

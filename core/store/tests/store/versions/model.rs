@@ -109,7 +109,8 @@ impl Model {
 
     /// Applies a write, and records a version for each key whose value it changes.
     fn write(&mut self, store: &mut Store, action: Action) -> Result<(), Rejection> {
-        let (before, revision) = (values(store), store.revision());
+        let before = values(store);
+        let revision = store.revision();
         let result = apply(store, action).map(|_| ());
         let after = values(store);
         for key in NAMES.map(kv).into_iter().filter(|key| self.keep > 0 && key.name().starts_with(b"c/")) {

@@ -50,7 +50,8 @@ impl Generator {
     }
 
     fn self_service(&mut self) -> AuthChange {
-        let (label, span) = (self.pick(&["laptop", "phone"]).into(), self.ttl().unwrap_or(Millis(60_000)));
+        let label = self.pick(&["laptop", "phone"]).into();
+        let span = self.ttl().unwrap_or(Millis(60_000));
         match self.below(4) {
             0 => AuthChange::IssueOwn { label, digest: self.secret(), ttl: span },
             1 => AuthChange::RevokeOwn(label),

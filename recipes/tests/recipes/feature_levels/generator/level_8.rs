@@ -25,7 +25,8 @@ impl Generator {
         let note = self.chance(50).then(|| self.pick(&["slow", "down"]).into());
         match &mut operation {
             service::Operation::Register(it) => {
-                (it.note, it.unverified) = (note, self.chance(40).then_some(true));
+                it.note = note;
+                it.unverified = self.chance(40).then_some(true);
             }
             service::Operation::Renew(_, update) => update.note = note,
             service::Operation::Configure(_, settings) => {
@@ -140,7 +141,8 @@ impl Generator {
     }
 
     fn receive(&mut self) -> queue::Operation {
-        let (max, wait) = (1 + u32::from(self.byte(4)), self.chance(20));
+        let max = 1 + u32::from(self.byte(4));
+        let wait = self.chance(20);
         let terms = queue::QueueReceiveOptions {
             max,
             visibility: VISIBILITY,
@@ -163,7 +165,8 @@ impl Generator {
 
     fn rate_limit(&mut self) -> Action {
         let name = self.pick(&["a", "b"]).into();
-        let (tokens, wait) = (1 + self.below(2), self.ttl().unwrap_or(Millis(0)));
+        let tokens = 1 + self.below(2);
+        let wait = self.ttl().unwrap_or(Millis(0));
         one(RecipeOperation::Rate(if self.chance(10) {
             rate::Operation::Reset(name)
         } else {
@@ -172,8 +175,9 @@ impl Generator {
     }
 
     pub(super) fn schedule(&mut self) -> Action {
-        let (name, timing, now) =
-            (NAME.into(), Timing::Every(Millis(1_000)), self.store.view().calendar_time());
+        let name = NAME.into();
+        let timing = Timing::Every(Millis(1_000));
+        let now = self.store.view().calendar_time();
         let defined = schedule::read(self.store.view(), NAME).map(|it| it.defined).unwrap_or_default();
         let state = schedule::read_state(self.store.view(), NAME);
         let due = state.and_then(|it| it.upcoming.first().copied()).unwrap_or(now);
@@ -209,9 +213,12 @@ impl Generator {
     }
 
     pub(super) fn nested_lock(&mut self) -> Action {
-        let (session, lock, mode) =
-            (self.session(), self.pick(&["x", "y", "z"]).into(), lock::Mode::Exclusive);
-        let (attach, owner, wait) = (Attach::Session(session), "".into(), true);
+        let session = self.session();
+        let lock = self.pick(&["x", "y", "z"]).into();
+        let mode = lock::Mode::Exclusive;
+        let attach = Attach::Session(session);
+        let owner = "".into();
+        let wait = true;
         let within = self.chance(70).then(|| vec![self.session()]);
         one(match self.below(10) {
             0 | 1 => return Action::One(Operation::OpenSession(OpenSession::new(session, Millis(5_000)))),
@@ -221,7 +228,9 @@ impl Generator {
                 lock::Operation::AcquireMany(lock::AcquireMany { locks, attach, owner, wait, within })
             }
             _ => {
-                let (meta, reentrant, convert) = ("".into(), false, false);
+                let meta = "".into();
+                let reentrant = false;
+                let convert = false;
                 lock::Operation::Acquire(lock::Acquire {
                     lock,
                     mode,
@@ -246,7 +255,9 @@ impl Generator {
                 topic::Operation::Subscribe { name, settings, start: topic::Start::First }
             }
             1 => {
-                let (headers, content_type, body) = (Vec::new(), ContentType::Text, self.value());
+                let headers = Vec::new();
+                let content_type = ContentType::Text;
+                let body = self.value();
                 let message =
                     topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None };
                 topic::Operation::Publish(topic::Publish {

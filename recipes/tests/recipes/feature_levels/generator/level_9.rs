@@ -70,7 +70,8 @@ impl Generator {
 
     /// Returns a run that fills the quota with messages, and then each share of the reserve up to its limit.
     pub fn exhaust_reserve() -> Vec<(Timestamp, Vec<u8>)> {
-        let (mut this, ttl) = (Self::new(0), Millis(60_000));
+        let mut this = Self::new(0);
+        let ttl = Millis(60_000);
         let Operation::Put(put) = this.put() else { unreachable!() };
         let put = Put { attach: Attach::None, precondition: Precondition::None, ..put };
         let settings = Settings { quota_bytes: 2 << 20, ..this.store.settings().clone() };
@@ -150,8 +151,9 @@ impl Generator {
     /// Returns an ack, a nack, or an ack with a job's result, which may use the quota's reserve.
     pub(super) fn settle(&mut self, receipts: queue::Receipts) -> Action {
         if self.chance(35) {
-            let (uncounted, fatal, reason) =
-                (self.chance(30), self.chance(20), self.pick(&["", "busy"]).into());
+            let uncounted = self.chance(30);
+            let fatal = self.chance(20);
+            let reason = self.pick(&["", "busy"]).into();
             return one(queue::Operation::Nack(
                 receipts,
                 queue::Nack { delay: None, uncounted, fatal, reason },

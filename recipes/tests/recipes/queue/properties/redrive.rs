@@ -25,7 +25,9 @@ impl Run {
     pub(super) fn redrive_ids(&mut self, indexes: &[usize], revision: u64) -> Result<(), TestCaseError> {
         let letters = self.dead_letters(usize::MAX);
         let unknown = MessageId { revision: Revision(0), number: 0 };
-        let (mut ids, mut origins, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut origins = Vec::new();
+        let mut skipped = Vec::new();
         for letter in indexes.iter().map(|index| letters.get(*index)) {
             let id = letter.map_or(unknown, |letter| letter.id);
             match letter.filter(|_| !ids.contains(&id)) {

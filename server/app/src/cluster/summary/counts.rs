@@ -79,7 +79,8 @@ impl SharedCounts {
 
     async fn recount(&self, app: &App, families: Vec<&'static str>) {
         for family in families.into_iter().take_while(|_| !app.is_draining()) {
-            let (began, time) = (Instant::now(), super::now());
+            let began = Instant::now();
+            let time = super::now();
             // A scan fails if the history is compacted under it. The previous count then stays, and is still due.
             let Ok(found) = scan::count_family(app, family).await else { continue };
             let reuse_until = began
@@ -106,7 +107,9 @@ impl Counts {
     pub(super) fn add_to(&self, summary: &mut Summary, app: &App, filter: &ReadFilter) {
         let row = |family: &str, total, attention| {
             let mut row = api::FamilyCount::default();
-            (row.family, row.total, row.attention) = (family.to_owned(), total, attention);
+            row.family = family.to_owned();
+            row.total = total;
+            row.attention = attention;
             row
         };
         summary.counts.push(row("kv", app.node.read(Store::key_count) as u64, None));

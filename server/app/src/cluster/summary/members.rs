@@ -34,7 +34,8 @@ impl SharedSurvey {
         if let Some((_, survey)) = last.as_ref().filter(|(began, _)| *began >= not_before) {
             return survey.clone();
         }
-        let (began, time) = (Instant::now(), runtime::wall_clock());
+        let began = Instant::now();
+        let time = runtime::wall_clock();
         let health = app.node.gather_health().await.into_iter().collect();
         let quota_bytes = app.node.read(|store| store.settings().quota_bytes);
         let why_no_leader = app.node.why_no_leader();
@@ -113,9 +114,11 @@ impl Survey {
 
 fn assess<'a>(member: &MemberStatus, health: Option<&'a MemberHealth>, lag: Option<u64>) -> Assessed<'a> {
     let role = if member.voter { Role::Voter } else { Role::Learner };
-    let (name, client_url) = (member.member.name.clone(), member.member.client.clone());
+    let name = member.member.name.clone();
+    let client_url = member.member.client.clone();
     let mut summary = MemberSummary::new(member.id.to_string(), name, role, client_url);
-    (summary.leader, summary.lag) = (member.leader, lag);
+    summary.leader = member.leader;
+    summary.lag = lag;
     let mut report = None;
     (summary.state, summary.problem) = match health {
         None => (MemberState::Unknown, Some("has just been added".to_owned())),
@@ -158,7 +161,8 @@ impl Assessed<'_> {
 
     /// Describes what fails between two members, or returns `None` if nothing does.
     fn link_problem(&self, other: &Self) -> Option<String> {
-        let (own, theirs) = (&self.summary.name, &other.summary.name);
+        let own = &self.summary.name;
+        let theirs = &other.summary.name;
         let calls = (self.cannot_reach(other), other.cannot_reach(self));
         let large_packets = (self.loses_large_packets_to(other), other.loses_large_packets_to(self));
         Some(match (calls, large_packets) {

@@ -52,7 +52,8 @@ impl SharedExpiries {
     }
 
     fn current(&self, app: &App) -> Arc<TokenExpiries> {
-        let (policy, now) = (app.node.read(|store| store.policy().version().clone()), local_log_time());
+        let policy = app.node.read(|store| store.policy().version().clone());
+        let now = local_log_time();
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(scan) = last.as_ref().filter(|scan| scan.policy == policy && now < scan.valid_until) {
             return scan.expiries.clone();

@@ -100,7 +100,8 @@ impl Resolver<'_> {
             query.resolved_bytes = Some(u64::MAX);
             return Ok(Resolved::Nothing);
         };
-        (self.budget, query.resolved_bytes) = (left, Some(bytes as u64));
+        self.budget = left;
+        query.resolved_bytes = Some(bytes as u64);
         Ok(Resolved::Range(found))
     }
 }

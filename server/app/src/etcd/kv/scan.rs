@@ -93,7 +93,8 @@ async fn visit(
         let newest = store.revision();
         scan_memory(store, keys, at.unwrap_or(newest), visitor).map(|scanned| (newest, scanned))
     })?;
-    let (at, mut rest) = (at.unwrap_or(newest), None);
+    let at = at.unwrap_or(newest);
+    let mut rest = None;
     loop {
         match scanned {
             Scanned::All => return Ok(newest),
@@ -133,7 +134,8 @@ async fn scan_archive(
     visitor: &mut impl Visitor,
 ) -> Result<(), ApiError> {
     let mut reader = app.node.pinned_reader(Some(at)).expecting(visitor.wanted());
-    let (first, mut visited) = (keys.first().clone(), 0);
+    let first = keys.first().clone();
+    let mut visited = 0;
     loop {
         let wanted = visitor.wanted();
         if wanted == 0
@@ -166,7 +168,8 @@ fn copy_batch(
     keys: &EtcdKeyRange,
     limit: usize,
 ) -> (Vec<(Key, Arc<Record>)>, Option<EtcdKeyRange>) {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for (key, record) in keys.records(view) {
         bytes += key.as_bytes().len() + record.value.len();
         batch.push((key.clone(), record.clone()));

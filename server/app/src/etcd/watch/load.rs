@@ -48,7 +48,8 @@ impl Loader {
         (after, upto): (Revision, Revision),
         max_bytes: usize,
     ) -> Load {
-        let (app, slots) = (app.clone(), self.0.clone());
+        let app = app.clone();
+        let slots = self.0.clone();
         let read = async move {
             let slot = slots.acquire_owned().await.ok();
             (load(&app, selection, (after, upto), max_bytes.min(LOAD_BYTES)).await, slot)

@@ -59,11 +59,13 @@ pub enum WatcherRead {
 impl Watcher {
     /// Creates a watch. Also returns the node's revision.
     pub fn new(app: &App, request: WatcherOptions, waker: Waker) -> Result<(Self, Revision), ApiError> {
-        let (slot, watch) = (app.admit_etcd_watch()?, app.node.watch(request.selection.clone()));
+        let slot = app.admit_etcd_watch()?;
+        let watch = app.node.watch(request.selection.clone());
         let (newest, floor) = app.node.read(|store| (store.revision(), store.etcd_compact_revision()));
         let after = request.from.map_or(newest, |from| Revision(from.0.saturating_sub(1)));
         let is_too_old = after.next() < floor;
-        let (options, pace) = (request, Pace::Behind);
+        let options = request;
+        let pace = Pace::Behind;
         let watcher = Self {
             options,
             watch,
@@ -190,7 +192,9 @@ impl Watcher {
     /// Returns the next relevant changes and advances past them. `None` if they are not in memory.
     fn changes(&mut self, store: &Store, upto: Option<Revision>) -> Option<Vec<Arc<Change>>> {
         let all = store.changes_after(self.after).ok()?;
-        let (mut changes, mut seen, mut bytes) = (Vec::new(), 0, 0);
+        let mut changes = Vec::new();
+        let mut seen = 0;
+        let mut bytes = 0;
         for change in all.take_while(|change| upto.is_none_or(|upto| change.revision <= upto)) {
             if change.events.iter().any(|event| self.wants(event)) {
                 bytes += change.bytes();

@@ -99,7 +99,8 @@ impl ObjectCounts {
 async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCounter, u64) {
     let (cost, batch) =
         if topic::is_pattern(subject) { (SEARCH_COST, 1) } else { (OBJECT_COST, OBJECTS_PER_BATCH) };
-    let (mut all, mut behind_retention) = (Vec::<PendingLag>::new(), 0);
+    let mut all = Vec::<PendingLag>::new();
+    let mut behind_retention = 0;
     loop {
         let mut read = |view: View<'_>, name: String| {
             let name = SubscriptionName { subject: subject.into(), name: name.into() };

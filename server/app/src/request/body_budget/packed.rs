@@ -95,11 +95,13 @@ impl io::Write for Packer {
 /// Packs `json[from..]` in place, and returns the number of bytes saved.
 pub fn pack(json: &mut Vec<u8>, from: usize) -> usize {
     let Some(tail) = json.get_mut(from.max(SMALL)..).filter(|tail| tail.contains(&b'\\')) else { return 0 };
-    let (mut read, mut written) = (0, 0);
+    let mut read = 0;
+    let mut written = 0;
     while read < tail.len() {
         let (byte, length) = control(&tail[read..]).map_or((tail[read], 1), |byte| (byte, ESCAPE_BYTES));
         tail[written] = byte;
-        (read, written) = (read + length, written + 1);
+        read = read + length;
+        written = written + 1;
     }
     json.truncate(json.len() - (read - written));
     read - written
@@ -168,7 +170,8 @@ mod tests {
             let packed = writer.finish();
             assert_eq!(packed.length, json.len());
             assert!(packed.bytes.len() < json.len() * 3 / 4, "{size}");
-            let (mut rest, mut sent) = (BodyBudget::new(0).keep_packed(packed.bytes, 0), Vec::new());
+            let mut rest = BodyBudget::new(0).keep_packed(packed.bytes, 0);
+            let mut sent = Vec::new();
             while let Some(piece) = rest.next_chunk() {
                 let piece = piece.unwrap();
                 assert!(piece.len() <= SMALL);

@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn a_late_critical_problem_displaces_earlier_warnings() {
-        let (mut first, mut second) = (Problems::default(), Problems::default());
+        let mut first = Problems::default();
+        let mut second = Problems::default();
         for problems in [&mut first, &mut second] {
             (0..150).for_each(|number| problems.add(Kind::DeadLetters.item(number.to_string())));
         }

@@ -279,9 +279,12 @@ pub async fn leave(
     if is_strict {
         app.require_rule(FeatureLevel::records_removed_parties, caller.deadline).await?;
     }
-    let (name, id, session) = (claim.barrier.clone(), claim.id.clone(), claim.session);
+    let name = claim.barrier.clone();
+    let id = claim.id.clone();
+    let session = claim.session;
     let end = caller.received + wait.as_duration();
-    let (resource, requested_generation) = (barrier::claimed_resource(&name, &id, session), claim.generation);
+    let resource = barrier::claimed_resource(&name, &id, session);
+    let requested_generation = claim.generation;
     let done =
         match (app.release_claim(caller, resource, Operation::Leave(claim)).await, requested_generation) {
             // The party has already left, and is checking again whether the others have.
@@ -316,8 +319,11 @@ pub async fn leave(
     };
     // The party has left, however the wait for the others ends.
     app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
-    let (app, replayed, way_out) = (app.clone(), done.replayed, barrier::exit_key(&name, &id));
-    let (selection, watched) = (Selection::Key(way_out.clone()), way_out.clone());
+    let app = app.clone();
+    let replayed = done.replayed;
+    let way_out = barrier::exit_key(&name, &id);
+    let selection = Selection::Key(way_out.clone());
+    let watched = way_out.clone();
     let read_fn = move |store: &Store| store.get(&watched).is_none().then_some(());
     let waited = app.wait_until(selection, end, read_fn).await.with_unknown_effect();
     waited.and_then(move |(_, revision)| {

@@ -93,7 +93,8 @@ impl Attribution {
     /// effect. For example, the client that releases a lock is the author of `released`, but not of the waiter's
     /// `acquired`.
     pub fn author<'c>(&self, change: &'c Change, index: usize) -> Option<&'c Principal> {
-        let (author, event) = (change.author()?, &change.events[index]);
+        let author = change.author()?;
+        let event = &change.events[index];
         // A receive or a nack drops the expired messages that it comes across.
         if change.explanation(index).is_some_and(|it| it.cause == EventCause::Expired as u8) {
             return None;
@@ -115,7 +116,8 @@ impl Attribution {
     /// Returns the details of the event at `index`. A claim or delivery without an `owner` gets its session's name.
     #[must_use]
     pub fn details(&self, change: &Change, index: usize) -> EventDetails {
-        let (event, mut details) = (&change.events[index], recipes::event_details(change, index));
+        let event = &change.events[index];
+        let mut details = recipes::event_details(change, index);
         if details.owner.is_none()
             && WITH_OWNERS.contains(&recipes::resource_type_name(event.key.resource_type()))
         {
@@ -178,7 +180,8 @@ async fn archived_session_record(
     key: Key,
     revision: Revision,
 ) -> Result<(Option<Arc<Record>>, Revision), HistoryError> {
-    let (mut after, newest) = (Revision(revision.0.saturating_sub(1)), app.revision());
+    let mut after = Revision(revision.0.saturating_sub(1));
+    let newest = app.revision();
     let selections = [Selection::Key(key)];
     while after < newest {
         let run = match app.node.changes_after(after, newest, &selections, 1).await {

@@ -101,7 +101,9 @@ pub async fn count(
     keys: &KeySelector,
     at: Option<Revision>,
 ) -> Result<(u64, Revision), HistoryError> {
-    let (mut start, end, mut count) = (name(keys.start()), keys.end(), 0);
+    let mut start = name(keys.start());
+    let end = keys.end();
+    let mut count = 0;
     let mut reader = app.node.pinned_reader(at);
     loop {
         let read_fn = |view: View<'_>| (count_batch(view, &start, end.as_ref()), view.revision());
@@ -115,10 +117,12 @@ pub async fn count(
 
 /// Counts one batch of keys. Also returns where the next batch starts, if there is one.
 fn count_batch(view: View<'_>, start: &Key, end: Option<&Key>) -> (usize, Option<Key>) {
-    let (mut found, mut last) = (0, None);
+    let mut found = 0;
+    let mut last = None;
     let read = Miss::catch(|| {
         for (key, _) in view.span(start, end).take(COUNT_BATCH) {
-            (found, last) = (found + 1, Some(key));
+            found = found + 1;
+            last = Some(key);
         }
     });
     match read {

@@ -147,7 +147,8 @@ impl PageReader<'_> {
         begun: Instant,
     ) -> bool {
         let is_sliced = self.query.contains.is_some() || self.query.delimiter.is_some();
-        let (scanned_before, mut steps) = (self.page.scanned, 0);
+        let scanned_before = self.page.scanned;
+        let mut steps = 0;
         for (key, record) in keys {
             if matches!(self.page.rows.last(), Some(KeyListRow::Folder(name)) if key.name().starts_with(name))
             {
@@ -222,7 +223,8 @@ impl KeyListQuery<'_> {
 
     /// The start and end of the keys that follow a key, or all keys of a folder. `None` if the range is empty.
     fn range_after(&self, last: Option<&[u8]>) -> Option<(Key, Option<Key>)> {
-        let (mut start, mut end) = (self.keys.start().to_vec(), self.keys.end_name());
+        let mut start = self.keys.start().to_vec();
+        let mut end = self.keys.end_name();
         // A client can forge a cursor, so it only ever narrows the range that was requested and authorized.
         match (last, self.order) {
             (None, _) => {}

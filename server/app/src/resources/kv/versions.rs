@@ -72,7 +72,8 @@ async fn collect(
     most: usize,
     versions: &mut Vec<KeyVersion>,
 ) -> Result<bool, HistoryError> {
-    let (selections, mut bytes) = ([Selection::Key(key.clone())], 0);
+    let selections = [Selection::Key(key.clone())];
+    let mut bytes = 0;
     loop {
         if next.is_none() {
             next = app.node.last_event(key, upto).await?.map(|(change, _)| change.revision);
@@ -93,7 +94,8 @@ async fn collect(
             next = event.previous.as_ref().map(|previous| previous.mod_revision);
         }
         let Some(older) = slice.older else { return Ok(false) };
-        (upto, next) = (older, next.filter(|next| *next <= older));
+        upto = older;
+        next = next.filter(|next| *next <= older);
         tokio::task::yield_now().await;
     }
 }

@@ -194,7 +194,8 @@ async fn purge_in_batches(
         let done = moved(app.run_recipe(caller.part(part).with_deadline(app.deadline()), purge).await?)?;
         let (count, more) = done.outcome;
         all.outcome += count;
-        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
+        all.revision = done.revision;
+        all.replayed = all.replayed || done.replayed;
         if !more {
             break;
         }

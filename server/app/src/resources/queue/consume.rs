@@ -67,7 +67,8 @@ pub async fn consume(
 ) -> Result<AppReply<HoldStream<QueueConsumer>>, ApiError> {
     let ConsumeRequest { queue, terms, open, wait, owner } = request;
     check_owner_supported(app, &caller, owner.as_deref()).await?;
-    let (terms, alone) = (with_this_node(app, terms), caller.unconditional());
+    let terms = with_this_node(app, terms);
+    let alone = caller.unconditional();
     let AppReply { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
     if replayed {
         // It is unknown how much of the first stream arrived, so redeliver everything that it has not settled.
@@ -170,7 +171,8 @@ impl QueueConsumer {
         holding: &HoldState<QueueReceived>,
         operation: Operation,
     ) -> Result<Option<Delivered>, ApiError> {
-        let (queue, caller) = (self.queue.clone(), holding.caller.clone().with_deadline(self.app.deadline()));
+        let queue = self.queue.clone();
+        let caller = holding.caller.clone().with_deadline(self.app.deadline());
         let DeliveryReply { done, mut undo_guard, .. } =
             self.app.deliver(caller, &operation.into(), undo_receive(queue, false)).await?;
         self.app.catch_up(done.revision).await?;
@@ -183,7 +185,8 @@ impl QueueConsumer {
                 Ok(Some(delivered))
             }
             Some(Outcome::Waiting { ticket, .. }) => {
-                (self.ticket, self.place) = (Some(ticket), Some(undo_guard));
+                self.ticket = Some(ticket);
+                self.place = Some(undo_guard);
                 Ok(None)
             }
             other => Err(ApiError::unexpected_outcome(&other)),

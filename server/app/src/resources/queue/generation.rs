@@ -99,7 +99,8 @@ pub(super) fn first_items(view: View<'_>, queue: &str, slot: u64) -> Vec<Message
 
 /// Decodes as many items as fit in one response, and returns whether there are more.
 pub(super) fn decode_items(found: &[MessageHandle]) -> (Vec<MessageDetails>, bool) {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     for item in found.iter().take(MAX_ITEMS) {
         if bytes >= MAX_RECEIVE_BYTES {
             break;

@@ -107,13 +107,15 @@ pub async fn send_and_wait(
     // Admit the waiter before sending, so that a rejection leaves no item behind.
     let place = app.admit_waiter()?;
     let done = send_single(app, caller, request).await?;
-    let (sent, sent_at) = (done.outcome, done.revision);
+    let sent = done.outcome;
+    let sent_at = done.revision;
     // The queue may have been reconfigured since the check.
     if sent.generation.is_none() && !sent.duplicate {
         return Ok(Deferred::Ready(done.map(|sent| AwaitedItem { sent, sent_at, own: None })));
     }
     app.catch_up(sent_at).await.map_err(ApiError::with_unknown_effect)?;
-    let (app, end) = (app.clone(), Instant::now() + wait.as_duration());
+    let app = app.clone();
+    let end = Instant::now() + wait.as_duration();
     Ok(Deferred::Pending(Box::pin(async move {
         let own =
             wait_for_release(&app, &queue, sent.id, end).await.map_err(ApiError::with_unknown_effect)?;
@@ -172,7 +174,8 @@ pub async fn hold_item(
     let queue = request.queue.clone();
     let alone = caller.unconditional();
     let done = send_single(app, caller, request).await?;
-    let (sent, revision) = (done.outcome, done.revision);
+    let sent = done.outcome;
+    let revision = done.revision;
     let outcome = match sent.session {
         Some(session) => {
             let opened = HoldSession { session, replayed: done.replayed, wait: None };

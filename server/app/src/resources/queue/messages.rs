@@ -113,7 +113,9 @@ impl MessageSelector {
 
     /// Lists the positions of the messages after a given position.
     fn positions(&self) -> impl ListNames + 'static {
-        let (queue, state, generation) = (self.queue.clone(), self.state, self.generation);
+        let queue = self.queue.clone();
+        let state = self.state;
+        let generation = self.generation;
         move |view: View<'_>, after: Option<&str>, limit: usize| {
             let after = after.map(unhex);
             let positions = match generation {

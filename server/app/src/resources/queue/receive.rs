@@ -72,7 +72,8 @@ pub async fn receive(
     let wait = options.wait.is_some_and(|wait| !wait.is_zero());
     if wait && options.attach == Attach::None {
         let (attach, private) = session::private(app.epoch(), TTL_DEFAULT);
-        (options.attach, options.private) = (attach, Some(private));
+        options.attach = attach;
+        options.private = Some(private);
     }
     let terms = if wait { with_this_node(app, terms) } else { terms };
     let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks, owner };

@@ -35,7 +35,8 @@ pub struct Redriven {
 pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Result<AppReply<u64>, ApiError> {
     let RedriveRequest { queue, to, rate, max: most } = request;
     let mut all = AppReply { revision: Revision(0), replayed: false, outcome: 0 };
-    let (begun, mut after) = (Instant::now(), None);
+    let begun = Instant::now();
+    let mut after = None;
     for part in 0.. {
         // With a rate, use ten batches per second. Otherwise use the largest batches.
         let slice = rate.map_or(MAX_MESSAGES_PER_ENTRY as u64, |rate| rate.div_ceil(10));
@@ -53,7 +54,8 @@ pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Resu
             other => return Err(ApiError::unexpected_outcome(&other)),
         };
         all.outcome += count;
-        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
+        all.revision = done.revision;
+        all.replayed = all.replayed || done.replayed;
         if !more || all.outcome >= most {
             break;
         }
@@ -93,7 +95,8 @@ pub async fn redrive_ids(
         remaining = remaining.get(handled..).unwrap_or_default();
         all.outcome.count += count;
         all.outcome.skipped.extend(skipped);
-        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
+        all.revision = done.revision;
+        all.replayed = all.replayed || done.replayed;
         if remaining.is_empty() {
             break;
         }

@@ -84,11 +84,14 @@ impl MessageSelector {
         let lister = self.lister(|handle| handle);
         let value_bytes = if filter.contains.is_some() { usize::MAX } else { 0 };
         let mut after = after.or_else(|| self.first_candidate(filter));
-        let (mut scanned, mut bytes, mut yielded_at) = (0, 0, 0);
+        let mut scanned = 0;
+        let mut bytes = 0;
+        let mut yielded_at = 0;
         let mut reader = app.node.pinned_reader(at);
         loop {
             let batch = lister.read_batch(&mut reader, after.as_deref(), usize::MAX).await?;
-            let (revision, length) = (batch.revision, batch.items.len());
+            let revision = batch.revision;
+            let length = batch.items.len();
             for (index, (position, handle)) in batch.items.into_iter().enumerate() {
                 after = Some(position);
                 let Some(handle) = handle else { continue };

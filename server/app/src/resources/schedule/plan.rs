@@ -71,7 +71,9 @@ mod tests {
         let mut state = State::default();
         state.timing_starts = Timestamp(timing_starts);
         let schedule = Schedule { definition, defined: Revision(1), state };
-        let (mut due, mut fired, mut missed) = (Timestamp(HOUR), Vec::new(), 0);
+        let mut due = Timestamp(HOUR);
+        let mut fired = Vec::new();
+        let mut missed = 0;
         while due.0 <= now {
             due = match next_action("s", &schedule, due, Timestamp(now)) {
                 Action::Fire(_, following) => {

@@ -78,7 +78,8 @@ fn next_occurrence(cron: &Cron, zone: &TimeZone, start: jiff::Timestamp) -> Opti
     }
     let mut offset = zone.to_offset(start);
     for change in zone.following(start).take_while(|it| next.is_none_or(|next| it.timestamp() < next)) {
-        let (at, before) = (change.timestamp(), std::mem::replace(&mut offset, change.offset()));
+        let at = change.timestamp();
+        let before = std::mem::replace(&mut offset, change.offset());
         let Some(unchanged) = next_in(before.to_time_zone(), at, true) else { break };
         if unchanged.as_second() - at.as_second() < i64::from(offset.seconds() - before.seconds()) {
             return Some(at);

@@ -22,7 +22,8 @@ pub async fn renew(
     named: &InstanceRef,
     mut news: InstanceUpdate,
 ) -> Result<AppReply<InstanceSnapshot>, ApiError> {
-    let (received, deadline) = (caller.received, caller.deadline);
+    let received = caller.received;
+    let deadline = caller.deadline;
     // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
     if news.note.is_some() && !app.has_rule(FeatureLevel::instance_health_details, deadline).await? {
         news.note = None;
@@ -43,7 +44,8 @@ pub async fn renew(
     }
     if !caller.guards.is_empty() || has_changes(&instance, &news) {
         let done = change(app, caller, Operation::Renew(named.clone(), news)).await?;
-        (instance, revision) = (done.outcome, done.revision);
+        instance = done.outcome;
+        revision = done.revision;
     }
     let valid_for = match instance.session() {
         None => None,

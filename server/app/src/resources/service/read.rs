@@ -51,8 +51,9 @@ impl MatchingInstances {
         let any = Filter { healthy: false, ..filter.clone() };
         let admitted = |row: StoredInstance| {
             let (_, it) = row.read();
-            let (is_healthy, is_wanted, is_permanent) =
-                (it.is_healthy(), it.is_expected_up(), it.session().is_none());
+            let is_healthy = it.is_healthy();
+            let is_wanted = it.is_expected_up();
+            let is_permanent = it.session().is_none();
             any.admits(&it).then_some(InstanceMatch { row, is_healthy, is_wanted, is_permanent })
         };
         let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
@@ -82,7 +83,8 @@ impl MatchingInstances {
 /// Reads the instances of a service that match a filter. `None` if there is no such service.
 pub async fn read(app: &App, name: &str, filter: Filter) -> ObjectAtRevision<Option<MatchingInstances>> {
     let taken = read_rows(&app.node, name).await;
-    let (revision, is_large) = (taken.revision, taken.rows.len() > BATCH_SIZE);
+    let revision = taken.revision;
+    let is_large = taken.rows.len() > BATCH_SIZE;
     let matching = move || MatchingInstances::of_service(taken, &filter);
     let snapshot = if is_large { run_blocking(matching).await } else { matching() };
     ObjectAtRevision { value: snapshot, revision, is_large }
@@ -98,7 +100,8 @@ pub fn is_large(app: &App, name: &str) -> bool {
 /// revision.
 pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, MatchingInstances)>, Revision) {
     let revision = app.revision();
-    let (mut found, mut last) = (Vec::new(), None::<String>);
+    let mut found = Vec::new();
+    let mut last = None::<String>;
     loop {
         let names = app.node.read(|store| service::names(store.view(), prefix, last.as_deref(), BATCH_SIZE));
         let mut services = Vec::with_capacity(names.len());
@@ -204,7 +207,9 @@ pub async fn pick(
         return Ok(Deferred::Ready(require_candidate(app, name, picked)?));
     };
     let waited = Box::pin(wait(app, name, filter, 1, end)).await?;
-    let (app, name, filter) = (app.clone(), name.to_owned(), filter.clone());
+    let app = app.clone();
+    let name = name.to_owned();
+    let filter = filter.clone();
     let again = async move {
         if let Deferred::Pending(waited) = waited {
             waited.await?;

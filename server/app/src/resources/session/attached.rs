@@ -118,10 +118,12 @@ impl App {
         mut waits: Vec<&mut AttachedWait>,
     ) -> Result<(), HistoryError> {
         waits.sort_unstable_by(|one, other| other.key.cmp(&one.key));
-        let (mut reader, mut walk) = (self.node.pinned_reader(Some(at)), PositionScanner::default());
+        let mut reader = self.node.pinned_reader(Some(at));
+        let mut walk = PositionScanner::default();
         while !waits.is_empty() {
             let read_fn = |view: View<'_>| {
-                let (mut walk, mut rows) = (walk.clone(), ROWS);
+                let mut walk = walk.clone();
+                let mut rows = ROWS;
                 let positions =
                     waits.iter().rev().map_while(|wait| walk.position(view, &wait.key, &mut rows));
                 (positions.collect::<Vec<_>>(), walk)
@@ -226,7 +228,8 @@ pub fn released(event: &Event) -> Option<EventDescription> {
         ResourceType::KV => Some(describe_plain_key(&event.key)),
         _ => {
             // Describe the key's previous state, not its deletion.
-            let (record, cause) = (event.previous.clone(), Cause::Command);
+            let record = event.previous.clone();
+            let cause = Cause::Command;
             recipes::describe(&Event { key: event.key.clone(), record, previous: None, cause })
         }
     }

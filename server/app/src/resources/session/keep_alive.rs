@@ -47,7 +47,8 @@ impl HoldTarget for HeldSession {
             }
             holding.app.catch_up(self.seen).await?;
         }
-        let (session, seen) = (holding.session, self.seen);
+        let session = holding.session;
+        let seen = self.seen;
         let lost = holding.app.node.read(|store| lost(store, &holding.caller.principal, session, seen));
         self.seen = lost.revision;
         for taken in lost.items {

@@ -70,10 +70,8 @@ pub async fn hold(
     if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
         return Err(rejection_error(&topic::Rejection::NoSubscription).at_revision(app.revision()));
     }
-    let (alone, open) = (
-        caller.unconditional(),
-        OpenSession::new(generate_session_id(app.epoch()), Millis(hold.ttl.as_millis())),
-    );
+    let alone = caller.unconditional();
+    let open = OpenSession::new(generate_session_id(app.epoch()), Millis(hold.ttl.as_millis()));
     let AppReply { revision, replayed, outcome: (session, _) } =
         crate::resources::session::open(app, caller, open).await?;
     // It is unknown how much of an earlier stream arrived, so redeliver everything that it has not settled.
@@ -154,8 +152,8 @@ impl SubscriptionConsumer {
         }
         holding.set_granted(false);
         // Other receivers come and go, so report only changes and a periodic reminder.
-        let (behind, refresh_interval) =
-            (consumer.map(|(_, since, _)| since), holding.ttl().as_duration() / 6);
+        let behind = consumer.map(|(_, since, _)| since);
+        let refresh_interval = holding.ttl().as_duration() / 6;
         if self.reported_blocker.is_some_and(|(reported, at)| {
             reported == behind && at.elapsed() < refresh_interval.min(HEARTBEAT_INTERVAL)
         }) {
@@ -212,7 +210,8 @@ impl HoldTarget for SubscriptionConsumer {
         let flights = self.in_flight();
         let app = &self.receiving.app;
         if flights.len() as u64 >= self.max {
-            (self.queued, self.front) = (None, None);
+            self.queued = None;
+            self.front = None;
             let mut watches = WaiterWatches::default();
             watches.set(&app.node, flights.iter().cloned().map(Selection::Key).collect());
             // A delivery may have been settled between the read and the registration of the watches.
@@ -230,7 +229,8 @@ impl HoldTarget for SubscriptionConsumer {
         }
         let name = &self.receiving.receive.from;
         let line = self.queued.get_or_insert_with(|| {
-            let (lines, name) = (app.receivers.clone(), local_queue_name(name));
+            let lines = app.receivers.clone();
+            let name = local_queue_name(name);
             async move { lines.wait_for_front(name).await }.boxed()
         });
         let first = tokio::select! {
@@ -238,6 +238,7 @@ impl HoldTarget for SubscriptionConsumer {
             first = line => first,
             _ = self.session_watch.changed() => return,
         };
-        (self.queued, self.front) = (None, Some((first, ReceiverScan::new(app, name))));
+        self.queued = None;
+        self.front = Some((first, ReceiverScan::new(app, name)));
     }
 }

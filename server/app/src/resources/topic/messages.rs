@@ -176,7 +176,9 @@ pub async fn read(
     let Some(wait) = wait.filter(|wait| page.is_empty() && !wait.is_zero()) else {
         return Ok(Deferred::Ready(page));
     };
-    let (place, app, end) = (app.admit_waiter()?, app.clone(), Instant::now() + wait.as_duration());
+    let place = app.admit_waiter()?;
+    let app = app.clone();
+    let end = Instant::now() + wait.as_duration();
     Ok(Deferred::Pending(Box::pin(async move {
         let _place = place;
         while page.is_empty() {
@@ -199,7 +201,8 @@ impl TopicMessagePage {
     /// Reads until the page is full or there are no more messages. A page of a pattern ends at a revision boundary.
     async fn read(app: &App, subject: &str, after: MessagePosition, limit: usize, may_miss: bool) -> Self {
         let mut page = Self { found: Vec::new(), gap: None, upto: after, more: false, revision: Revision(0) };
-        let (mut bytes, mut first) = (0, true);
+        let mut bytes = 0;
+        let mut first = true;
         loop {
             let reach = ScanLimits {
                 messages: limit.saturating_sub(page.found.len()),

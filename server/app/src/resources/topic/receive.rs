@@ -69,7 +69,8 @@ pub async fn receive(
     let is_changed = !receiving.settled.is_empty() || !matches!(receiving.receive.attach, Attach::None);
     let mark_unknown_effect =
         move |error: ApiError| if is_changed { error.with_unknown_effect() } else { error };
-    let (slot, end) = (app.admit_waiter().map_err(mark_unknown_effect)?, received + wait.as_duration());
+    let slot = app.admit_waiter().map_err(mark_unknown_effect)?;
+    let end = received + wait.as_duration();
     Ok(Deferred::Pending(Box::pin(async move {
         let _place = slot;
         receiving.wait(answered, end).await.map_err(mark_unknown_effect)
@@ -258,7 +259,8 @@ impl SubscriptionReceiver {
         mut answered: ReceiveAttempt,
         end: Instant,
     ) -> Result<AppReply<SubscriptionReceived>, ApiError> {
-        let (app, name) = (self.app.clone(), self.receive.from.clone());
+        let app = self.app.clone();
+        let name = self.receive.from.clone();
         let mut line = std::pin::pin!(app.receivers.wait_for_front(local_queue_name(&name)));
         let first = loop {
             match app.wait_for_wakeup(&mut line, Some(self.next_wakeup(end))).await {

@@ -86,7 +86,8 @@ impl WatchSource for TopicSource {
         if let Some((from, to)) = self.gap.take() {
             return SourceStep::Frame(WatchFrame::Gap { from, to });
         }
-        let (subject, at) = (&*self.subject, self.at);
+        let subject = &*self.subject;
+        let at = self.at;
         let reach =
             ScanLimits { messages: BATCH, bytes: BATCH_BYTES, scanned: SCAN_LIMIT, whole_revisions: true };
         let (last_loss_seen, lost, ahead, revision) = app.node.read(|store| {

@@ -89,7 +89,8 @@ pub async fn list(
                         found.pop_last();
                     }
                 }
-                (resume, work) = (Some((key.extended(&[&[0]]), newest)), work + 1);
+                resume = Some((key.extended(&[&[0]]), newest));
+                work = work + 1;
                 if work >= SLICE {
                     break;
                 }
@@ -121,7 +122,8 @@ pub async fn diff(
     start: Key,
     limit: usize,
 ) -> Result<DiffPage, ApiError> {
-    let (mut page, mut examined) = (DiffPage { differences: Vec::new(), next: Some(start) }, 0);
+    let mut page = DiffPage { differences: Vec::new(), next: Some(start) };
+    let mut examined = 0;
     let is_full = |page: &DiffPage, examined| page.differences.len() >= limit || examined >= MAX_SCANNED;
     while let Some(start) = page.next.clone().filter(|_| !is_full(&page, examined)) {
         read(app, |versions| {
@@ -136,7 +138,8 @@ pub async fn diff(
                 let old = versions.up_to(&key, from).next();
                 work += 1 + 2 * weight(old.as_ref().and_then(|it| it.record.as_ref()));
                 page.differences.extend(versions.difference_within(scope, &key, [from, to])?);
-                (page.next, examined) = (versions.next_key(scope, &key.extended(&[&[0]])), examined + 1);
+                page.next = versions.next_key(scope, &key.extended(&[&[0]]));
+                examined = examined + 1;
             }
             Ok(())
         })?;

@@ -98,8 +98,8 @@ impl<C: Claim> HoldTarget for HeldClaim<C> {
             ClaimState::Granted(grant) => {
                 self.position = PositionCache::default();
                 let claim = &self.claim_watch.claim;
-                let (overdue, ends) =
-                    (claim.overdue_since(&grant), claim.ends_on_grant(&holding.app, &grant));
+                let overdue = claim.overdue_since(&grant);
+                let ends = claim.ends_on_grant(&holding.app, &grant);
                 if !holding.is_granted() {
                     holding.set_granted(true);
                     holding.send(HoldStreamFrame::Resource((grant, holding.valid_for())));

@@ -60,7 +60,9 @@ impl HistoryScan {
         newest: Revision,
     ) -> Result<Self, HistoryError> {
         let run = app.node.changes_after(after, newest, std::slice::from_ref(selection), BATCH_BYTES).await?;
-        let (mut changes, mut upto, mut bytes) = (run.changes, run.scanned_to, 0);
+        let mut changes = run.changes;
+        let mut upto = run.scanned_to;
+        let mut bytes = 0;
         let excess = changes.iter().enumerate().position(|(index, change)| {
             bytes += change.bytes();
             index > 0 && bytes > BATCH_BYTES

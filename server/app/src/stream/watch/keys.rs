@@ -117,8 +117,8 @@ impl App {
         let slot = self.admit_stream()?;
         let watch = self.node.watch(scope.selection.clone());
         self.prepare_read(caller, &scope.selection, freshness).await?;
-        let (after, ahead) =
-            (begin.after.unwrap_or_default(), if begin.ahead { MAX_REVISIONS_AHEAD } else { 0 });
+        let after = begin.after.unwrap_or_default();
+        let ahead = if begin.ahead { MAX_REVISIONS_AHEAD } else { 0 };
         let is_foreign = self.is_beyond_cluster(caller, after.0, |store| store.revision().0 + ahead).await?;
         let gap_end = match begin.after {
             Some(after) => check_readable(self, std::slice::from_ref(&scope.selection), after).await?,
@@ -163,7 +163,8 @@ impl WatchStream<KeySource> {
 
     /// Rewinds the stream to a saved position.
     pub fn rewind(&mut self, position: SavedWatchPosition) {
-        (self.stage, self.source.at) = (position.0, position.1);
+        self.stage = position.0;
+        self.source.at = position.1;
     }
 }
 
@@ -240,7 +241,8 @@ impl KeySource {
                 SourceStep::Frame(WatchFrame::Changes(changes))
             }
             HistoryScan { end: Some(newest), .. } if lease != self.lease => {
-                (self.at, self.lease) = (KeyCursor::Objects(newest, None), lease);
+                self.at = KeyCursor::Objects(newest, None);
+                self.lease = lease;
                 SourceStep::More
             }
             scan => step_without_changes(&scan),
@@ -279,14 +281,16 @@ impl KeySource {
         }
         Ok(match (&mut self.at, &self.scope.snapshot) {
             (KeyCursor::Records(revision, behind), _) => {
-                let (at, selection) = (*revision, &self.scope.selection);
+                let at = *revision;
+                let selection = &self.scope.selection;
                 let behind = behind.as_ref();
                 let (items, more) = app.node.read_at(at, |view| records(view, selection, behind)).await?;
                 let last = items.last().filter(|_| more).map(|(key, _)| key.clone());
                 (at, SnapshotItems::Records(items), last.map(|last| KeyCursor::Records(at, Some(last))))
             }
             (KeyCursor::Objects(revision, behind), WatchSnapshotKind::Objects(many)) => {
-                let (at, mut items) = (*revision, Vec::new());
+                let at = *revision;
+                let mut items = Vec::new();
                 let last = objects(app, many, behind.clone(), at, &mut items).await?;
                 (at, SnapshotItems::Objects(items), last.map(|last| KeyCursor::Objects(at, Some(last))))
             }
@@ -381,7 +385,8 @@ fn records(view: View<'_>, selection: &Selection, behind: Option<&Key>) -> (Vec<
         Selection::Prefix(prefix) => (Key::from_bytes(prefix), Key::after_prefix(prefix)),
         Selection::Range { start, end } => (Some(start.clone()), Some(end.clone())),
     };
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return (items, false) };
     // An end key in the next resource type means the end of this one.
     let end = end.filter(|end| end.resource_type() == start.resource_type());
@@ -404,7 +409,9 @@ async fn objects(
     at: Revision,
     items: &mut Vec<Vec<u8>>,
 ) -> Result<Option<String>, HistoryError> {
-    let (mut reader, mut left, mut bytes) = (app.node.pinned_reader(Some(at)), PART, 0);
+    let mut reader = app.node.pinned_reader(Some(at));
+    let mut left = PART;
+    let mut bytes = 0;
     while left > 0 {
         let slice = many.read_batch(&mut reader, behind.as_deref(), left).await?;
         left -= slice.items.len();

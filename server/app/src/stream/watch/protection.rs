@@ -58,7 +58,8 @@ impl ProtectionState {
 impl ServiceProtection {
     #[must_use]
     pub fn new(name: String, filter: Filter) -> Arc<Self> {
-        let (is_healthy_only, filter) = (filter.healthy, Filter { healthy: false, ..filter });
+        let is_healthy_only = filter.healthy;
+        let filter = Filter { healthy: false, ..filter };
         Arc::new(Self { name, filter, is_healthy_only, state: Mutex::default() })
     }
 
@@ -117,7 +118,8 @@ impl ServiceProtection {
         at: Revision,
         mut visit: impl FnMut(&StoredInstance, &Instance),
     ) -> Result<(), HistoryError> {
-        let (mut reader, mut last) = (app.node.pinned_reader(Some(at)), None);
+        let mut reader = app.node.pinned_reader(Some(at));
+        let mut last = None;
         loop {
             let rows = reader.read(|view| self.rows(view, last.as_deref())).await?;
             for row in &rows {

@@ -20,7 +20,8 @@ pub fn to_rule(Permission { kind, key, range_end }: &Permission) -> Option<Rule>
         READWRITE => &[Verb::Read, Verb::Write],
         _ => return None,
     };
-    let (first, end) = (Key::new(ResourceType::KV, key), Key::new(ResourceType::KV, range_end));
+    let first = Key::new(ResourceType::KV, key);
+    let end = Key::new(ResourceType::KV, range_end);
     let names = match (&key[..], &range_end[..]) {
         ([], _) => return None,
         (_, []) => NameSet::One(first),
@@ -44,7 +45,8 @@ pub fn from_rule(Rule { verbs, names }: &Rule) -> Option<Permission> {
         (false, false) => return None,
     };
     let names = names.with_resource_type(ResourceType::KV);
-    let (first, end) = (names.first().name(), names.end());
+    let first = names.first().name();
+    let end = names.end();
     let range_end = match names {
         NameSet::One(_) => &[],
         _ if end.resource_type() == ResourceType::KV => end.name(),

@@ -101,8 +101,8 @@ fn check_wildcard_rules(role: &Role, key: &[u8], end: &[u8], left: Verbs) -> Res
 pub async fn grant(call: EtcdCall, request: GrantPermissionRequest) -> GrpcResult<HeaderResponse> {
     let GrantPermissionRequest { name, perm } = request;
     let perm = perm.ok_or_else(|| errors::invalid("permission not given"))?;
-    let (rule, Permission { key, range_end, .. }) =
-        (permission::to_rule(&perm).ok_or_else(invalid_auth_management)?, &perm);
+    let rule = permission::to_rule(&perm).ok_or_else(invalid_auth_management)?;
+    let Permission { key, range_end, .. } = &perm;
     let text = rules::text(&rule);
     if text.len() > rules::RULE_BYTES {
         return Err(coracle_app::error::rejection::too_large("rule_bytes", rules::RULE_BYTES as u64, None))

@@ -157,7 +157,8 @@ impl<'a> WriteSet<'a> {
         );
         for step in steps {
             if let EtcdOp::Nested(nested) = step {
-                let (then, otherwise) = (Self::of(&nested.then)?, Self::of(&nested.otherwise)?);
+                let then = Self::of(&nested.then)?;
+                let otherwise = Self::of(&nested.otherwise)?;
                 all.put(&then.puts | &otherwise.puts)?;
                 all.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
             }

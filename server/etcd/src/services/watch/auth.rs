@@ -51,7 +51,8 @@ impl EtcdWatchStream {
     /// Authorizes a new watch and returns its auth context. The first watch is counted with its stream. Each further
     /// one counts as a request and a stream against the caller's limits.
     pub(super) async fn authorize_watch(&mut self, keys: &EtcdKeyRange) -> Result<AuthContext, ApiError> {
-        let (app, auth) = (&self.call.app, self.call.auth.fork());
+        let app = &self.call.app;
+        let auth = self.call.auth.fork();
         if !auth.skips_checks() {
             let is_first = std::mem::take(&mut self.is_new);
             auth.count_request(app, || is_first)?;

@@ -63,7 +63,8 @@ impl EtcdInput {
 
     /// Ignores the misplaced values as etcd does, except for those that can only add a protection.
     fn resolve_misplaced(&mut self) -> Result<(), String> {
-        let (placed, misplaced) = (self.values.clone(), std::mem::take(&mut self.misplaced));
+        let placed = self.values.clone();
+        let misplaced = std::mem::take(&mut self.misplaced);
         let has = |name: &str| placed.contains_key(name);
         for (&name, (value, place)) in &misplaced {
             let is_safe = match name {

@@ -25,7 +25,8 @@ impl Url {
             )
         };
         let (scheme, address) = text.trim().trim_end_matches('/').split_once("://").ok_or_else(wrong)?;
-        let (address, scheme) = (address.to_owned(), scheme.to_ascii_lowercase());
+        let address = address.to_owned();
+        let scheme = scheme.to_ascii_lowercase();
         // An empty host stands for all interfaces.
         let named = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address };
         if !matches!(scheme.as_str(), "http" | "https") || address_syntax::peer(&named).is_err() {

@@ -128,7 +128,8 @@ impl Loader<'_> {
     }
 
     fn mapping(&mut self, depth: usize) -> Result<Mapping, String> {
-        let (mut entries, mut written) = (Mapping::new(), Mapping::new());
+        let mut entries = Mapping::new();
+        let mut written = Mapping::new();
         loop {
             let event = self.event()?;
             if event == Event::MappingEnd {

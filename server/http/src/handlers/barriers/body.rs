@@ -71,7 +71,8 @@ impl ClaimResponse for BarrierClaim {
         match &entered.passed {
             Ok(BarrierPassage { id, generation, index, .. }) => {
                 let granted = api::Granted::new(wire::session(entered.session), *generation, valid_for);
-                let (id, index) = (Some(id.to_string()), *index);
+                let id = Some(id.to_string());
+                let index = *index;
                 HoldFrame::Acquired(api::Granted { id, index, ..granted })
             }
             Err(error) => HoldFrame::Lost { reason: "broken".to_owned(), detail: Some(error.detail.clone()) },

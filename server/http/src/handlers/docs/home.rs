@@ -86,7 +86,8 @@ fn cluster(call: &Context) -> (String, String) {
         Some(leader) => format!("The leader is {}.", printable(&leader.member.name)),
         None => "There is no leader. See /readyz for the reason.".to_owned(),
     };
-    let (name, revision) = (printable(&call.state.config.name), call.state.revision().0);
+    let name = printable(&call.state.config.name);
+    let revision = call.state.revision().0;
     let state = format!("This is node {name}, at revision {revision}. {leader}");
     (state, members.iter().map(row).collect())
 }

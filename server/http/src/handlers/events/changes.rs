@@ -42,9 +42,11 @@ async fn stream(
     mut call: Call,
 ) -> HandlerResult<UntypedReply> {
     let ChangesParams { filter, interval, after, stream, .. } = params;
-    let (interval, after) = (interval.unwrap_or(INTERVAL_DEFAULT), after.map(|after| after.revision));
-    let (heartbeat, sse, StreamParams { limit, freshness, .. }) =
-        (stream.heartbeat(), stream.format.is_sse(), stream);
+    let interval = interval.unwrap_or(INTERVAL_DEFAULT);
+    let after = after.map(|after| after.revision);
+    let heartbeat = stream.heartbeat();
+    let sse = stream.format.is_sse();
+    let StreamParams { limit, freshness, .. } = stream;
     let filter = filter.authorize(&mut call).await?;
     let request = ChangesRequest { filter, after, interval: interval.as_duration(), heartbeat, freshness };
     let (revision, stream) = call.state.watch_changes(&call.plain_caller(), request).await?;
@@ -88,7 +90,8 @@ fn write(frames: &mut FrameBuffer, frame: ChangesFrame) -> Revision {
 
 fn changed_names((family, names): (&str, Option<Vec<String>>)) -> ChangedNames {
     let mut changed = ChangedNames::default();
-    (changed.family, changed.many) = (family.to_owned(), names.is_none());
+    changed.family = family.to_owned();
+    changed.many = names.is_none();
     changed.names = names.unwrap_or_default();
     changed
 }

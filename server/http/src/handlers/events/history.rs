@@ -47,11 +47,13 @@ const PARSED: Param = NOT_EMPTY.check(|_| Ok(()));
 async fn list(QueryParams(params): QueryParams<HistoryParams>, mut call: Call) -> ApiResult<api::History> {
     let HistoryParams { filter: params, item, op, principal: author, until, limit, cursor, mut freshness } =
         params;
-    let (selected, ops) = (params.families()?, word_list(op.as_deref(), "op", "operation", &operations())?);
+    let selected = params.families()?;
+    let ops = word_list(op.as_deref(), "op", "operation", &operations())?;
     let until = until.map(|text| Instant::parse_input(&text));
     let until = until.transpose().map_err(|cause| bad_query("until", cause))?.map(log_time);
     let until_text = until.map(|until| until.0.to_string());
-    let (families, op_list) = (selected.join(","), ops.join(","));
+    let families = selected.join(",");
+    let op_list = ops.join(",");
     let optional = [&params.name, &item, &author].map(|it| it.as_deref().unwrap_or_default());
     let parts = ["/v1/history", &families, &op_list, &params.prefix]
         .into_iter()

@@ -87,8 +87,11 @@ pub fn listed(
     keys_only: bool,
     scanned: Option<u64>,
 ) -> Reply<api::KvPage> {
-    let (mut resume_after, revision) = (listed.last_examined().filter(|_| listed.more), listed.revision);
-    let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
+    let mut resume_after = listed.last_examined().filter(|_| listed.more);
+    let revision = listed.revision;
+    let mut items = Vec::with_capacity(512);
+    let mut folders = Vec::new();
+    let mut last = None;
     for row in &listed.rows {
         if items.len() + folders.len() > PAGE_BYTES {
             resume_after = last;
@@ -141,7 +144,10 @@ pub fn history(
     history: &KeyHistory,
     before: impl FnOnce(Revision) -> String,
 ) -> Reply<api::KvHistory> {
-    let (mut items, mut bytes, mut oldest, mut more) = (Vec::new(), 0, None, history.more);
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    let mut oldest = None;
+    let mut more = history.more;
     for version in &history.versions {
         // A cursor names a revision, so a page cannot end within one.
         if bytes > PAGE_BYTES && oldest != Some(version.revision) {
@@ -158,7 +164,8 @@ pub fn history(
             None => item.extend_from_slice(b"null"),
         }
         item.push(b'}');
-        (bytes, oldest) = (bytes + item.len() + 1, Some(version.revision));
+        bytes = bytes + item.len() + 1;
+        oldest = Some(version.revision);
         items.push(item);
     }
     items.reverse();

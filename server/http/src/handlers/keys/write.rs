@@ -111,7 +111,8 @@ async fn put(
         return Err(bad_query("keep_value", "cannot be combined with a body"));
     }
     let NewLifetime { session: lifetime, deadline } = lifetime;
-    let (private, prepared) = (lifetime.private, holds::prepare(&call, lifetime.hold)?);
+    let private = lifetime.private;
+    let prepared = holds::prepare(&call, lifetime.hold)?;
     comment.add_to(&mut caller, &call).await?;
     let attach = if keep_session || keep_expiry { Attach::Keep } else { lifetime.attach };
     let return_previous = returns == Some("previous");
@@ -147,7 +148,8 @@ pub(super) async fn delete(
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
     call.require(|| Verb::Write.on(NameSet::One(key.clone()))).await?;
-    let (precondition, return_previous) = (params.precondition, params.returns == Some("previous"));
+    let precondition = params.precondition;
+    let return_previous = params.returns == Some("previous");
     if return_previous || precondition != Precondition::None {
         call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
     }
@@ -176,7 +178,8 @@ async fn append(
         return Err(problem.with("allowed", "GET, HEAD, PUT, DELETE").into());
     };
     // The server appends a slash and twenty digits.
-    let (max, actual) = (limits::KEY_BYTES - 21, directory.len());
+    let max = limits::KEY_BYTES - 21;
+    let actual = directory.len();
     if !(1..=max).contains(&actual) {
         let detail = format!("must be 1 to {max} bytes before the trailing slash actual={actual}");
         return Err(Problem::invalid("path", "key", detail).into());

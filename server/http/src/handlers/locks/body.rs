@@ -122,7 +122,8 @@ impl ClaimResponse for MultiLockClaim {
             token: hold.token.0,
             mode: wire::mode(hold.terms),
         };
-        let (session, items) = (wire::session(holder_of(holds)), holds.iter().map(one).collect());
+        let session = wire::session(holder_of(holds));
+        let items = holds.iter().map(one).collect();
         Reply::read(revision, &api::AcquiredMany { session, valid_for, items })
     }
 

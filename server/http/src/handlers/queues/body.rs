@@ -30,7 +30,8 @@ pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt])
         }
     }
     body.acks = ids::settled(acks.iter().map(receipt::encode), &delivered.acked, &[]);
-    (body.session, body.valid_for) = (delivered.session.map(ids::session), *valid_for);
+    body.session = delivered.session.map(ids::session);
+    body.valid_for = *valid_for;
     body.revision = done.revision.0;
     body
 }
@@ -56,7 +57,8 @@ pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wir
     let mut body = wire::ReceivedBatch::default();
     body.revision = revision.0;
     if let Some(ReleasedGeneration { number, items, more }) = found {
-        (body.generation, body.more) = (Some(*number), *more);
+        body.generation = Some(*number);
+        body.more = *more;
         body.items = items.iter().map(|it| item(it).into()).collect();
     }
     body
@@ -70,7 +72,8 @@ pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::Recei
 
 pub fn count(count: u64, revision: Revision) -> wire::RedriveResult {
     let mut body = wire::RedriveResult::default();
-    (body.count, body.revision) = (count, revision.0);
+    body.count = count;
+    body.revision = revision.0;
     body
 }
 
@@ -226,14 +229,22 @@ pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueInfo {
     let QueueSnapshot { statistics: seen, progress, consumers } = snapshot;
     let mut body = wire::QueueInfo::default();
     name.clone_into(&mut body.name);
-    (body.config, body.configured) = (config::to_json(&seen.config), seen.configured);
+    body.config = config::to_json(&seen.config);
+    body.configured = seen.configured;
     body.length = seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held;
-    (body.ready, body.blocked, body.delayed) = (seen.ready, seen.blocked, seen.delayed);
-    (body.in_flight, body.held, body.bytes) = (seen.in_flight, seen.held, seen.bytes);
-    (body.dead, body.dead_letter) = (seen.dead, seen.dead_letter);
+    body.ready = seen.ready;
+    body.blocked = seen.blocked;
+    body.delayed = seen.delayed;
+    body.in_flight = seen.in_flight;
+    body.held = seen.held;
+    body.bytes = seen.bytes;
+    body.dead = seen.dead;
+    body.dead_letter = seen.dead_letter;
     body.dropped = Some(seen.dropped).filter(|count| *count > 0);
-    (body.oldest, body.oldest_age) = (seen.oldest.map(instant), seen.oldest.map(age));
-    (body.waiting, body.consumer) = (seen.waiting, seen.consumer.map(ids::session));
+    body.oldest = seen.oldest.map(instant);
+    body.oldest_age = seen.oldest.map(age);
+    body.waiting = seen.waiting;
+    body.consumer = seen.consumer.map(ids::session);
     body.consumers = consumers.map(|them| them.iter().map(consumer).collect());
     body.filling = progress.as_ref().map(filling);
     body.draining = progress.as_ref().and_then(draining);
@@ -253,7 +264,10 @@ fn consumer(receiver: &WaitingReceiver) -> wire::ConsumerInfo {
 
 fn totals(Totals { since, sent, acked, failed, dead }: Totals) -> wire::Totals {
     let mut body = wire::Totals::new(instant(since));
-    (body.sent, body.acked, body.failed, body.dead) = (sent, acked, failed, dead);
+    body.sent = sent;
+    body.acked = acked;
+    body.failed = failed;
+    body.dead = dead;
     body
 }
 

@@ -93,7 +93,8 @@ async fn messages(
     if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
-    let (word, state) = (requested.unwrap_or_default(), requested.and_then(state_of));
+    let word = requested.unwrap_or_default();
+    let state = requested.and_then(state_of);
     let queue = if word == "dead" {
         app::dead_letters(&call.state, &call.plain_caller(), &name).await?
     } else {
@@ -148,7 +149,8 @@ async fn search(
     preview: Option<usize>,
 ) -> HandlerResult<ListPage<LazyMessage>> {
     let after = pagination.after_name()?.map(str::to_owned);
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     let add = |handle| {
         let message = LazyMessage { handle, preview };
         bytes += json::size(&message);

@@ -93,7 +93,8 @@ async fn receive(
     let acks = acks.map_err(|detail| bad_query("acks", detail))?;
     let owner = Some(owner).filter(|owner| !owner.is_empty());
     let prepared = holds::prepare_deliveries(&call, lifetime.hold, is_raw, !acks.is_empty())?;
-    let (bound, Lifetime { attach, private, .. }) = (lifetime.is_given(), lifetime);
+    let bound = lifetime.is_given();
+    let Lifetime { attach, private, .. } = lifetime;
     let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();
     if let (Some(prepared), Attach::Private(open)) = (prepared, &attach) {

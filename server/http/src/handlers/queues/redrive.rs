@@ -43,7 +43,8 @@ async fn redrive(
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::queue::RedriveResult> {
     let to = to.map(|to| names::object(&call.state, queue::NAME, &to));
-    let (to, ids) = (to.transpose().map_err(|detail| bad_query("to", detail))?, parse_ids(&id)?);
+    let to = to.transpose().map_err(|detail| bad_query("to", detail))?;
+    let ids = parse_ids(&id)?;
     if !ids.is_empty() && (rate.is_some() || limit.is_some()) {
         return Err(bad_query("id", "cannot be combined with rate or limit"));
     }

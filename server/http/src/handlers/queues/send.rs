@@ -131,12 +131,14 @@ async fn send(
     // The state machine decides whether the TTL is the message's or, in a barrier queue, that of a private session.
     let Lifetime { attach, private, hold } =
         ttl.map_or(params.lifetime, |ttl| Lifetime::private(&call, ttl, None));
-    let (prepared, wait) = (holds::prepare(&call, hold)?, params.wait.filter(|wait| !wait.is_zero()));
+    let prepared = holds::prepare(&call, hold)?;
+    let wait = params.wait.filter(|wait| !wait.is_zero());
     if wait.is_some() && prepared.is_some() && call.query.has(&["wait"]) {
         let detail = "cannot be combined with hold, because the stream reports the release";
         return Err(bad_query("wait", detail));
     }
-    let (delay, ttl) = (delay.unwrap_or_default(), ttl.map(|ttl| Millis(ttl.as_millis())));
+    let delay = delay.unwrap_or_default();
+    let ttl = ttl.map(|ttl| Millis(ttl.as_millis()));
     let message = Message { value, content_type, priority, group, delay, ttl, dedup_id, headers, item };
     let wanted = params.options.request(&name, vec![message], attach)?;
     if let Some(prepared) = prepared {
@@ -189,7 +191,9 @@ fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Reply<wire::Se
     let mut body = sent_one(sent, sent_at.0);
     let status = match own {
         Some(OwnItemState::Released { generation, ordinal, size, delivery, turn }) => {
-            (body.generation, body.ordinal, body.size) = (Some(*generation), Some(*ordinal), Some(*size));
+            body.generation = Some(*generation);
+            body.ordinal = Some(*ordinal);
+            body.size = Some(*size);
             body.receipt = turn.then(|| receipt::encode(&Receipt { id: sent.id, delivery: *delivery }));
             if *turn { StatusCode::CREATED } else { StatusCode::ACCEPTED }
         }
@@ -211,7 +215,8 @@ fn awaited_response(queue: &str, done: &AppReply<AwaitedItem>) -> Reply<wire::Se
 /// Writes the frame for an item whose generation was released.
 fn released(frames: &mut FrameBuffer, item: &ReleasedItem) {
     let ReleasedItem { id, generation, ordinal, size, receipt } = *item;
-    let (id, receipt) = (id.to_string(), receipt.as_ref().map(receipt::encode));
+    let id = id.to_string();
+    let receipt = receipt.as_ref().map(receipt::encode);
     frames.object("released", &HoldFrame::Released { id, generation, ordinal, size, receipt });
 }
 

@@ -23,7 +23,9 @@ const MAX_CATCH_UP_LIMIT: u64 = 100;
 const MAX_ATTEMPTS: u64 = 1_000;
 
 pub fn from_json(app: Option<&App>, name: &str, wanted: api::ScheduleConfig) -> HandlerResult<Definition> {
-    let (timing, target, catch_up) = (timing(&wanted)?, target(app, name, &wanted)?, catch_up(&wanted)?);
+    let timing = timing(&wanted)?;
+    let target = target(app, name, &wanted)?;
+    let catch_up = catch_up(&wanted)?;
     let overlap = match (&target, wanted.on_overlap) {
         (Target::Topic(_), None) | (_, Some(ScheduleOverlap::Allow)) => Overlap::Allow,
         (Target::Topic(_), Some(_)) => {
@@ -118,7 +120,8 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
     let mut body = api::ScheduleConfig::default();
     match timing {
         Timing::Cron { expression: cron, zone } => {
-            (body.cron, body.zone) = (Some(cron.into()), Some(zone.into()));
+            body.cron = Some(cron.into());
+            body.zone = Some(zone.into());
         }
         Timing::Every(every) => body.every = span(every),
         Timing::At(at) => body.at = Some(Instant::from_unix_ms(at.0)),
@@ -139,8 +142,10 @@ pub fn to_json(definition: Definition) -> api::ScheduleConfig {
         CatchUp::Last => (Some(ScheduleCatchUp::Last), None),
         CatchUp::All(limit) => (Some(ScheduleCatchUp::All), Some(limit)),
     };
-    (body.grace, body.jitter) = (span(grace), span(jitter));
+    body.grace = span(grace);
+    body.jitter = span(jitter);
     body.starting_deadline = definition.starting_deadline.and_then(span);
-    (body.max_attempts, body.priority) = (definition.max_attempts, definition.priority);
+    body.max_attempts = definition.max_attempts;
+    body.priority = definition.priority;
     body
 }

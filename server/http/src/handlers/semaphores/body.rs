@@ -60,7 +60,9 @@ impl ClaimResponse for SemaphoreClaim {
             Ok(hold) => hold,
             Err(away) => return Reply::failed(away.error().at_revision(revision).into()),
         };
-        let (session, token, permits) = (wire::session(hold.session), hold.token.0, hold.terms.0);
+        let session = wire::session(hold.session);
+        let token = hold.token.0;
+        let permits = hold.terms.0;
         Reply::read(revision, &api::PermitsAcquired { session, token, valid_for, permits })
     }
 

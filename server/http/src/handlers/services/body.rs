@@ -22,7 +22,9 @@ pub fn service(name: &str, service: ServiceOverview) -> api::ServiceInfo {
     let ServiceOverview { counts: InstanceCounts { instances, up, ejected, permanent }, settings } = service;
     let mut body = api::ServiceInfo::default();
     name.clone_into(&mut body.name);
-    (body.instances, body.healthy, body.ejected) = (instances, up - ejected, ejected);
+    body.instances = instances;
+    body.healthy = up - ejected;
+    body.ejected = ejected;
     body.permanent = permanent.filter(|count| *count > 0);
     body.config = settings.as_ref().map(wire::service_config);
     body.strategy = settings.as_ref().and_then(wire::service_strategy);

@@ -61,7 +61,8 @@ async fn pick(
     }
     let exclude = call.part_names(&name, &exclude).into_iter().map(Into::into).collect();
     let pick_request = PickRequest { strategy, key: key.unwrap_or_default().into(), zone, count, exclude };
-    let (filter, end) = (filter.in_zone(None), wait.map(|wait| call.received + wait.as_duration()));
+    let filter = filter.in_zone(None);
+    let end = wait.map(|wait| call.received + wait.as_duration());
     call.await_freshness(&SERVICES.selection(&name)?, freshness).await?;
     let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
     Ok(Reply::deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
@@ -70,7 +71,9 @@ async fn pick(
             respond::text(revision, items.map(|instance| instance.authority() + "\n").collect()).into()
         } else {
             let mut body = api::PickedInstances::default();
-            (body.items, body.degraded, body.revision) = (items.collect(), picked.degraded, revision.0);
+            body.items = items.collect();
+            body.degraded = picked.degraded;
+            body.revision = revision.0;
             body.warning = picked.ignores_weights.then(|| WEIGHTS_WARNING.to_owned());
             Reply::read(revision, &body)
         };

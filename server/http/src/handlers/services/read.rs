@@ -104,7 +104,8 @@ async fn list(QueryParams(params): QueryParams<ListServicesParams>, mut call: Ca
         let listed = OBJECTS.list(QueryParams(ListParams { prefix, filter, page, mode }), call).await?;
         return Ok(listed.widen(Listed::Services));
     };
-    let (prefix, filter) = (call.name_prefix(&prefix), targets.filter.in_zone(targets.zone));
+    let prefix = call.name_prefix(&prefix);
+    let filter = targets.filter.in_zone(targets.zone);
     if let Some(unchanged) = call.prepare_read(SERVICES.selection_under(&prefix)?, read).await? {
         return Ok(unchanged.into());
     }
@@ -148,7 +149,8 @@ async fn show(
     };
     let wait = wait.ok_or_else(|| bad_query("min", "requires wait"))?;
     call.await_freshness(&selection, Freshness::default()).await?;
-    let (app, end) = (call.state.app.clone(), call.received + wait.as_duration());
+    let app = call.state.app.clone();
+    let end = call.received + wait.as_duration();
     let deferred = app::wait(&app, &params.name, &params.filter, min, end).await?;
     let answer = move |(found, revision): (Option<()>, Revision)| async move {
         match found {
@@ -229,7 +231,8 @@ async fn instance(
 /// event without one means that the instance is gone or no longer matches the filter.
 fn service_scope(selection: Selection, name: String, filter: Filter) -> watch::HttpWatchScope {
     let protection = ServiceProtection::new(name.clone(), filter);
-    let (for_snapshots, for_events) = (protection.clone(), protection.clone());
+    let for_snapshots = protection.clone();
+    let for_events = protection.clone();
     let instances = app::instances(name, None, move |it| for_snapshots.shows(it), body::instance);
     let write_event = move |out: &mut Vec<u8>, event: &Event| body::service_event(out, event, &for_events);
     watch::HttpWatchScope::objects(selection, instances, Box::new(write_event)).with_service(protection)

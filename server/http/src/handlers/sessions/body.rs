@@ -68,7 +68,8 @@ fn state(session: &Session, valid_for: Option<Duration>) -> SessionState {
 fn hold(
     AttachedHold { what: EventDescription { family, name, token, .. }, mode }: AttachedHold,
 ) -> api::Hold {
-    let (family, token) = (family.to_owned(), token.map_or(0, |token| token.0));
+    let family = family.to_owned();
+    let token = token.map_or(0, |token| token.0);
     api::Hold { family, name, token, mode: mode.map(wire::mode) }
 }
 
@@ -86,7 +87,8 @@ pub fn released(EventDescription { family, name, item, token, .. }: EventDescrip
 
 fn lost(SessionLoss { what, reason, revision }: SessionLoss) -> api::Lost {
     let EventDescription { family, name, item, token, .. } = what;
-    let (family, token) = (family.to_owned(), token.map(|token| token.0));
+    let family = family.to_owned();
+    let token = token.map(|token| token.0);
     api::Lost { family, name, item, token, reason: reason.to_owned(), revision: revision.0 }
 }
 

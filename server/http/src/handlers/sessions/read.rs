@@ -34,8 +34,8 @@ async fn show(
     let selection = Selection::Session(id);
     if let Some(watch) = mode.watch {
         let names = objects::only(id.to_string());
-        let (family, auth) =
-            (ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None }, call.auth.clone());
+        let family = ObjectLister { names, read: snapshot_renderer(&call), scanned_recipe: None };
+        let auth = call.auth.clone();
         // A client that may read the session may read its events, even if the session had no owner.
         let event: watch::EventWriter = Box::new(move |out, event| {
             (event.key.resource_type() == ResourceType::SESSION || auth.read_filter().allows_event(event))
@@ -82,7 +82,8 @@ async fn list(QueryParams(params): QueryParams<ListSessionsParams>, mut call: Ca
     let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);
     let read_filter = call.auth.read_filter();
     if let Some(watch) = mode.watch {
-        let (start, auth) = (prefix.clone(), call.auth.clone());
+        let start = prefix.clone();
+        let auth = call.auth.clone();
         let names = move |view: View<'_>, after: Option<&str>, limit| {
             app::ids(view, &read_filter, &start, after, limit)
         };

@@ -143,7 +143,9 @@ pub async fn make_claim<C: ClaimResponse>(
     claim: C,
 ) -> ApiResult<ClaimBody<C::Granted, C::Queued>> {
     let ClaimOptions { wait_options, hold, name } = options;
-    let (caller, name, prepared) = (name.add_to(caller), name.recorded(&call), holds::prepare(&call, hold)?);
+    let caller = name.add_to(caller);
+    let name = name.recorded(&call);
+    let prepared = holds::prepare(&call, hold)?;
     let app = call.state.app.clone();
     if let Some(prepared) = prepared {
         let stream = app.hold(caller, prepared.hold, &wait_options, prepared.slot, claim).await?;

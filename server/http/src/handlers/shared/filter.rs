@@ -111,7 +111,8 @@ impl ListFilter {
         if let Some(ScanResult { scanned, resume_after, .. }) = found {
             // A page that grew too large for all matches already has a cursor, which leads to the rest of them.
             let after_scan = pagination.next_cursor(page.revision, resume_after.map(String::into_bytes));
-            (page.next_cursor, page.scanned) = (page.next_cursor.or(after_scan), Some(scanned));
+            page.next_cursor = page.next_cursor.or(after_scan);
+            page.scanned = Some(scanned);
         }
         Ok(page)
     }

@@ -108,7 +108,9 @@ impl Pagination {
         size: fn(&T) -> usize,
     ) -> HandlerResult<ListPage<T>> {
         let mut after = self.after_name()?.map(str::to_owned);
-        let (mut items, mut left, mut bytes) = (Vec::new(), self.limit, 0);
+        let mut items = Vec::new();
+        let mut left = self.limit;
+        let mut bytes = 0;
         let mut reader = call.state.pinned_reader(self.pinned_revision());
         loop {
             let slice = many.read_batch(&mut reader, after.as_deref(), left).await;

@@ -88,7 +88,8 @@ impl QueryField for After {
     const KIND: Kind = u64::KIND;
 
     fn parse(param: &Param, input: &mut Input<'_>) -> Parsed<Self> {
-        let (seen, given) = (last_event_id(input.headers)?, input.query.text(param.name)?);
+        let seen = last_event_id(input.headers)?;
+        let given = input.query.text(param.name)?;
         let Some(text) = seen.or(given.as_deref()) else { return Ok(None) };
         let revision = query::number(text.as_bytes(), &(0..=u64::MAX)).map(Revision);
         let revision = revision.ok_or_else(|| bad_query(param.name, "must be a revision number"))?;
@@ -189,7 +190,8 @@ pub fn object_event_writer(name: Option<String>, prefix: String) -> EventWriter 
 
 /// Opens the watch. Any error that prevents it from starting is returned before the first byte of the stream.
 pub async fn open(call: Call, watch: WatchParams, scope: HttpWatchScope) -> HandlerResult<UntypedReply> {
-    let (begin, params) = (watch.start(), watch.stream);
+    let begin = watch.start();
+    let params = watch.stream;
     let HttpWatchScope { keys, write_event, service, warning } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, watch::WatchSnapshotKind::Records);

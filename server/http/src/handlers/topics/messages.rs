@@ -54,8 +54,8 @@ impl FromPath for (String, u64) {
         &[super::TOPIC, positive().named("seq").description("The message's sequence number.")];
 
     fn from_path(call: &Context) -> HandlerResult<Self> {
-        let (Subject(topic), seq) =
-            (Subject::from_path(call)?, query::number(call.path_param(1).as_bytes(), &(1..=u64::MAX)));
+        let Subject(topic) = Subject::from_path(call)?;
+        let seq = query::number(call.path_param(1).as_bytes(), &(1..=u64::MAX));
         Ok((topic, seq.ok_or_else(|| Problem::invalid("path", "seq", "must be a positive integer"))?))
     }
 }

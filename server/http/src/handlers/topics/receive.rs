@@ -63,7 +63,8 @@ async fn receive(
     >,
     Write(call, caller, ()): Write,
 ) -> ApiResult<api::TopicBatch> {
-    let (receipts, raw) = (receipts::parse_all(&acks)?, format.is_raw());
+    let receipts = receipts::parse_all(&acks)?;
+    let raw = format.is_raw();
     if raw && max > 1 {
         return Err(bad_query("max", "must be 1 with format=raw"));
     }

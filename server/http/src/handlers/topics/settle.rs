@@ -116,7 +116,8 @@ async fn settle(
     let receipts = receipts::parse_all(&texts)?;
     let done = app::settle(&call.state, caller, name, receipts, how).await?;
     let app::SubscriptionSettled { settled, visibility, visibility_left } = &done.outcome;
-    let (revision, items) = (done.revision.0, wire::settled(texts, settled, visibility_left));
+    let revision = done.revision.0;
+    let items = wire::settled(texts, settled, visibility_left);
     if settled.contains(&true) {
         let body = wire::settled_many(items, *visibility, done.revision);
         return Ok(Reply::written(&done, &body));

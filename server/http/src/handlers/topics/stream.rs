@@ -25,8 +25,9 @@ pub async fn open(
     begin: Option<TopicStart>,
     params: StreamParams,
 ) -> HandlerResult<UntypedReply> {
-    let (heartbeat, sse, StreamParams { limit, freshness, .. }) =
-        (params.heartbeat(), params.format.is_sse(), params);
+    let heartbeat = params.heartbeat();
+    let sse = params.format.is_sse();
+    let StreamParams { limit, freshness, .. } = params;
     let (revision, stream) =
         app::watch_messages(&call.state, &call.plain_caller(), subject.clone(), begin, freshness).await?;
     let feed = TopicFeed {
@@ -98,7 +99,8 @@ impl TopicFeed {
                 return;
             }
             let Some(last) = found.last() else { continue };
-            let (revision, after) = (last.position.revision, app::position(&self.subject, last.position));
+            let revision = last.position.revision;
+            let after = app::position(&self.subject, last.position);
             let body = self.frames.begin("change", Some(Revision(after)));
             json::number_field(body, "revision", revision.0);
             json::number_field(body, "after", after);
@@ -121,7 +123,8 @@ impl TopicFeed {
     }
 
     fn count(&mut self, after: u64) {
-        (self.left, self.after) = (self.left.map(|left| left.saturating_sub(1)), after);
+        self.left = self.left.map(|left| left.saturating_sub(1));
+        self.after = after;
     }
 
     fn end(&mut self, kind: &'static str, reason: Option<&str>, after: u64) {

@@ -52,7 +52,8 @@ impl FromPath for SubscriptionName {
         &[super::SUBJECT, name().named("name").description("The subscription's name.").example("mailer")];
 
     fn from_path(call: &Context) -> HandlerResult<Self> {
-        let (Subject(subject), name) = (Subject::from_path(call)?, call.name(1)?);
+        let Subject(subject) = Subject::from_path(call)?;
+        let name = call.name(1)?;
         if !topic::is_topic(&name) {
             return Err(
                 Problem::invalid("path", "name", "must be dot-separated parts, without * and >").into()

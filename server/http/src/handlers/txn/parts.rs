@@ -166,7 +166,8 @@ fn attach(session: Option<api::SessionId>, keep_session: bool) -> HandlerResult<
 }
 
 fn check_counter_bounds(numbers: [Option<i64>; 3]) -> HandlerResult<()> {
-    let (least, most) = (counter::MIN, counter::MAX);
+    let least = counter::MIN;
+    let most = counter::MAX;
     if numbers.into_iter().flatten().any(|number| !(least..=most).contains(&number)) {
         return Err(bad_body(format!("delta, min, max: must be integers min={least} max={most}")));
     }

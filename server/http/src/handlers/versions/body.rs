@@ -19,7 +19,10 @@ pub fn policy(prefix: &Key, policy: &VersionPolicy) -> api::VersionPolicy {
 pub fn rolled_back(done: &AppReply<RolledBack>) -> api::RolledBack {
     let mut body = api::RolledBack::default();
     let RolledBack { written, deleted, skipped } = done.outcome;
-    (body.written, body.deleted, body.skipped, body.revision) = (written, deleted, skipped, done.revision.0);
+    body.written = written;
+    body.deleted = deleted;
+    body.skipped = skipped;
+    body.revision = done.revision.0;
     body
 }
 
@@ -54,7 +57,8 @@ pub fn diff(
 
 /// Starts a page with as many items as fit into [`PAGE_BYTES`], and returns the first one that is left out.
 fn items<T>(all: &[T], write_fields: impl Fn(&mut Vec<u8>, &T)) -> (Vec<u8>, Option<&T>) {
-    let (mut out, mut rest) = (b"{\"items\":[".to_vec(), all.iter());
+    let mut out = b"{\"items\":[".to_vec();
+    let mut rest = all.iter();
     while out.len() <= PAGE_BYTES
         && let Some(item) = rest.next()
     {

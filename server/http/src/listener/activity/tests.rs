@@ -91,7 +91,8 @@ fn idle_http2_connections_stay_open_while_there_is_room() {
 #[test]
 fn ended_connections_are_removed_and_new_ones_drain_after_stop() {
     let monitor = sweep();
-    let (first, second) = (monitor.register(Waker::noop().clone()), monitor.register(Waker::noop().clone()));
+    let first = monitor.register(Waker::noop().clone());
+    let second = monitor.register(Waker::noop().clone());
     drop(first);
     monitor.sweep();
     assert_eq!(monitor.lock().len(), 1);

@@ -25,7 +25,8 @@ pub fn explain(
     if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
         return syntax_error(&error);
     }
-    let (path, error) = (error.path(), error.inner());
+    let path = error.path();
+    let error = error.inner();
     let error_text = error.to_string();
     let error_text = error_text.rsplit_once(" at line ").map_or(&*error_text, |(error_text, _)| error_text);
     // The text is valid JSON, but `serde_json` reports a number in place of an enum string as a syntax error.

@@ -11,8 +11,12 @@ const FIELD_DEPTH: usize = 3;
 
 /// Checks both limits. The `value` of an operation or message counts as one item, because it is kept as bytes.
 pub fn check(json: &[u8]) -> HandlerResult<()> {
-    let (mut depth, mut items) = (0usize, 0);
-    let (mut in_string, mut is_escaped, mut in_list, mut in_value) = (false, false, false, false);
+    let mut depth = 0usize;
+    let mut items = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut in_list = false;
+    let mut in_value = false;
     let mut string = 0;
     for (at, byte) in json.iter().enumerate() {
         match byte {
@@ -20,7 +24,10 @@ pub fn check(json: &[u8]) -> HandlerResult<()> {
             b'\\' if in_string => is_escaped = true,
             b'"' if in_string => in_string = false,
             _ if in_string => {}
-            b'"' => (in_string, string) = (true, at),
+            b'"' => {
+                in_string = true;
+                string = at;
+            }
             b':' if depth == FIELD_DEPTH => in_value = in_list && json[string..].starts_with(b"\"value\""),
             b'[' | b'{' if depth == DEPTH => {
                 return Err(bad_body(format!("the JSON is nested too deeply max={DEPTH}")));

@@ -8,8 +8,8 @@ use super::*;
 
 fn summary(error: &HttpError) -> String {
     let problem = &error.0;
-    let (retry, effect) =
-        (serde_json::to_string(&problem.retry).unwrap(), serde_json::to_string(&problem.effect).unwrap());
+    let retry = serde_json::to_string(&problem.retry).unwrap();
+    let effect = serde_json::to_string(&problem.effect).unwrap();
     let extra: Vec<_> = problem.extra.keys().map(String::as_str).collect();
     format!(
         "{} {} {retry} {effect} [{}] {}",

@@ -99,7 +99,8 @@ impl<'a> JoinClient<'a> {
     /// certificate.
     pub async fn request(&self, method: &Method, path: &str, body: &Bytes) -> Result<Bytes, JoinFailure> {
         let classify = |problem: Problem| classify_problem(&problem);
-        let (name, ip) = (self.url.authority, self.address.to_string());
+        let name = self.url.authority;
+        let ip = self.address.to_string();
         if !self.url.secure {
             // A member accepts any IP address in `Host`, but may not allow the name. A proxy may route only by the name.
             return match self.send(&Connector::plain(), &ip, method, path, body).await? {
@@ -129,7 +130,8 @@ impl<'a> JoinClient<'a> {
         path: &str,
         body: &Bytes,
     ) -> Result<Result<Bytes, Problem>, JoinFailure> {
-        let (tcp, address) = (self.connect().await.map_err(JoinFailure::Temporary)?, self.address);
+        let tcp = self.connect().await.map_err(JoinFailure::Temporary)?;
+        let address = self.address;
         let hides = self.config.peer_listen.ip().is_loopback() && self.config.advertise_peer.is_none();
         if method == Method::POST && hides && addresses::is_remote(address).await {
             return Err(JoinFailure::Permanent(format!(
@@ -162,7 +164,8 @@ impl<'a> JoinClient<'a> {
     /// The `Authorization` header. The token file is read on every request, so that an operator can fix it in the
     /// meantime.
     fn token(&self) -> Result<Option<HeaderValue>, JoinFailure> {
-        let (given, usual) = (self.config.join_token_file.as_ref(), self.config.admin_token_file.as_ref());
+        let given = self.config.join_token_file.as_ref();
+        let usual = self.config.admin_token_file.as_ref();
         let Some(file) = given.or(usual) else { return Ok(None) };
         let Some(token) = crate::token_file::read_token_file(file).map_err(JoinFailure::Permanent)? else {
             let absent = |file: &PathBuf| {

@@ -16,7 +16,8 @@ use super::warn_and_pause;
 /// A message for the operator.
 pub async fn join(config: &Config, own: Member, keyring: &Keyring) -> Result<StartMode, String> {
     let key = MemberKey::read_or_generate(&config.data).map_err(|error| error.to_string())?.public();
-    let (own, reminder) = (Member { key: Some(key), ..own }, LogReminder::default());
+    let own = Member { key: Some(key), ..own };
+    let reminder = LogReminder::default();
     loop {
         let mut causes = Vec::new();
         for peer in &config.join_peer {
@@ -31,8 +32,8 @@ pub async fn join(config: &Config, own: Member, keyring: &Keyring) -> Result<Sta
                         let is_learner = members
                             .iter()
                             .any(|(it, known)| *it == id && known.joins_as_learner == Some(true));
-                        let (cluster, votes) =
-                            (u128::from_be_bytes(*cluster), !is_learner && !config.learner);
+                        let cluster = u128::from_be_bytes(*cluster);
+                        let votes = !is_learner && !config.learner;
                         return Ok(StartMode::Join { id, cluster, members, votes });
                     }
                     JoinResponse::Rejected(cause) => return Err(format!("{peer}: {cause}")),

@@ -76,9 +76,11 @@ async fn records_denials_and_admin_changes_without_secrets() {
 fn a_flood_from_many_addresses_is_counted_and_displaces_nothing() {
     use coracle_host::audit::{AuditEntry, AuditFile, AuditLog, MAX_SOURCES};
     let folder = tempfile::tempdir().unwrap();
-    let (audit, path) = (AuditLog::default(), folder.path().join("audit"));
+    let audit = AuditLog::default();
+    let path = folder.path().join("audit");
     audit.write_to(AuditFile::open(&path).unwrap());
-    let (time, long) = (coracle_api::Instant::from_unix_ms(0), "x".repeat(2_000));
+    let time = coracle_api::Instant::from_unix_ms(0);
+    let long = "x".repeat(2_000);
     let entry =
         AuditEntry { time, who: "", from: None, what: "", detail: "", outcome: "refused", revision: 0 };
     for address in 0..u32::try_from(MAX_SOURCES).unwrap() + 7 {

@@ -67,7 +67,8 @@ async fn a_grant_to_a_waiter_names_its_session_and_not_the_releaser() {
     let (_running, admin) = start_with_auth().await;
     let ann = admin.token_with_rules("ann", &["admin locks/*"]).await;
     let bob = admin.token_with_rules("bob", &["admin locks/*"]).await;
-    let (first, second) = (ann.session("ttl=1h&name=ci-7").await, bob.session("ttl=1h&name=ci-9").await);
+    let first = ann.session("ttl=1h&name=ci-7").await;
+    let second = bob.session("ttl=1h&name=ci-9").await;
     ann.expect_ok(&format!("POST /v1/locks/deploy/acquire?session={first}&owner=job-1"), "").await;
     bob.expect_ok(&format!("POST /v1/locks/deploy/acquire?session={second}&wait=1ms&keep=true"), "").await;
     ann.expect_ok(&format!("DELETE /v1/sessions/{first}"), "").await;

@@ -25,10 +25,8 @@ async fn missing_credentials_and_permissions_are_recorded_once_per_request() {
     let nobody = TestPrincipal::anonymous(&running);
     nobody.expect_ok("PUT /v1/kv/a.x", "1").await;
     assert_eq!(nobody.expect_ok("GET /v1/auth/dry-run", "").await["active"], false);
-    let (team, other) = (
-        nobody.token_with_rules("team", &["admin */a.*"]).await,
-        nobody.token_with_rules("other", &[]).await,
-    );
+    let team = nobody.token_with_rules("team", &["admin */a.*"]).await;
+    let other = nobody.token_with_rules("other", &[]).await;
     nobody.expect_ok("PUT /v1/auth/users/ann", r#"{"password":"p"}"#).await;
     team.expect_ok("PUT /v1/kv/a.x", "1").await;
     nobody.expect_ok("GET /readyz", "").await;

@@ -31,7 +31,8 @@ async fn passwords_logins_and_tokens_authenticate_until_revoked() {
     let nobody = TestPrincipal::anonymous(&running);
     admin.allow("readers", &["read kv/*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["readers"],"password":"pä:ss"}"#).await;
-    let (first, second) = (login(&nobody, "ann", "pä:ss").await, login(&nobody, "ann", "pä:ss").await);
+    let first = login(&nobody, "ann", "pä:ss").await;
+    let second = login(&nobody, "ann", "pä:ss").await;
     let all = [
         basic(&nobody, "ann", "pä:ss"),
         first,

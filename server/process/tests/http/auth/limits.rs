@@ -23,7 +23,8 @@ async fn reaches(who: &TestPrincipal, limit: &str, line: &str) {
 async fn rate_limits_are_per_principal_and_exempt_releases() {
     let (_running, admin) = start_with_auth().await;
     let [one, two] = limited(&admin, json!({ "rate": 2 })).await;
-    let (begun, mut taken) = (Instant::now(), 1);
+    let begun = Instant::now();
+    let mut taken = 1;
     let id = one.session("ttl=1h").await;
     let mut refused = 0;
     while refused < 20 {
@@ -144,7 +145,8 @@ async fn dead_letters_count_toward_their_source_queue() {
     admin
         .expect_ok("PUT /v1/auth/roles/r", r#"{"allow":["read,write queues/jobs"],"limits":{"bytes":6000}}"#)
         .await;
-    let (worker, value) = (admin.token("worker", json!({ "roles": ["r"] })).await, "v".repeat(4_000));
+    let worker = admin.token("worker", json!({ "roles": ["r"] })).await;
+    let value = "v".repeat(4_000);
     worker.expect_ok("POST /v1/queues/jobs/messages", &value).await;
     let receipt = worker.expect_ok("POST /v1/queues/jobs/receive", "").await["items"][0]["receipt"].take();
     worker

@@ -183,14 +183,13 @@ async fn anonymous_clients_reach_only_public_endpoints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn denials_do_not_reveal_whether_an_object_exists() {
-    let ((_full, admin), (_empty, other)) = (start_with_auth().await, start_with_auth().await);
+    let (_full, admin) = start_with_auth().await;
+    let (_empty, other) = start_with_auth().await;
     for name in ["b.x", "b.PLANTED", "aPLANTED"] {
         furnish(&admin, name, PLANTED).await;
     }
-    let (here, there) = (
-        admin.token_with_rules("team", &["admin */a.*"]).await,
-        other.token_with_rules("team", &["admin */a.*"]).await,
-    );
+    let here = admin.token_with_rules("team", &["admin */a.*"]).await;
+    let there = other.token_with_rules("team", &["admin */a.*"]).await;
     let before = admin.expect_ok("GET /v1/maintenance/hash", "").await;
     let mut refused = 0;
     for (method, path, operation) in operations() {

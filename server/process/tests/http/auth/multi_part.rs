@@ -176,8 +176,9 @@ async fn a_subscription_is_consumed_without_the_right_to_publish() {
 async fn a_deadlock_names_only_the_locks_that_one_may_read() {
     let (_running, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["write locks/a.*"]).await;
-    let (own, first, second) =
-        (team.session("ttl=1h").await, admin.session("ttl=1h").await, admin.session("ttl=1h").await);
+    let own = team.session("ttl=1h").await;
+    let first = admin.session("ttl=1h").await;
+    let second = admin.session("ttl=1h").await;
     team.expect_ok(&format!("POST /v1/locks/a.1/acquire?session={own}"), "").await;
     for (lock, session) in [("a.2", &first), ("PLANTED", &second), ("PLANTED", &first), ("a.1", &second)] {
         admin.expect_ok(&format!("POST /v1/locks/{lock}/acquire?keep=true&session={session}"), "").await;
@@ -251,7 +252,8 @@ async fn a_write_only_response_is_independent_of_previous_state() {
         let fetch = async |name| {
             let answer = blind.call(&line.replace("NAME", name), &body.replace("NAME", name)).await;
             let mut json = answer.json();
-            (json["revision"], json["key"]) = (Value::Null, Value::Null);
+            json["revision"] = Value::Null;
+            json["key"] = Value::Null;
             (answer.status, json)
         };
         let there = fetch("there").await;

@@ -46,7 +46,8 @@ async fn only_the_configured_header_of_a_trusted_proxy_is_believed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("audit");
         let (_running, admin) = start_with_auth_config(|config| {
-            (config.trusted_proxy, config.trusted_proxy_header) = (proxies.parse().unwrap(), header);
+            config.trusted_proxy = proxies.parse().unwrap();
+            config.trusted_proxy_header = header;
             config.audit_log = Some(path.clone());
         })
         .await;

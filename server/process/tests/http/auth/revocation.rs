@@ -52,7 +52,8 @@ async fn all_end(
     looker.expect_ok("POST /v1/locks/a.busy/acquire?ttl=1h", "").await;
     looker.expect_ok("PUT /v1/latches/a.l", r#"{"count":1}"#).await;
     looker.expect_ok("PUT /v1/topics/a.t/subscriptions/s", "{}").await;
-    let (mut streams, mut waits) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut waits = Vec::new();
     for line in STREAMS {
         streams.push((line, who.stream(line).await));
     }
@@ -207,8 +208,8 @@ async fn a_stream_cannot_keep_forbidden_holds_alive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_does_not_expire_a_connection_bound_hold() {
     let (_running, admin) = start_with_auth().await;
-    let (team, worker) =
-        (admin.token_with_rules("team", &["write locks/*", "admin sessions/*"]).await, &admin);
+    let team = admin.token_with_rules("team", &["write locks/*", "admin sessions/*"]).await;
+    let worker = &admin;
     let id = worker.session("ttl=1h").await;
     worker.expect_ok(&format!("POST /v1/locks/kept/acquire?session={id}"), "").await;
     let mut streams = Vec::new();
@@ -238,10 +239,8 @@ async fn revocation_does_not_expire_a_connection_bound_hold() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_stream_cannot_keep_forbidden_holds_alive() {
     let (_running, admin) = start_with_auth().await;
-    let (ann, bob) = (
-        admin.token_with_rules("ann", &["write services/s"]).await,
-        admin.token_with_rules("bob", &["write services/s"]).await,
-    );
+    let ann = admin.token_with_rules("ann", &["write services/s"]).await;
+    let bob = admin.token_with_rules("bob", &["write services/s"]).await;
     ann.expect_ok("PUT /v1/services/s/instances/i?ttl=1h", r#"{"address":"10.0.0.1","port":1}"#).await;
     bob.expect_ok("POST /v1/services/s/instances/i/renew", "").await;
     admin.allow("ann", &[]).await;

@@ -10,11 +10,10 @@ const NONE: &str = "7000000000000001";
 #[tokio::test(flavor = "multi_thread")]
 async fn another_principals_session_appears_expired() {
     let (_running, admin) = start_with_auth().await;
-    let (ann, bob) = (
-        admin.token_with_rules("ann", &["admin */a.*"]).await,
-        admin.token_with_rules("bob", &["admin */a.*"]).await,
-    );
-    let (living, ended) = (ann.session("ttl=1h").await, ann.session("ttl=1h").await);
+    let ann = admin.token_with_rules("ann", &["admin */a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["admin */a.*"]).await;
+    let living = ann.session("ttl=1h").await;
+    let ended = ann.session("ttl=1h").await;
     ann.expect_ok(&format!("DELETE /v1/sessions/{ended}"), "").await;
     ann.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={living}"), "").await;
     for (line, body) in [
@@ -54,7 +53,8 @@ async fn a_session_rule_does_not_extend_other_permissions() {
     let (_running, admin) = start_with_auth().await;
     let ann = admin.token_with_rules("ann", &["write locks/*"]).await;
     let bob = admin.token_with_rules("bob", &["write,break sessions/token:ann", "write locks/a.*"]).await;
-    let (id, own) = (ann.session("ttl=1h").await, bob.session("ttl=1h").await);
+    let id = ann.session("ttl=1h").await;
+    let own = bob.session("ttl=1h").await;
     ann.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
     bob.expect_ok(&format!("GET /v1/sessions/{id}"), "").await;
     bob.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
@@ -79,10 +79,8 @@ async fn holds_from_before_authentication_continue_for_permitted_clients() {
     let id = nobody.session("ttl=1h").await;
     nobody.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
     let admin = nobody.enable_auth().await;
-    let (ann, bob) = (
-        admin.token_with_rules("ann", &["write locks/a.*"]).await,
-        admin.token_with_rules("bob", &["write locks/b.*"]).await,
-    );
+    let ann = admin.token_with_rules("ann", &["write locks/a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["write locks/b.*"]).await;
     bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
     bob.expect_error("session_not_found", &format!("DELETE /v1/sessions/{id}"), "").await;
     ann.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
@@ -92,10 +90,8 @@ async fn holds_from_before_authentication_continue_for_permitted_clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_on_another_session_does_not_reveal_its_holds() {
     let (_running, admin) = start_with_auth().await;
-    let (ann, monitor) = (
-        admin.token_with_rules("ann", &["write locks/*"]).await,
-        admin.token_with_rules("monitor", &["write sessions/*"]).await,
-    );
+    let ann = admin.token_with_rules("ann", &["write locks/*"]).await;
+    let monitor = admin.token_with_rules("monitor", &["write sessions/*"]).await;
     let id = ann.session("ttl=1h").await;
     monitor
         .expect_error("session_expired", &format!("POST /v1/sessions/{id}/hold?on_disconnect=expire"), "")
@@ -117,10 +113,8 @@ async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_
     let nobody = TestPrincipal::anonymous(&running);
     let id = nobody.session("ttl=1h").await;
     let admin = nobody.enable_auth().await;
-    let (ann, bob) = (
-        admin.token_with_rules("ann", &["write locks/a.*"]).await,
-        admin.token_with_rules("bob", &["write locks/b.*"]).await,
-    );
+    let ann = admin.token_with_rules("ann", &["write locks/a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["write locks/b.*"]).await;
     let is_hidden_from_bob = async || {
         assert_eq!(bob.expect_ok("GET /v1/sessions", "").await["items"], json!([]));
         bob.expect_error("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;

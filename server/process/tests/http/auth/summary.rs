@@ -8,7 +8,8 @@ use crate::support::client::Client;
 
 /// Makes `a.open` and `b.hidden` wait for each other's holders, up to the request that would complete the deadlock.
 async fn deadlock(admin: &TestPrincipal) -> Client {
-    let (first, second) = (admin.session("ttl=1h").await, admin.session("ttl=1h").await);
+    let first = admin.session("ttl=1h").await;
+    let second = admin.session("ttl=1h").await;
     admin.expect_ok(&format!("POST /v1/locks/a.open/acquire?session={first}"), "").await;
     admin.expect_ok(&format!("POST /v1/locks/b.hidden/acquire?session={second}"), "").await;
     let wait = format!("POST /v1/locks/b.hidden/acquire?session={first}&owner=hidden-owner&wait=5m");

@@ -21,7 +21,8 @@ fn unix_ms(time: &Value) -> u64 {
 async fn a_rotated_token_keeps_its_sessions_and_both_secrets_end_with_its_revocation() {
     let (_running, admin) = start_with_auth().await;
     let old = admin.token_with_rules("ci", &["write locks/a"]).await;
-    let (session, before) = (old.session("ttl=1h").await, old.expect_ok(ME, "").await);
+    let session = old.session("ttl=1h").await;
+    let before = old.expect_ok(ME, "").await;
     let rotated = old.expect_ok(ROTATE, "").await;
     let new = holder(&old, &rotated);
     assert_eq!(new.expect_ok(ME, "").await, before);
@@ -73,7 +74,8 @@ async fn a_user_creates_tokens_that_cannot_outlive_a_revocation() {
     let (_running, admin) = start_with_auth().await;
     admin.allow("r", &["read kv/a"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["r"],"password":"p"}"#).await;
-    let (ann, given) = (basic(&admin, "ann", "p"), admin.token("ann.given", json!({"user": "ann"})).await);
+    let ann = basic(&admin, "ann", "p");
+    let given = admin.token("ann.given", json!({"user": "ann"})).await;
     let created = ann.expect_ok("PUT /v1/auth/own-tokens/admin", "").await;
     assert_eq!((&created["name"], &created["self_issued"]), (&json!("ann.admin"), &json!(true)));
     let own = holder(&ann, &created);

@@ -124,7 +124,8 @@ async fn sessions(admin: &TestPrincipal, lock: &str, list: &str) -> Vec<Value> {
 async fn waiters_behind_a_revoked_set_of_locks_proceed_at_once() {
     let (_running, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["write locks/*"]).await;
-    let (revoked, next) = (team.session("ttl=1h").await, admin.session("ttl=1h").await);
+    let revoked = team.session("ttl=1h").await;
+    let next = admin.session("ttl=1h").await;
     for lock in ["busy", "other"] {
         admin.expect_ok(&format!("POST /v1/locks/{lock}/acquire?ttl=1h"), "").await;
     }
@@ -147,7 +148,9 @@ async fn a_position_follows_the_latest_request_and_can_be_requested_again() {
     admin.allow("team", &["write locks/*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["team"]}"#).await;
     let token = async |name| admin.token(name, json!({"user": "ann"})).await;
-    let (first, second, third) = (token("first").await, token("second").await, token("third").await);
+    let first = token("first").await;
+    let second = token("second").await;
+    let third = token("third").await;
     let id = first.session("ttl=1h").await;
     let line = format!("POST /v1/locks/busy/acquire?session={id}&claim=c");
     admin.expect_ok("POST /v1/locks/busy/acquire?ttl=1h", "").await;

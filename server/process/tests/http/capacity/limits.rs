@@ -215,7 +215,9 @@ async fn pages_follow_their_cursor_at_one_revision() {
         client.put(&format!("/v1/kv/p/{i:02}"), b"x").await;
     }
     for order in ["asc", "desc"] {
-        let (mut cursor, mut seen, mut revision) = (String::new(), Vec::new(), None);
+        let mut cursor = String::new();
+        let mut seen = Vec::new();
+        let mut revision = None;
         loop {
             let path = format!("/v1/kv?prefix=p/&limit=10&keys_only=true&order={order}{cursor}");
             let page = client.get(&path).await.json();

@@ -49,7 +49,8 @@ async fn a_large_service_is_truncated_over_udp_and_complete_over_tcp() {
 /// dnsmasq and nginx would pass SERVFAIL on to their clients, although other nodes can answer.
 #[tokio::test]
 async fn a_query_waits_for_a_starting_node() {
-    let (dns, config) = (DnsServer::start(|_| {}).await, Config::default());
+    let dns = DnsServer::start(|_| {}).await;
+    let config = Config::default();
     dns.register("web/a", json!({"address": "10.0.0.1"})).await;
     let mut starting = DnsListener::bind("127.0.0.1:0".parse().unwrap(), &config).await.unwrap();
     let socket = connect(starting.address()).await;
@@ -63,10 +64,12 @@ async fn a_query_waits_for_a_starting_node() {
 #[tokio::test]
 async fn malformed_messages_and_responses_get_no_reply() {
     let dns = DnsServer::start(|_| {}).await;
-    let (socket, valid) = (connect(dns.address).await, query("coracle", SOA, None));
+    let socket = connect(dns.address).await;
+    let valid = query("coracle", SOA, None);
     let other = query("web.service.coracle", A, None);
     let bytes = other.to_vec().unwrap();
-    let (response, oversized) = (other.into_response().to_vec().unwrap(), [&bytes[..], &[0; 2000]].concat());
+    let response = other.into_response().to_vec().unwrap();
+    let oversized = [&bytes[..], &[0; 2000]].concat();
     for message in [&[][..], &bytes[..20], &response, &oversized, b"GET / HTTP/1.1\r\n\r\n"] {
         socket.send(message).await.unwrap();
         // A reply to the message would arrive before this one.

@@ -25,7 +25,8 @@ async fn without_tail_and(configure: impl FnOnce(&mut Config)) -> (TestServer, A
         configure(config);
     })
     .await;
-    let (app, end) = (App::new(running.server.node().clone(), Config::default()), Instant::now() + PATIENCE);
+    let app = App::new(running.server.node().clone(), Config::default());
+    let end = Instant::now() + PATIENCE;
     while running.server.node().read(|store| store.settings().history_memory()) > 0 {
         assert!(Instant::now() < end, "the flag takes effect");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -50,7 +51,8 @@ async fn a_lagging_watch_delays_progress_but_not_the_other_watches() {
     watches.add(&caller(PATIENCE), 0, lagging).await.unwrap();
     watches.add(&caller(PATIENCE), 1, WatcherOptions::all_of(&key(1))).await.unwrap();
     watches.request_progress();
-    let (mut received, mut live) = (Vec::new(), None);
+    let mut received = Vec::new();
+    let mut live = None;
     let progress = loop {
         match timeout(PATIENCE, watches.next()).await.unwrap().unwrap() {
             EtcdWatchUpdate::Events { events, .. } => received.extend(events.iter().map(|(at, _)| *at)),
@@ -89,7 +91,8 @@ async fn a_transaction_reads_a_revision_that_is_archived_after_it_was_proposed()
 async fn a_long_read_continues_when_its_revision_leaves_memory() {
     let (_running, app) = without_tail().await;
     let filled = put(&app, 0..KEYS, b"old").await;
-    let (query, caller) = (RangeQuery::all(all()), caller(PATIENCE));
+    let query = RangeQuery::all(all());
+    let caller = caller(PATIENCE);
     let (range, added) = disturbed(&app, false, kv::range(&app, &caller, &query, true)).await;
     let (found, revision) = range.unwrap();
     assert_eq!((found.count, revision, added >= 2), (KEYS, filled, true));
@@ -108,7 +111,8 @@ async fn a_long_read_continues_when_its_revision_leaves_memory() {
 #[ignore = "slow tier: archives many megabytes"]
 async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_their_values() {
     let (running, app) = without_tail().await;
-    let (caller, archive) = (caller(PATIENCE), running.server.node().archive());
+    let caller = caller(PATIENCE);
+    let archive = running.server.node().archive();
     let mut at = Revision(0);
     for first in (0..KEYS).step_by(500) {
         at = put(&app, (first..first + 500).map(|name| 2 * name), &[0; 4096]).await;
@@ -167,7 +171,8 @@ async fn a_node_that_rejects_writes_because_it_cannot_write_history_is_not_ready
         checks.into_iter().filter_map(|(name, failure)| failure.map(|_| name)).collect::<Vec<_>>()
     };
     std::fs::write(&folder, "not a folder").unwrap();
-    let (key, value) = (key(0).first().clone(), Some(vec![0; 1 << 20].into()));
+    let key = key(0).first().clone();
+    let value = Some(vec![0; 1 << 20].into());
     let write = EtcdOp::Put(EtcdPut { key, value, lease: None, keeps_lease: false, return_previous: false });
     let write = EtcdTxn { then: vec![write], ..EtcdTxn::default() };
     let end = Instant::now() + PATIENCE;

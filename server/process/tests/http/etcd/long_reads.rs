@@ -35,7 +35,8 @@ fn counts(times: usize) -> EtcdTxn {
 
 pub(super) async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8]) -> Revision {
     let put = |name: u64| {
-        let (key, value) = (Key::new(ResourceType::KV, &name.to_be_bytes()), Some(value.into()));
+        let key = Key::new(ResourceType::KV, &name.to_be_bytes());
+        let value = Some(value.into());
         EtcdOp::Put(EtcdPut { key, value, lease: None, keeps_lease: false, return_previous: false })
     };
     let transaction = EtcdTxn { then: names.map(put).collect(), ..EtcdTxn::default() };
@@ -53,7 +54,8 @@ async fn filled() -> (TestServer, App) {
 
 /// Reads while adding a key after each slice, and optionally discards history. Returns how many were added.
 pub(super) async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
-    let (mut read, end) = (pin!(read), Instant::now() + PATIENCE);
+    let mut read = pin!(read);
+    let end = Instant::now() + PATIENCE;
     let mut more = 0;
     loop {
         if let Some(answer) = read.as_mut().now_or_never() {
@@ -105,9 +107,11 @@ async fn a_read_only_transaction_has_time_and_size_limits() {
 #[tokio::test]
 async fn a_read_that_compaction_always_overtakes_ends() {
     let (running, app) = filled().await;
-    let (mut config, short_timeout) = (Config::default(), Duration::from_millis(200));
+    let mut config = Config::default();
+    let short_timeout = Duration::from_millis(200);
     config.request_timeout = short_timeout.into();
-    let (hurried, query) = (App::new(running.server.node().clone(), config), RangeQuery::all(all()));
+    let hurried = App::new(running.server.node().clone(), config);
+    let query = RangeQuery::all(all());
     let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(PATIENCE), &query, true)).await;
     assert_eq!(range.unwrap_err().code, ErrorCode::CommitTimeout);
     let (read, _) = disturbed(&app, true, kv::transact(&app, caller(short_timeout), counts(1), true)).await;

@@ -18,7 +18,11 @@ async fn unsent_bytes(running: &TestServer) -> usize {
 
 #[tokio::test]
 async fn at_overload_watches_are_served_and_other_calls_wait() {
-    let running = start(|config| (config.max_requests, config.request_timeout) = (1, PATIENCE.into())).await;
+    let running = start(|config| {
+        config.max_requests = 1;
+        config.request_timeout = PATIENCE.into();
+    })
+    .await;
     let mut stalled = Client::connect(running.address).await;
     let put = request("PUT", "/v1/kv/b", &[("Expect", "100-continue")], b"x");
     stalled.send(&put[..put.len() - 1]).await;
@@ -28,7 +32,8 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
     assert_eq!(watch.frame().await["result"]["created"], true);
     let mut queued = Vec::new();
     for (method, path) in [("POST", "/v3/kv/put"), ("POST", "/v3/kv/range"), ("GET", "/v2/keys/")] {
-        let (before, mut client) = (unsent_bytes(&running).await, Client::connect(running.address).await);
+        let before = unsent_bytes(&running).await;
+        let mut client = Client::connect(running.address).await;
         client.send(&request(method, path, &[], if method == "POST" { KEY } else { b"" })).await;
         let is_queued = async {
             while unsent_bytes(&running).await <= before {
@@ -49,7 +54,8 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
 #[tokio::test]
 async fn a_full_node_gives_a_final_error_only_to_writes() {
     let running = start(|config| {
-        (config.max_requests, config.max_streams) = (0, 0);
+        config.max_requests = 0;
+        config.max_streams = 0;
         config.request_timeout = "100ms".parse().unwrap();
     })
     .await;
@@ -80,7 +86,8 @@ async fn grpc_timeout_ends_waits_and_streams() {
         running.expect(200, "POST", "/v3/lease/grant", format!(r#"{{"ID":{lease},"TTL":600}}"#)).await;
     }
     running.expect(200, "POST", "/v3/lock/lock", lock(1)).await;
-    let (mut client, deadline) = (Client::connect(running.address).await, [("grpc-timeout", "200m")]);
+    let mut client = Client::connect(running.address).await;
+    let deadline = [("grpc-timeout", "200m")];
     assert_eq!(client.call("POST", "/v3/lock/lock", &deadline, lock(2).as_bytes()).await.json()["code"], 4);
     let watched = client.call("POST", "/v3/watch", &deadline, WATCH).await.text();
     assert!(watched.contains("context deadline exceeded"), "{watched}");

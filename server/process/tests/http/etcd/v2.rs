@@ -60,7 +60,8 @@ async fn chunked_forms_and_requests_pipelined_behind_a_wait_are_served() {
                Transfer-Encoding: chunked\r\n\r\n9\r\nvalue=a%2\r\n2\r\n0b\r\n0\r\n\r\n";
     other.send(put.as_bytes()).await;
     assert_eq!(other.response(false).await.status, 201);
-    let (notified, read) = (client.read_body(head, false).await.json(), client.response(false).await.json());
+    let notified = client.read_body(head, false).await.json();
+    let read = client.response(false).await.json();
     assert_eq!((&notified["action"], &notified["node"]["value"]), (&json!("set"), &json!("a b")));
     assert_eq!((&read["action"], &read["node"]), (&json!("get"), &notified["node"]));
 }

@@ -66,7 +66,8 @@ async fn a_rejected_event_source_can_reconnect() {
     let busy = start(|config| config.max_requests = 0).await;
     let sound = start(|config| config.request_timeout = "500ms".parse().unwrap()).await;
     for (running, code) in [(&full, "too_many_streams"), (&busy, "overloaded"), (&sound, "not_ready")] {
-        let (path, headers) = ("/v1/kv/a?watch=true&min_revision=9", [EVENTS, ("Last-Event-ID", "7")]);
+        let path = "/v1/kv/a?watch=true&min_revision=9";
+        let headers = [EVENTS, ("Last-Event-ID", "7")];
         let answer = Client::connect(running.address).await.call("GET", path, &headers, b"").await;
         assert_eq!((answer.status, answer.header("content-type")), (200, Some(EVENTS.1)));
         let text = answer.text();

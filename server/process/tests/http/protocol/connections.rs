@@ -37,8 +37,8 @@ async fn malformed_request_heads_are_explained() {
 #[tokio::test]
 async fn draining_is_reported_while_a_request_runs() {
     let running = start(|config| config.shutdown_grace = PATIENCE.into()).await;
-    let (mut slow, mut idle) =
-        (Client::connect(running.address).await, Client::connect(running.address).await);
+    let mut slow = Client::connect(running.address).await;
+    let mut idle = Client::connect(running.address).await;
     let put = request("PUT", "/v1/kv/a", &[("Expect", "100-continue")], b"x");
     slow.send(&put[..put.len() - 1]).await;
     slow.fill().await;

@@ -67,7 +67,8 @@ async fn console_dir_serves_no_hidden_file_and_none_outside_it() {
     }
     let running = start(|config| config.console_dir = Some(folder)).await;
     let mut client = Client::connect(running.address).await;
-    let (absolute, long) = (outer.path().join("private").display().to_string(), "a".repeat(5000));
+    let absolute = outer.path().join("private").display().to_string();
+    let long = "a".repeat(5000);
     for name in [
         "../private",
         "sub/../../private",

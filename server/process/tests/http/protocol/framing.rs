@@ -114,7 +114,8 @@ async fn request_smuggling_is_rejected_or_parsed_unambiguously() {
     let running = start(|_| {}).await;
     let put = "PUT /v1/kv/smuggled HTTP/1.1\r\nHost: localhost\r\n";
     // A length and a transfer coding, in either order, and no host at all.
-    let (length, coding) = ("Content-Length: 3\r\n", "Transfer-Encoding: chunked\r\n");
+    let length = "Content-Length: 3\r\n";
+    let coding = "Transfer-Encoding: chunked\r\n";
     for bad in [
         format!("{put}{length}{coding}\r\n1\r\nx\r\n0\r\n\r\n"),
         format!("{put}{coding}{length}\r\n1\r\nx\r\n0\r\n\r\n"),

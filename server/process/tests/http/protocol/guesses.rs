@@ -113,7 +113,8 @@ async fn a_receive_acknowledges_a_full_batch() {
 #[tokio::test]
 async fn a_put_returns_a_barrier_that_has_been_deleted_since() {
     let running = start(|_| {}).await;
-    let (path, config) = ("/v1/barriers/b?idempotency_key=k", r#"{"members":["a","b"],"ttl":"1h"}"#);
+    let path = "/v1/barriers/b?idempotency_key=k";
+    let config = r#"{"members":["a","b"],"ttl":"1h"}"#;
     let first = running.expect(201, "PUT", path, config).await.json();
     running.expect(200, "DELETE", "/v1/barriers/b", "").await;
     assert_eq!(running.expect(201, "PUT", path, config).await.json(), first);

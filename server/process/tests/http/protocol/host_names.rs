@@ -56,7 +56,8 @@ async fn etcds_health_checks_are_served_by_name() {
 async fn metrics_ignore_the_query_and_honor_weights() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
-    let (classic, open) = ("text/plain", "application/openmetrics-text");
+    let classic = "text/plain";
+    let open = "application/openmetrics-text";
     for (accept, expected) in [
         ("text/plain;q=1,application/openmetrics-text;q=0", classic),
         ("application/openmetrics-text; version=1.0.0; q=0.2, text/plain; q=0.5", classic),

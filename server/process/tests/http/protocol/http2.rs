@@ -113,9 +113,11 @@ async fn a_full_window_of_keep_alives_is_answered() {
             _ => {}
         }
     }
-    let (mut rest, mut answered) = (&responses[..], 0);
+    let mut rest = &responses[..];
+    let mut answered = 0;
     while let [0, 0, 0, 0, length, tail @ ..] = rest {
-        (rest, answered) = (&tail[usize::from(*length)..], answered + 1);
+        rest = &tail[usize::from(*length)..];
+        answered = answered + 1;
     }
     assert_eq!(answered, count);
 }
@@ -249,7 +251,8 @@ async fn a_response_to_head_has_no_body() {
 #[tokio::test]
 async fn a_full_queue_does_not_abort_a_large_response() {
     let running = start(|config| {
-        (config.max_requests, config.request_timeout) = (1, PATIENCE.into());
+        config.max_requests = 1;
+        config.request_timeout = PATIENCE.into();
         config.max_unsent = Some("2MiB".parse().unwrap());
     })
     .await;

@@ -98,13 +98,15 @@ async fn secure_with(
     change: impl FnOnce(&mut Config),
 ) -> TestServer {
     let (certificate, key) = authority.sign("server");
-    let (cert_file, key_file, ca_file) =
-        (directory.join("s.pem"), directory.join("s.key"), directory.join("ca.pem"));
+    let cert_file = directory.join("s.pem");
+    let key_file = directory.join("s.key");
+    let ca_file = directory.join("ca.pem");
     std::fs::write(&cert_file, certificate).unwrap();
     std::fs::write(&key_file, key).unwrap();
     std::fs::write(&ca_file, authority.0.pem()).unwrap();
     start(|config| {
-        (config.tls_cert, config.tls_key) = (Some(cert_file), Some(key_file));
+        config.tls_cert = Some(cert_file);
+        config.tls_key = Some(key_file);
         config.tls_client_ca = (auth != ClientAuth::None).then_some(ca_file);
         config.tls_client_auth = auth;
         change(config);
@@ -123,7 +125,8 @@ pub async fn behind_proxies(directory: &Path) -> (TestServer, [SocketAddr; 2]) {
     let authority = TestCa::new();
     let running =
         secure_with(&authority, directory, ClientAuth::Optional, |it| it.tls_client_cn = true).await;
-    let ((certificate, key), node) = (authority.sign("ann"), running.address);
+    let (certificate, key) = authority.sign("ann");
+    let node = running.address;
     let proxy = async |connector: TlsConnector| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -153,7 +156,8 @@ async fn ask(address: SocketAddr, connector: &TlsConnector, method: &str, path: 
 
 #[tokio::test]
 async fn certificates_are_optional_and_name_the_principal() {
-    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let authority = TestCa::new();
+    let directory = tempfile::tempdir().unwrap();
     let running = secure(&authority, directory.path(), ClientAuth::Optional).await;
     let (certificate, key) = authority.sign("ann");
     let ann = authority.connector(Some((&certificate, &key)), &[]);
@@ -174,7 +178,8 @@ async fn certificates_are_optional_and_name_the_principal() {
 
 #[tokio::test]
 async fn client_certificates_are_checked_according_to_the_mode() {
-    let (authority, foreign) = (TestCa::new(), TestCa::new());
+    let authority = TestCa::new();
+    let foreign = TestCa::new();
     let presenting =
         |(certificate, key): (String, String)| authority.connector(Some((&certificate, &key)), &[]);
     for (mode, auth) in
@@ -200,16 +205,15 @@ async fn client_certificates_are_checked_according_to_the_mode() {
 async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
     let authority = TestCa::new();
     let client = |common: &str, names: &[SanType]| {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, common);
         params.subject_alt_names = names.to_vec();
         let certificate = params.signed_by(&key, &authority.0).unwrap().pem();
         authority.connector(Some((&certificate, &key.serialize_pem())), &[])
     };
-    let (host, uri) = (
-        |it: &str| SanType::DnsName(it.try_into().unwrap()),
-        |it: &str| SanType::URI(it.try_into().unwrap()),
-    );
+    let host = |it: &str| SanType::DnsName(it.try_into().unwrap());
+    let uri = |it: &str| SanType::URI(it.try_into().unwrap());
     for common_counts in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let running = secure_with(&authority, directory.path(), ClientAuth::Optional, |it| {
@@ -249,9 +253,11 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
 
 #[tokio::test]
 async fn the_certificate_of_a_trusted_proxy_does_not_identify_its_clients() {
-    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let authority = TestCa::new();
+    let directory = tempfile::tempdir().unwrap();
     let running = secure_with(&authority, directory.path(), ClientAuth::Required, |config| {
-        (config.tls_client_cn, config.trusted_proxy) = (true, "127.0.0.1".parse().unwrap());
+        config.tls_client_cn = true;
+        config.trusted_proxy = "127.0.0.1".parse().unwrap();
     })
     .await;
     let (certificate, key) = authority.sign("ann");
@@ -259,7 +265,8 @@ async fn the_certificate_of_a_trusted_proxy_does_not_identify_its_clients() {
     ask(running.address, &proxy, "PUT", "/v1/auth/users/ann", b"").await;
     assert!(ask(running.address, &proxy, "GET", "/v1/auth/me", b"").await.contains("\"user:ann\""));
     for client in ["192.0.2.1", "unknown"] {
-        let (mut stream, mut response) = (connect(running.address, &proxy).await.unwrap(), Vec::new());
+        let mut stream = connect(running.address, &proxy).await.unwrap();
+        let mut response = Vec::new();
         let headers = [("Connection", "close"), ("X-Forwarded-For", client)];
         stream.write_all(&request("GET", "/v1/auth/me", &headers, b"")).await.unwrap();
         let _ = stream.read_to_end(&mut response).await;
@@ -270,7 +277,8 @@ async fn the_certificate_of_a_trusted_proxy_does_not_identify_its_clients() {
 
 #[tokio::test]
 async fn required_certificates_are_required() {
-    let (authority, foreign) = (TestCa::new(), TestCa::new());
+    let authority = TestCa::new();
+    let foreign = TestCa::new();
     let directory = tempfile::tempdir().unwrap();
     let running = secure(&authority, directory.path(), ClientAuth::Required).await;
     let (certificate, key) = authority.sign("ann");
@@ -323,7 +331,8 @@ async fn invalid_certificate_files_are_named() {
         config.data = directory.path().join("data");
         config.listen = "127.0.0.1:0".parse().unwrap();
         config.peer_listen = config.listen;
-        (config.tls_cert, config.tls_key) = (Some(file.clone()), Some(file.clone()));
+        config.tls_cert = Some(file.clone());
+        config.tls_key = Some(file.clone());
         let Err(error) = coracle_server::Server::start(config).await else {
             panic!("started without a certificate")
         };
@@ -363,7 +372,8 @@ async fn over_h2(
 async fn http2_works_on_both_ports() {
     let running = start(|_| {}).await;
     over_h2(TcpStream::connect(running.address).await.unwrap(), 421).await;
-    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let authority = TestCa::new();
+    let directory = tempfile::tempdir().unwrap();
     let running = secure(&authority, directory.path(), ClientAuth::None).await;
     let stream = connect(running.address, &authority.connector(None, &[b"h2"])).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));

@@ -44,7 +44,8 @@ async fn get(running: &TestServer, path: &str) -> Value {
 
 /// Returns one field of every item, following the cursors.
 async fn all_pages(running: &TestServer, path: &str, field: &str) -> Vec<Value> {
-    let (mut found, mut cursor) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = get(running, &format!("{path}{cursor}")).await;
         found.extend(page["items"].as_array().unwrap().iter().map(|item| item[field].clone()));
@@ -172,10 +173,12 @@ async fn a_quiet_watch_does_not_read_the_changes_that_it_slept_through() {
 #[tokio::test]
 async fn a_dropped_frame_is_rebuilt_from_the_archive_after_a_heartbeat_is_due() {
     let running = start(|config| {
-        (config.history_memory, config.max_unsent) = ("0".parse().unwrap(), Some("1KiB".parse().unwrap()));
+        config.history_memory = "0".parse().unwrap();
+        config.max_unsent = Some("1KiB".parse().unwrap());
     })
     .await;
-    let (mut streams, value) = (Vec::new(), "x".repeat(1 << 20));
+    let mut streams = Vec::new();
+    let value = "x".repeat(1 << 20);
     for key in ["a", "b"] {
         let path = format!("/v1/kv/{key}?watch=true&initial=false&heartbeat=1s");
         let mut stream = Frames::open(running.address, "GET", &path, &[]).await;
@@ -199,7 +202,8 @@ async fn a_dropped_frame_is_rebuilt_from_the_archive_after_a_heartbeat_is_due() 
 #[tokio::test]
 async fn a_change_that_is_too_large_is_a_gap_only_for_readers_of_too_much_of_it() {
     let running = start(|_| {}).await;
-    let (session, value) = (running.session().await, "x".repeat(1 << 20));
+    let session = running.session().await;
+    let value = "x".repeat(1 << 20);
     for number in 0..31 {
         put(&running, &format!("big/{number}?session={session}"), &value).await;
     }
@@ -296,17 +300,18 @@ async fn the_timeline_shows_who_held_a_lock_at_a_time_after_a_restart() {
         let serve = || {
             let mut config = Config::default();
             config.data = data.path().join("data");
-            (config.listen, config.peer_listen) =
-                ("127.0.0.1:0".parse().unwrap(), "127.0.0.1:0".parse().unwrap());
-            (config.segment_bytes, config.history_memory) =
-                (Some("1MiB".parse().unwrap()), tail.parse().unwrap());
+            config.listen = "127.0.0.1:0".parse().unwrap();
+            config.peer_listen = "127.0.0.1:0".parse().unwrap();
+            config.segment_bytes = Some("1MiB".parse().unwrap());
+            config.history_memory = tail.parse().unwrap();
             async {
                 let server = Server::start(config).await.unwrap();
                 server.node().read_barrier(Instant::now() + PATIENCE).await.unwrap();
                 server
             }
         };
-        let (server, owners) = (serve().await, ["ann", "bob", "cid"]);
+        let server = serve().await;
+        let owners = ["ann", "bob", "cid"];
         let times = hold_in_turn(server.address(), &owners).await;
         let mut client = Client::connect(server.address()).await;
         while server.node().read(|store| store.tail_start() < store.revision()) {

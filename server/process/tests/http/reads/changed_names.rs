@@ -84,7 +84,8 @@ async fn changes_without_an_event_of_their_own_are_reported() {
     running.expect(201, "POST", "/v1/topics/orders/messages", "one").await;
     let received =
         running.expect(200, "POST", "/v1/topics/orders/subscriptions/mail/receive", "").await.json();
-    let (receipt, before) = (received["items"][0]["receipt"].as_str().unwrap(), running.state().0.0);
+    let receipt = received["items"][0]["receipt"].as_str().unwrap();
+    let before = running.state().0.0;
     running
         .expect(200, "POST", &format!("/v1/topics/orders/subscriptions/mail/ack?receipt={receipt}"), "")
         .await;

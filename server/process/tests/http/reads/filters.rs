@@ -75,7 +75,8 @@ async fn sessions_match_by_name_or_id_and_can_be_brief() {
         let opened = running.expect(201, "POST", &format!("/v1/sessions?ttl=1h&name={name}"), "").await;
         opened.json()["id"].as_str().unwrap().to_owned()
     };
-    let (busy, other) = (open("Worker-7").await, open("scheduler").await);
+    let busy = open("Worker-7").await;
+    let other = open("scheduler").await;
     for (status, method, path) in [
         (200, "POST", format!("/v1/locks/taken/acquire?session={other}")),
         (202, "POST", format!("/v1/locks/taken/acquire?session={busy}&wait=1ms&keep=true")),

@@ -84,7 +84,8 @@ async fn pages_split_revisions_without_losing_or_repeating_events() {
         expected.extend(keys.iter().map(|key| json!([key, 4, null])));
     }
     expected.reverse();
-    let (mut found, mut cursor) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = history(&running, &format!("family=kv&limit=5{cursor}")).await;
         found.extend(columns(&page["items"], &["key", "size", "value"]).as_array().unwrap().clone());

@@ -7,7 +7,8 @@ use crate::support::server::start_in_real_time;
 
 /// Reads all pages of a list, applying `between` after each page.
 async fn pages(client: &mut Client, path: &str, between: &mut dyn FnMut(u64) -> Vec<Change>) -> Vec<Value> {
-    let (mut cursor, mut pages) = (String::new(), Vec::<Value>::new());
+    let mut cursor = String::new();
+    let mut pages = Vec::<Value>::new();
     loop {
         let page = client.get(&format!("{path}{cursor}")).await;
         assert_eq!(page.status, 200, "{}", page.text());
@@ -156,7 +157,9 @@ async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
         let mark = if family.contains('?') { '&' } else { '?' };
         let path = format!("/v1/{family}{mark}watch=true");
         let mut frames = Frames::open(running.address, "GET", &path, &[]).await;
-        let (mut items, mut chunks, mut revision) = (Vec::new(), 0, None);
+        let mut items = Vec::new();
+        let mut chunks = 0;
+        let mut revision = None;
         loop {
             let frame = frames.frame().await;
             assert_eq!(frame["type"], "snapshot");

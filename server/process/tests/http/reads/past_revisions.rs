@@ -46,7 +46,8 @@ async fn run(running: &TestServer, requests: impl IntoIterator<Item = String>) {
 async fn write_everything(running: &TestServer, tag: &str, count: usize) -> Vec<String> {
     let mut sessions = Vec::new();
     for n in 0..count {
-        let (holder, waiter) = (running.session().await, running.session().await);
+        let holder = running.session().await;
+        let waiter = running.session().await;
         let requests = [
             format!("PUT kv/{n}/ {tag}"),
             format!("PUT kv/{n}/b {tag}"),

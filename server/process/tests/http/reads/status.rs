@@ -13,7 +13,8 @@ pub async fn read(running: &TestServer, path: &str) -> Value {
 pub async fn status(running: &TestServer, path: &str) -> Value {
     let (list, name) = path.rsplit_once('/').unwrap();
     let query = if list.contains('/') { String::new() } else { format!("?prefix={name}") };
-    let (one, page) = (read(running, path).await, read(running, &format!("{list}{query}")).await);
+    let one = read(running, path).await;
+    let page = read(running, &format!("{list}{query}")).await;
     let listed = page["items"].as_array().unwrap().iter().find(|it| it["name"] == name);
     assert_includes(&one, listed.expect(path), path);
     one
@@ -82,7 +83,8 @@ async fn dead_letter(running: &TestServer, source: &str) {
 #[tokio::test]
 async fn a_queues_status_is_right_and_costs_the_same_at_every_size() {
     let running = start_in_real_time(|_| {}).await;
-    let (plain, grouped) = (json!({"value": "x"}), json!({"value": "x", "group": "g"}));
+    let plain = json!({"value": "x"});
+    let grouped = json!({"value": "x", "group": "g"});
     for (name, config, message, state) in [
         ("plain", json!({}), &plain, "ready"),
         ("delayed", json!({}), &json!({"value": "x", "delay": "1h"}), "delayed"),
@@ -102,7 +104,8 @@ async fn a_queues_status_is_right_and_costs_the_same_at_every_size() {
         let mut costs = Vec::new();
         for (more, total) in [(20, 20), (580, 600)] {
             send(&running, &queue, message, more).await;
-            let (one, count) = (status(&running, &queue).await, total - u64::from(state == "blocked"));
+            let one = status(&running, &queue).await;
+            let count = total - u64::from(state == "blocked");
             assert_eq!((&one["dead"], &one[state]), (&json!(1), &json!(count)), "{one}");
             let series = format!(r#"named_queue_messages{{queue="{name}",state="{state}"}}"#);
             assert_eq!(metric(&running, &series).await, count);
@@ -137,7 +140,8 @@ async fn assert_lag(running: &TestServer, name: &str, lag: u64, is_more: bool) {
 #[ignore = "slow tier: needs a large state"]
 async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
     let running = start_in_real_time(|_| {}).await;
-    let (path, message) = ("/v1/topics/t/subscriptions/all", json!({"value": "x", "key": "k"}));
+    let path = "/v1/topics/t/subscriptions/all";
+    let message = json!({"value": "x", "key": "k"});
     running.expect(201, "PUT", path, "{}").await;
     send(&running, "topics/t", &message, 1).await;
     dead_letter(&running, "topics/t/subscriptions/all").await;

@@ -52,7 +52,8 @@ async fn many_watchers_get_every_change_once_in_order() {
         writer.await.unwrap();
     }
     for stream in &mut streams {
-        let (mut last, mut next) = (0, [0u64; 4]);
+        let mut last = 0;
+        let mut next = [0u64; 4];
         for _ in 0..100 {
             let frame = stream.next_non_progress().await;
             let revision = frame["revision"].as_u64().unwrap();
@@ -198,8 +199,8 @@ async fn unread_large_responses_use_bounded_memory() {
         assert!(client.put(&format!("/v1/kv/l/{key}"), &vec![b'x'; 1 << 20]).await.status < 300);
     }
     let list = crate::support::client::request("GET", "/v1/kv?prefix=l/", &[], b"");
-    let (mut slow, mut quick) =
-        (Client::connect(running.address).await, Client::connect(running.address).await);
+    let mut slow = Client::connect(running.address).await;
+    let mut quick = Client::connect(running.address).await;
     slow.send(&list).await;
     let length: usize = slow.head().await.unwrap().header("content-length").unwrap().parse().unwrap();
     assert!(length > 2 << 20);
@@ -229,7 +230,9 @@ async fn large_snapshots_come_in_chunks() {
     // A change behind the snapshot is no part of it.
     let first = stream.frame().await;
     client.put("/v1/kv/s/9/last", b"late").await;
-    let (mut keys, mut frames, mut frame) = (Vec::new(), 1, first);
+    let mut keys = Vec::new();
+    let mut frames = 1;
+    let mut frame = first;
     loop {
         assert_eq!(frame["type"], "snapshot");
         keys.extend(frame["items"].as_array().unwrap().iter().map(|i| i["key"].as_str().unwrap().to_owned()));
@@ -331,7 +334,9 @@ async fn a_stream_that_ends_within_its_snapshot_resumes_from_the_start() {
     assert_eq!((&bye["type"], &bye["revision"]), (&"bye".into(), &0.into()));
 
     let mut frames = Frames::open(running.address, "GET", &format!("{path}2"), &[]).await;
-    let (first, second, bye) = (frames.frame().await, frames.frame().await, frames.frame().await);
+    let first = frames.frame().await;
+    let second = frames.frame().await;
+    let bye = frames.frame().await;
     let items = [first, second].map(|part| part["items"].as_array().map_or(0, Vec::len));
     assert_eq!((items.iter().sum::<usize>(), &bye["revision"]), (300, &300.into()));
 }

@@ -32,7 +32,8 @@ fn app(running: &TestServer) -> App {
 }
 
 fn caller(app: &App, key: Option<&str>) -> Caller {
-    let (principal, received) = (Principal("test".into()), Instant::now());
+    let principal = Principal("test".into());
+    let received = Instant::now();
     let idempotency = key.map(|key| IdempotencyKey { key: key.into(), fingerprint: 1 });
     Caller { idempotency, ..Caller::new(principal, received, app.deadline()) }
 }
@@ -59,7 +60,8 @@ type PendingReceive = Pin<Box<dyn Future<Output = Result<usize, ApiError>> + std
 /// Starts a waiting receive that is bound to its own session.
 async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) -> PendingReceive {
     let open = private();
-    let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));
+    let private = Some((open.id, TTL));
+    let attach = Attach::Private(open);
     let wait_options = WaitOptions { attach, private, wait: Some(TTL), keep: false };
     let terms =
         QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: false, node: None };
@@ -75,7 +77,8 @@ async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) 
 #[tokio::test]
 async fn a_canceled_receive_holds_no_messages() {
     let running = start(|_| {}).await;
-    let (app, mut client) = (app(&running), Client::connect(running.address).await);
+    let app = app(&running);
+    let mut client = Client::connect(running.address).await;
     for count in 1.. {
         let path = format!("/v1/queues/jobs{count}");
         let mut answer = waiting(&app, &format!("jobs{count}"), None, Vec::new()).await;
@@ -98,7 +101,8 @@ async fn a_canceled_receive_holds_no_messages() {
 #[tokio::test]
 async fn a_retry_gets_the_messages_of_the_canceled_receive() {
     let running = start(|_| {}).await;
-    let (app, mut client) = (app(&running), Client::connect(running.address).await);
+    let app = app(&running);
+    let mut client = Client::connect(running.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let mut answer = waiting(&app, &queue, Some(&queue), Vec::new()).await;
@@ -117,12 +121,14 @@ async fn a_retry_gets_the_messages_of_the_canceled_receive() {
 #[tokio::test]
 async fn a_canceled_acquire_does_not_hold_the_lock() {
     let running = start(|_| {}).await;
-    let (app, mut client) = (app(&running), Client::connect(running.address).await);
+    let app = app(&running);
+    let mut client = Client::connect(running.address).await;
     for count in 1.. {
         let path = format!("/v1/locks/door{count}");
         let held = client.post(&format!("{path}/acquire?ttl=1m"), b"").await.json();
         let open = private();
-        let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));
+        let private = Some((open.id, TTL));
+        let attach = Attach::Private(open);
         let wait_options = WaitOptions { attach: attach.clone(), private, wait: Some(TTL), keep: false };
         let claim = LockClaim(lock::Acquire {
             lock: format!("door{count}").into(),
@@ -156,7 +162,8 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
 #[tokio::test]
 async fn an_error_after_settling_receipts_does_not_report_no_effect() {
     let running = start(|_| {}).await;
-    let (app, mut client) = (app(&running), Client::connect(running.address).await);
+    let app = app(&running);
+    let mut client = Client::connect(running.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let messages = format!("/v1/queues/{queue}/messages");
@@ -184,7 +191,8 @@ async fn an_error_after_settling_receipts_does_not_report_no_effect() {
 #[tokio::test]
 async fn an_item_released_between_reads_is_reported() {
     let running = start(|_| {}).await;
-    let (app, mut client) = (app(&running), Client::connect(running.address).await);
+    let app = app(&running);
+    let mut client = Client::connect(running.address).await;
     let settings = br#"{"kind":"barrier","barrier":{"size":2}}"#;
     assert_eq!(client.put("/v1/queues/parts", settings).await.status, 201);
     let message = Message {
@@ -205,7 +213,8 @@ async fn an_item_released_between_reads_is_reported() {
         generation: None,
         replaces: None,
     };
-    let (hold, place) = (HoldOptions { ttl: TTL, expire_at_once: false }, app.admit_stream().unwrap());
+    let hold = HoldOptions { ttl: TTL, expire_at_once: false };
+    let place = app.admit_stream().unwrap();
     let answer = hold_item(&app, caller(&app, None), hold, place, wanted).await.unwrap();
     let HoldItemResult::Held(mut stream) = answer.outcome else { panic!("it lives with the stream") };
     assert!(matches!(stream.next().await.as_deref(), Some([HoldStreamFrame::Acquired { .. }])));

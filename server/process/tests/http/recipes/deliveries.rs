@@ -125,7 +125,8 @@ async fn a_delivery_ends_with_its_session_even_if_it_has_time_left() {
 #[tokio::test]
 async fn a_session_can_requeue_deliveries_whose_response_was_lost() {
     let (running, mut client) = start_with_messages(2).await;
-    let (session, other) = (running.session().await, running.session().await);
+    let session = running.session().await;
+    let other = running.session().await;
     for (source, _) in SOURCES {
         let lost = client.post(&format!("{source}/receive?session={session}"), b"").await.json();
         client.post(&format!("{source}/receive?session={other}"), b"").await;

@@ -34,7 +34,8 @@ async fn receive_with_key(running: &TestServer, path: &str, key: &str) -> Value 
 
 /// Starts a receive with an idempotency key, and returns once it waits.
 async fn start_waiting(running: &TestServer, path: String, key: &'static str) -> JoinHandle<Value> {
-    let (mut client, parked) = (Client::connect(running.address).await, running.parked().await);
+    let mut client = Client::connect(running.address).await;
+    let parked = running.parked().await;
     let waiting = tokio::spawn(async move {
         values(&client.call("POST", &path, &[("Idempotency-Key", key)], b"").await.json())
     });
@@ -86,7 +87,8 @@ async fn continued_waits_write_nothing_beside_unrelated_writes() {
 #[tokio::test]
 async fn a_kept_position_is_served_before_later_arrivals() {
     let running = start_with_queue().await;
-    let (early, late) = (running.session().await, running.session().await);
+    let early = running.session().await;
+    let late = running.session().await;
     receive(&running, &keeping(&early, "wait=10ms")).await;
     let late = start_waiting(&running, keeping(&late, "wait=1m"), "late").await;
     let early = start_waiting(&running, keeping(&early, "wait=1m&max=5"), "early").await;
@@ -155,8 +157,8 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
     running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
     let admin = TestPrincipal::anonymous(&running).enable_auth().await;
     let rules = ["read,write queues/*", "read topics/*", "read,write subscriptions/*"];
-    let (owner, other) =
-        (admin.token_with_rules("a", &rules).await, admin.token_with_rules("b", &rules).await);
+    let owner = admin.token_with_rules("a", &rules).await;
+    let other = admin.token_with_rules("b", &rules).await;
     let session = owner.session("ttl=1h").await;
     for path in [
         keeping(&session, "wait=10ms"),
@@ -173,7 +175,8 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
 #[tokio::test]
 async fn an_idle_subscription_reports_no_gap_for_messages_that_its_filter_excludes() {
     for subject in ["orders", "*"] {
-        let (running, path) = (start(|_| {}).await, format!("/v1/topics/{subject}/subscriptions/billing"));
+        let running = start(|_| {}).await;
+        let path = format!("/v1/topics/{subject}/subscriptions/billing");
         running.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":40}"#).await;
         running.expect(201, "PUT", &path, r#"{"filter":"mine"}"#).await;
         for batch in 0..25 {

@@ -14,7 +14,8 @@ async fn max_token_protects_a_reader_that_joined_later() {
         let granted = running.expect(200, "POST", "/v1/locks/data/acquire?ttl=1h&mode=shared", "").await;
         granted.json()["token"].as_u64().unwrap()
     };
-    let (seen, later) = (acquire().await, acquire().await);
+    let seen = acquire().await;
+    let later = acquire().await;
     let before = running.state();
     let rejected = running.expect(412, "DELETE", &format!("/v1/locks/data?max_token={seen}"), "").await;
     assert_eq!((rejected.code().as_str(), running.state()), ("fence_stale", before));

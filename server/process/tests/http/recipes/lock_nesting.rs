@@ -6,7 +6,8 @@ use crate::support::server::{start, start_in_real_time};
 async fn enclosing_sessions_count_from_feature_level_8() {
     for (hold_level, status) in [(false, 409), (true, 202)] {
         let running = start_in_real_time(|config| config.hold_level = hold_level).await;
-        let (outer, inner) = (running.session().await, running.session().await);
+        let outer = running.session().await;
+        let inner = running.session().await;
         running.expect(200, "POST", &format!("/v1/locks/a/acquire?session={outer}"), "").await;
         let path = format!("/v1/locks/a/acquire?session={inner}&within={outer}&wait=1ms&keep=true");
         running.expect(status, "POST", &path, "").await;

@@ -50,7 +50,8 @@ async fn a_list_is_built_once_per_change_beside_unrelated_writes() {
             register(&running, INSTANCES + change).await;
             for write in 0..2 {
                 running.expect(201, "PUT", &format!("/v1/kv/{change}-{write}"), "x").await;
-                let (before, expected) = (app.revision(), (INSTANCES + change).to_string());
+                let before = app.revision();
+                let expected = (INSTANCES + change).to_string();
                 let reads =
                     (0..readers).map(|_| app.service_lists.get(&app, "web", Filter::default(), Count));
                 for (list, revision) in join_all(reads).await {

@@ -43,7 +43,8 @@ async fn instance_id_and_drain_time_have_defaults() {
 async fn a_canceled_pick_leaves_no_stale_pool() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
-    let (app, filter) = (App::new(running.server.node().clone(), Config::default()), Filter::default());
+    let app = App::new(running.server.node().clone(), Config::default());
+    let filter = Filter::default();
     let pick_request = PickRequest {
         strategy: Some(Strategy::Random),
         key: "".into(),

@@ -65,6 +65,7 @@ async fn a_queue_at_its_rate_delivers_to_a_waiting_receiver_with_the_next_token(
     running
         .expect(201, "POST", "/v1/queues/q/messages?batch=true", r#"{"items":[{"value":"a"},{"value":"b"}]}"#)
         .await;
-    let (first, second) = (receive(&running, "q").await, receive(&running, "q").await);
+    let first = receive(&running, "q").await;
+    let second = receive(&running, "q").await;
     assert!(millis(&second["since"]) >= millis(&first["since"]) + 200, "{first} {second}");
 }

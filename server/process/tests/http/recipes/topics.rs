@@ -137,7 +137,9 @@ async fn a_slow_reader_is_notified_of_missed_messages() {
     for _ in 0..200 {
         last = client.post("/v1/topics/t/messages", body.as_bytes()).await.json()["seq"].as_u64().unwrap();
     }
-    let (mut seen, mut missed, mut after) = (0, 0, 0);
+    let mut seen = 0;
+    let mut missed = 0;
+    let mut after = 0;
     loop {
         let frame = slow.next_non_progress().await;
         match frame["type"].as_str().unwrap() {

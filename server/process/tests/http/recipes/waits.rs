@@ -236,8 +236,10 @@ async fn a_retry_is_not_given_a_hold_with_other_terms() {
         ("elections/x/campaign?", "elections/x/resign?", "priority=1", "priority=0"),
     ] {
         let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await.json();
-        let (held, opened) = (post(&format!("{take}ttl=60s&{terms}")).await, post("sessions?ttl=60s").await);
-        let (holder, session) = (held["session"].as_str().unwrap(), opened["id"].as_str().unwrap());
+        let held = post(&format!("{take}ttl=60s&{terms}")).await;
+        let opened = post("sessions?ttl=60s").await;
+        let holder = held["session"].as_str().unwrap();
+        let session = opened["id"].as_str().unwrap();
         let call = format!("{take}session={session}&claim=a&{terms}&wait=10ms&idempotency_key={session}");
         assert_eq!(post(&call).await["position"], 1, "{take}");
         post(&format!("{release}session={holder}")).await;
@@ -257,7 +259,8 @@ async fn a_single_lock_retry_does_not_keep_a_multi_lock_claim_waiting() {
     let mut client = Client::connect(running.address).await;
     client.post("/v1/locks/a/acquire?ttl=60s", b"").await;
     let session = client.post("/v1/sessions?ttl=60s", b"").await.json()["id"].as_str().unwrap().to_owned();
-    let (two, three) = (r#"{"name":"a"},{"name":"b"}"#, r#"{"name":"a"},{"name":"b"},{"name":"c"}"#);
+    let two = r#"{"name":"a"},{"name":"b"}"#;
+    let three = r#"{"name":"a"},{"name":"b"},{"name":"c"}"#;
     let calls = [("/a/acquire", "one", String::new()), ("", "two", format!(r#"{{"items":[{two}]}}"#))].map(
         |(path, name, body)| {
             (format!("/v1/locks{path}?session={session}&claim={name}&wait=10ms&idempotency_key={name}"), body)
@@ -266,8 +269,8 @@ async fn a_single_lock_retry_does_not_keep_a_multi_lock_claim_waiting() {
     for (path, body) in &calls {
         assert_eq!(client.post(path, body.as_bytes()).await.code(), "lock_held");
     }
-    let (all, body) =
-        (format!("/v1/locks?session={session}&claim=all&keep=true"), format!(r#"{{"items":[{three}]}}"#));
+    let all = format!("/v1/locks?session={session}&claim=all&keep=true");
+    let body = format!(r#"{{"items":[{three}]}}"#);
     assert_eq!(client.post(&all, body.as_bytes()).await.status, 202);
     for (path, body) in &calls {
         assert_eq!(client.post(path, body.as_bytes()).await.code(), "would_deadlock");
@@ -280,7 +283,10 @@ async fn at_the_door(
     wait_options: WaitOptions,
 ) -> impl Future<Output = Result<AppReply<ClaimResult<lock::LockClaim>>, ApiError>> + Unpin {
     let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());
-    let (lock, mode, owner, meta) = ("door".into(), Mode::Exclusive, "".into(), "".into());
+    let lock = "door".into();
+    let mode = Mode::Exclusive;
+    let owner = "".into();
+    let meta = "".into();
     let attach = wait_options.attach.clone();
     let acquire = Acquire {
         lock,
@@ -331,7 +337,8 @@ async fn a_grant_reported_during_shutdown_is_kept() {
     let mut client = Client::connect(running.address).await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
 
-    let (app, minute) = (App::new(running.server.node().clone(), Config::default()), "1m".parse().unwrap());
+    let app = App::new(running.server.node().clone(), Config::default());
+    let minute = "1m".parse().unwrap();
     let (attach, private) = session::private(Epoch::FIRST, minute);
     let wait_options = WaitOptions { attach, private: Some(private), wait: Some(minute), keep: false };
     let mut answer = at_the_door(&app, wait_options).await;

@@ -152,9 +152,10 @@ async fn a_deadlock_with_a_semaphore_is_distinguished_from_a_long_wait() {
     let running = start_impatient().await;
     // With one permit, each session holds what the other waits for. With two, a third session can still release one.
     for (name, limit) in [("cycle", 1), ("open", 2)] {
-        let (first, second) = (running.session().await, running.session().await);
-        let (lock, semaphore) =
-            (format!("POST locks/{name}/acquire?"), format!("POST semaphores/{name}/acquire?limit={limit}&"));
+        let first = running.session().await;
+        let second = running.session().await;
+        let lock = format!("POST locks/{name}/acquire?");
+        let semaphore = format!("POST semaphores/{name}/acquire?limit={limit}&");
         if limit == 2 {
             run(&running, &[&format!("{semaphore}ttl=1h")]).await;
         }

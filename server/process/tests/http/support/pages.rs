@@ -8,7 +8,8 @@ use crate::support::server::TestServer;
 /// Reads all pages of `path`, which must have a query, starting at `cursor`.
 pub async fn pages_from(running: &TestServer, path: &str, cursor: Option<&str>) -> Vec<Value> {
     let mut client = Client::connect(running.address).await;
-    let (mut cursor, mut pages) = (cursor.map(str::to_owned), Vec::<Value>::new());
+    let mut cursor = cursor.map(str::to_owned);
+    let mut pages = Vec::<Value>::new();
     loop {
         let url = cursor.map_or_else(|| path.to_owned(), |cursor| format!("{path}&cursor={cursor}"));
         let response = client.get(&url).await;

@@ -39,7 +39,9 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
         config.history_memory = size.parse().unwrap();
     }
     let long = (PATIENCE / 2).into();
-    (config.request_timeout, config.header_timeout, config.body_timeout) = (long, long, long);
+    config.request_timeout = long;
+    config.header_timeout = long;
+    config.body_timeout = long;
     change(&mut config);
     let server = Server::start(config).await.unwrap();
     let address = server.address();

@@ -102,7 +102,8 @@ async fn refused(address: SocketAddr, method: &str, request: &Example, name: &st
         return;
     }
     // A header and its twin in the query are told by the name of the header.
-    let (text, header) = (answer.text(), name.replace('_', "-"));
+    let text = answer.text();
+    let header = name.replace('_', "-");
     let named = text.contains(name) || text.contains(&header);
     if answer.status != 400 || answer.code() != "invalid_argument" || !named {
         let short: String = request.target.chars().take(120).collect();
@@ -121,7 +122,8 @@ async fn invalid_parameters_are_named_and_change_nothing() {
             tokio::spawn(async move { wrong_parameters(address, &method, path, operation).await })
         },
     );
-    let (mut wrong, mut sent) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut sent = 0;
     for check in checks.collect::<Vec<_>>() {
         let (violations, requests) = check.await.expect("no panic");
         wrong.push_str(&violations);
@@ -141,7 +143,8 @@ async fn wrong_parameters(
     path: &str,
     operation: &Value,
 ) -> (String, usize) {
-    let (mut wrong, mut sent) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut sent = 0;
     let needs = operation["x-needs"].as_str().unwrap_or_default();
     let params = operation["parameters"].as_array().expect("parameters");
     for param in params.iter().filter(|param| param["in"] == "query") {
@@ -190,7 +193,8 @@ async fn wrong_parameters(
 async fn invalid_json_bodies_are_rejected_and_change_nothing() {
     let running = start(|_| {}).await;
     let before = running.server.node().read(|store| (store.revision(), store.hash()));
-    let (mut wrong, mut sent) = (String::new(), 0);
+    let mut wrong = String::new();
+    let mut sent = 0;
     let deep = "{\"a\":".repeat(200) + "1" + &"}".repeat(200);
     for (method, path, operation) in operations() {
         if operation["requestBody"]["content"]["application/json"].is_null() {

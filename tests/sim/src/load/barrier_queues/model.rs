@@ -166,7 +166,9 @@ impl Model {
     }
 
     fn begin_next(&mut self) {
-        (self.number, self.is_signalled, self.since) = (self.number + 1, false, None);
+        self.number = self.number + 1;
+        self.is_signalled = false;
+        self.since = None;
     }
 
     /// Applies an entry to the released generations.

@@ -43,7 +43,8 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
     ) -> Self {
         let rng = &client.rng;
         rng.sleep_millis(10..=600).await;
-        let (wish, manner) = (kind.wish(client), RequestOptions::draw(client, session, K::HAS_WAIT_QUEUE));
+        let wish = kind.wish(client);
+        let manner = RequestOptions::draw(client, session, K::HAS_WAIT_QUEUE);
         let has_askers =
             scene.ledger().entries.last().is_some_and(|entry| entry.level >= FeatureLevel::CLAIM_TRACKING);
         let mut claim_attempt = Self {
@@ -78,8 +79,10 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
         kind: &K,
         client: &'a Client,
     ) -> (Option<ClaimReference>, Option<Connection<'a>>) {
-        let (rng, subject) = (&client.rng, kind.rules().subject);
-        let (mut session, mut open) = (self.manner.session, None);
+        let rng = &client.rng;
+        let subject = kind.rules().subject;
+        let mut session = self.manner.session;
+        let mut open = None;
         loop {
             let mut connection = self.connect::<K>(client, subject);
             let whole = self.manner.wait.as_duration() + CALL_TIMEOUT;
@@ -98,7 +101,8 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
             // The connection of an earlier grant was open until now.
             drop(std::mem::replace(&mut open, word.and(Some(connection))));
             if !self.manner.can_repeat() || self.requests.len() == 5 || !rng.chance(repeats) {
-                let (claim, token) = (self.manner.claim, word.and_then(|word| word.token));
+                let claim = self.manner.claim;
+                let token = word.and_then(|word| word.token);
                 return (session.map(|session| ClaimReference { session, claim, token }), open);
             }
             client.switch_node();
@@ -110,7 +114,9 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
         let session = self.manner.session.unwrap_or_else(|| SessionId(client.rng.any() >> 1));
         let request = Rc::new(Request::new(session));
         self.requests.push(request.clone());
-        let (spec, manner, served) = (self.wish.clone(), self.manner.clone(), request.clone());
+        let spec = self.wish.clone();
+        let manner = self.manner.clone();
+        let served = request.clone();
         let serve = async move |app, caller, out| {
             let end = K::serve(spec, ServedRequest::new(app, caller, manner, served.clone(), out)).await;
             served.end.get_or_init(|| (trace::now(), end)).1.clone()

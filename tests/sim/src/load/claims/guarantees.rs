@@ -185,7 +185,8 @@ impl<T> Case<'_, T> {
     fn is_rightly_refused(&self) -> Verdict {
         let rejection = self.request.rejection().filter(|(_, fault)| fault.code == ErrorCode::SessionExpired);
         let Some((id, (at, _))) = self.visit.manner.session.zip(rejection) else { return Ok(()) };
-        let (ledger, key) = (self.scene.ledger(), session::key(id));
+        let ledger = self.scene.ledger();
+        let key = session::key(id);
         let mut events = ledger.changes().take_while(|(it, _)| it.at <= at).flat_map(|(_, it)| &it.events);
         let has_ended = events.any(|event| event.key == key && event.record.is_none());
         ensure!(has_ended, "S1", self.rules.subject, "live session {id} was reported as expired at {at:?}");

@@ -59,8 +59,8 @@ pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a
             });
             logged_claims[at].ended = None;
             if op != "waiting" && logged_claims[at].granted.is_none() {
-                (logged_claims[at].granted, logged_claims[at].token) =
-                    (Some(entry), token.unwrap_or_default());
+                logged_claims[at].granted = Some(entry);
+                logged_claims[at].token = token.unwrap_or_default();
             }
         }
     }

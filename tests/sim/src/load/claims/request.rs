@@ -150,7 +150,8 @@ impl ServedRequest {
         };
         let private = session.is_none().then_some((request.session, ttl));
         let time_limit = WaitOptions { attach, private, wait: Some(wait), keep };
-        let (caller, waits) = (Caller { idempotency: key, claim, ..caller }, keep || !wait.is_zero());
+        let caller = Caller { idempotency: key, claim, ..caller };
+        let waits = keep || !wait.is_zero();
         Self { app, caller, patience: time_limit, waits, received: trace::now(), hold, request, out }
     }
 
@@ -166,7 +167,9 @@ impl ServedRequest {
         claim: C,
         read: impl Fn(C::Grant) -> Result<(SessionId, Revision), ApiError>,
     ) -> Result<(), ApiError> {
-        let (app, caller, time_limit) = (&self.app, self.caller.clone(), self.patience.clone());
+        let app = &self.app;
+        let caller = self.caller.clone();
+        let time_limit = self.patience.clone();
         let Some(hold) = self.hold else {
             let (session, token, valid) =
                 match awaited(app.claim(caller, time_limit, claim).await?).await?.outcome {

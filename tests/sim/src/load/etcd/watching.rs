@@ -30,8 +30,9 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
         if rng.chance(0.2) {
             known[rng.draw(0..known.len())].after = load_context.ledger().any_revision(rng);
         }
-        let (progress_interval, together, pause) =
-            (rng.millis(20..=500), rng.pick(&[0, 1 << 20]), rng.millis(0..=30));
+        let progress_interval = rng.millis(20..=500);
+        let together = rng.pick(&[0, 1 << 20]);
+        let pause = rng.millis(0..=30);
         let wanted = known.each_ref().map(|WatchProgress { keys, after }| WatcherOptions {
             from: Some(after.next()),
             progress: true,
@@ -54,7 +55,8 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
                 tokio::time::sleep(pause).await;
             }
         };
-        let (mut stream, mut ended) = (client.stream(SUBJECT, "watch", request), [false; 2]);
+        let mut stream = client.stream(SUBJECT, "watch", request);
+        let mut ended = [false; 2];
         let follow = async {
             while let Some(Ok(told)) = stream.next().await {
                 check_response(load_context, &mut known, &mut ended, &told)?;
@@ -84,7 +86,8 @@ fn check_response(
             meant.try_for_each(|at| known[at].is_told(load_context, "W6", &[], *revision))
         }
         EtcdWatchUpdate::Compacted { id, oldest } => {
-            let (ledger, watch) = (load_context.ledger(), &mut known[place(*id)]);
+            let ledger = load_context.ledger();
+            let watch = &mut known[place(*id)];
             let floors = ledger.entries.iter().filter_map(|entry| match entry.command.as_ref()?.action {
                 Action::Etcd(EtcdCommand::Compact(floor)) if entry.reply.result.is_ok() => Some(floor),
                 _ => None,
@@ -97,7 +100,8 @@ fn check_response(
                 SUBJECT,
                 "a watch at revision {after} received {told:?}, but history starts at {real}"
             );
-            (watch.after, ended[place(*id)]) = (Revision(oldest.0 - 1), true);
+            watch.after = Revision(oldest.0 - 1);
+            ended[place(*id)] = true;
             load_context.count("etcd: watches canceled by compaction");
             Ok(())
         }
@@ -112,7 +116,9 @@ impl WatchProgress {
         events: &[(Revision, Event)],
         upto: Revision,
     ) -> Verdict {
-        let (ledger, selection, after) = (load_context.ledger(), self.keys.selection(), self.after);
+        let ledger = load_context.ledger();
+        let selection = self.keys.selection();
+        let after = self.after;
         let changes = ledger.touching(&selection, after).map(|(_, change)| change);
         let real: Vec<_> = (changes.take_while(|change| change.revision <= upto))
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))

@@ -12,7 +12,8 @@ use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
 pub fn check(load_context: &LoadContext, folder: Folder) -> Verdict {
-    let (mut keys, ours) = (BTreeMap::new(), folder.all().selection());
+    let mut keys = BTreeMap::new();
+    let ours = folder.all().selection();
     for entry in &load_context.ledger().entries {
         let events = entry.change.iter().flat_map(|change| &change.events);
         let events: BTreeMap<_, _> = events
@@ -72,7 +73,9 @@ impl Draft {
         Ok(match operation {
             Operation::Get(key) => Outcome::Got(key.clone(), self.keys.get(&key).cloned()),
             Operation::Put(Put { key, value, content_type, precondition, return_previous, .. }) => {
-                let (was, mod_revision, session) = (self.take(&key, precondition)?, self.revision, None);
+                let was = self.take(&key, precondition)?;
+                let mod_revision = self.revision;
+                let session = None;
                 let (create_revision, version) =
                     was.as_ref().map_or((mod_revision, 1), |was| (was.create_revision, was.version + 1));
                 let record = Record {

@@ -31,7 +31,8 @@ pub async fn read(reader: Reader<'_>) -> Verdict {
 
 async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
     let key = FOLDER.any_key(&reader.client.rng);
-    let (what, selection) = (format!("read {key:?}"), Selection::Key(key.clone()));
+    let what = format!("read {key:?}");
+    let selection = Selection::Key(key.clone());
     let read_fn = async move |app: &App| kv::read(app, &key, at).await;
     let Some((returned, at)) = as_of(reader, at, &what, read_fn).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&selection, at).pop().map(|(_, record)| record);
@@ -60,15 +61,18 @@ async fn count(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
 /// Lists keys page by page. Each page may come from a different node.
 async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     let rng = &reader.client.rng;
-    let (keys, limit) = (FOLDER.some_keys(rng), rng.draw(1..=3));
+    let keys = FOLDER.some_keys(rng);
+    let limit = rng.draw(1..=3);
     let order = rng.pick(&[Order::Ascending, Order::Descending]);
     let mut returned: Vec<(Key, _)> = Vec::new();
     loop {
-        let (requested, last) = (keys.clone(), returned.last().map(|(key, _)| key.clone()));
+        let requested = keys.clone();
+        let last = returned.last().map(|(key, _)| key.clone());
         let what = format!("list {limit} after {last:?}");
         let read_fn = async move |app: &App| {
             let after = last.as_ref().map(Key::name);
-            let (delimiter, contains) = (None, None);
+            let delimiter = None;
+            let contains = None;
             let query = KeyListQuery { keys: &requested, order, delimiter, contains, after, limit, at };
             let page = kv::list(app, &query).await?;
             Ok(((page.rows, page.more), page.revision))
@@ -114,7 +118,8 @@ async fn as_of<T: Debug + 'static>(
         ((read_fn(&app).await, before), app.revision())
     });
     let Some(((found, before), newest)) = read.await? else { return Ok(None) };
-    let (ledger, at) = (reader.scene.ledger(), at.unwrap_or(newest));
+    let ledger = reader.scene.ledger();
+    let at = at.unwrap_or(newest);
     let is_right = match &found {
         Ok((_, observed)) => {
             reader.scene.count(if at < newest { "keys: read at a past revision" } else { "keys: read" });

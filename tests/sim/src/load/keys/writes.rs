@@ -84,7 +84,8 @@ impl WriteGenerator<'_> {
             return Operation::Delete(Delete { key, precondition, return_previous });
         }
         let value = self.rng.draw(0..1_000_000).to_string().into_bytes().into();
-        let (content_type, attach) = (ContentType::Text, Attach::None);
+        let content_type = ContentType::Text;
+        let attach = Attach::None;
         Operation::Put(Put {
             key,
             value,

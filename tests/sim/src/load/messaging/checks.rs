@@ -8,8 +8,12 @@ use crate::verdict::{Verdict, Violation, ensure};
 impl<S: Source> Workers<'_, S> {
     /// Checks the responses. Subscriptions have the same guarantees as queues here, so the queue rule IDs are used.
     pub fn check(&self) -> Verdict {
-        let (ledger, name, got) = (self.scene.ledger(), self.source.name(), self.got.borrow());
-        let (mut handed, mut settled, mut taken_back) = (Vec::new(), Vec::new(), Vec::new());
+        let ledger = self.scene.ledger();
+        let name = self.source.name();
+        let got = self.got.borrow();
+        let mut handed = Vec::new();
+        let mut settled = Vec::new();
+        let mut taken_back = Vec::new();
         for entry in &ledger.entries {
             let Some(logged) = self.source.logged(entry) else { continue };
             handed.extend(logged.handed.into_iter().map(|job| (entry, job)));

@@ -35,8 +35,8 @@ pub struct Queue {
 
 impl Queue {
     pub async fn configure(load_context: &LoadContext, name: &'static str, config: Config) -> Self {
-        let (queue, what) =
-            (Self { name, kind: config.kind, single_active: config.single_active }, format!("{config:?}"));
+        let queue = Self { name, kind: config.kind, single_active: config.single_active };
+        let what = format!("{config:?}");
         let request = async move |app, caller| {
             app::configure(&app, caller, name, config.clone(), FlowChange::default(), false).await.map(drop)
         };
@@ -147,7 +147,8 @@ impl Source for Queue {
             wait: Some(worker_request.wait),
             keep: false,
         };
-        let (terms, acks) = (terms(worker_request, private.is_some()), Vec::from_iter(worker_request.ack));
+        let terms = terms(worker_request, private.is_some());
+        let acks = Vec::from_iter(worker_request.ack);
         let request = ReceiveRequest { queue: self.name.into(), terms, acks, owner: None };
         let deferred = app::receive(app, caller, time_limit, request).await?;
         Ok(jobs(awaited(deferred).await?.outcome))
@@ -240,7 +241,8 @@ mod tests {
 
     async fn consume_a_backlog(load_context: LoadContext) -> Verdict {
         let script = async |app: App, caller: Caller| {
-            let (queue, messages) = (Box::<str>::from("backlog"), vec![message(vec![1].into()); 60]);
+            let queue = Box::<str>::from("backlog");
+            let messages = vec![message(vec![1].into()); 60];
             app::send(
                 &app,
                 caller.clone(),

@@ -136,7 +136,8 @@ impl<'a, S: Source> Workers<'a, S> {
     /// Runs the workers until the workload ends.
     pub async fn run(&self) {
         let work = async |client: Client| {
-            let (rng, mut ack) = (&client.rng, None);
+            let rng = &client.rng;
+            let mut ack = None;
             while self.scene.is_running() {
                 let worker_request = WorkerRequest {
                     max: rng.pick(&[1, 1, 3]),
@@ -171,7 +172,8 @@ impl<'a, S: Source> Workers<'a, S> {
     /// After the faults, processes all remaining messages with one reliable worker.
     pub async fn drain(&self, rule: &'static str) -> Verdict {
         self.scene.faults_ended().await;
-        let (client, source) = (self.scene.client("finisher"), self.source);
+        let client = self.scene.client("finisher");
+        let source = self.source;
         let worker_request = WorkerRequest {
             max: 100,
             wait: AT_ONCE,
@@ -205,7 +207,8 @@ impl<'a, S: Source> Workers<'a, S> {
     }
 
     async fn receive(&self, client: &Client, worker_request: WorkerRequest<S>) -> Vec<S::Receipt> {
-        let (source, sent_receipts) = (self.source, self.sent_receipts.clone());
+        let source = self.source;
+        let sent_receipts = self.sent_receipts.clone();
         let request = async move |app, caller| {
             let jobs = source.receive(&app, caller, worker_request).await?;
             sent_receipts.borrow_mut().extend(jobs.iter().map(|job| job.receipt));
@@ -229,7 +232,8 @@ impl<'a, S: Source> Workers<'a, S> {
         worker_request: WorkerRequest<S>,
         work: impl AsyncFn(S::Receipt),
     ) {
-        let (source, idempotency) = (self.source, Some(key));
+        let source = self.source;
+        let idempotency = Some(key);
         let hold = HoldOptions {
             ttl: client.rng.millis(1000..=3000).into(),
             expire_at_once: client.rng.chance(0.5),
@@ -277,7 +281,8 @@ impl<'a, S: Source> Workers<'a, S> {
     }
 
     async fn settle(&self, client: &Client, receipt: S::Receipt, how: Settle) {
-        let (source, requested) = (self.source, how.clone());
+        let source = self.source;
+        let requested = how.clone();
         let request = async move |app, caller| source.settle(&app, caller, receipt, requested.clone()).await;
         let call = attempt(client, source.name(), format!("{how:?} {receipt:?}"), AT_ONCE, request).await;
         self.settled.borrow_mut().extend((call.success() == Some(&true)).then_some((receipt, how)));

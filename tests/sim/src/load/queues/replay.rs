@@ -81,7 +81,9 @@ impl<'a> Replay<'a> {
 
     fn apply(&mut self, entry: &Entry) -> Verdict {
         let model = &mut self.model;
-        (model.now, model.revision, model.level) = (entry.time, entry.revision, entry.level);
+        model.now = entry.time;
+        model.revision = entry.revision;
+        model.level = entry.level;
         if let Some((operation, outcome)) = on_queue(entry, NAME) {
             self.operate(operation, outcome)?;
         } else if advances(entry) {
@@ -140,7 +142,8 @@ impl<'a> Replay<'a> {
         match (operation, outcome) {
             (Operation::Send(it), Some(Outcome::Sent(sent))) => self.send(it.messages, &sent)?,
             (Operation::Send(it), None) => {
-                let (mut trial, revision) = (model.clone(), Revision(u64::MAX));
+                let mut trial = model.clone();
+                let revision = Revision(u64::MAX);
                 let fits = |(number, it)| {
                     trial.original(&it).is_some() || trial.add(MessageId { revision, number }, it)
                 };
@@ -161,7 +164,8 @@ impl<'a> Replay<'a> {
             (Operation::Collect(_, ticket), Some(Outcome::Delivered(got)))
                 if model.called.contains_key(&ticket) =>
             {
-                let (mut assigned, (receiver, _)) = (model.assigned(ticket), model.called[&ticket]);
+                let mut assigned = model.assigned(ticket);
+                let (receiver, _) = model.called[&ticket];
                 model.called.remove(&ticket);
                 for delivery in &got.messages {
                     let at = assigned
@@ -260,7 +264,8 @@ impl<'a> Replay<'a> {
     }
 
     fn deliver(&mut self, got: &Delivery, Receiver { session, terms }: Receiver) -> Verdict {
-        let (model, id) = (&mut self.model, got.id);
+        let model = &mut self.model;
+        let id = got.id;
         let visibility = terms.visibility.or((!terms.bound).then_some(model.config.visibility));
         let until = visibility.filter(|_| !terms.at_most_once).map(|span| model.now.after(span));
         let kept = model.kept(id);

@@ -44,7 +44,8 @@ struct Table {
 }
 
 pub fn check(load_context: &LoadContext) -> Verdict {
-    let (mut table, mut real) = (Table::default(), BTreeMap::new());
+    let mut table = Table::default();
+    let mut real = BTreeMap::new();
     for entry in &load_context.ledger().entries {
         let mut rule = "D2";
         if let Some(recipes::Operation::Service(operation)) = entry.operation()
@@ -97,7 +98,8 @@ impl Table {
                 let Attach::Private(open) = register.attach else {
                     unreachable!("every registration has a ttl")
                 };
-                let (status, note) = (register.status, register.note);
+                let status = register.status;
+                let note = register.note;
                 let is_unverified = register.unverified.is_some() && status == Status::Critical;
                 let row = Row { generation, session: open.id, status, note, is_unverified, leaves: None };
                 Ok(self
@@ -111,7 +113,8 @@ impl Table {
                     return Err(Rejection::Lost(row.session));
                 }
                 if let Some(status) = news.status.filter(|status| *status != row.status) {
-                    (row.status, row.note) = (status, news.note);
+                    row.status = status;
+                    row.note = news.note;
                     row.is_unverified &= status == Status::Critical;
                 }
                 Ok("services: status updated")

@@ -44,8 +44,11 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
 
 /// Checks that a pick returns the requested number of distinct healthy instances, if that many exist.
 async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
-    let (rng, query_filter) = (&reader.client.rng, filter.clone());
-    let (strategy, count, excluded) = (rng.pick(&STRATEGIES), rng.draw(1..=3), rng.pick(&IDS));
+    let rng = &reader.client.rng;
+    let query_filter = filter.clone();
+    let strategy = rng.pick(&STRATEGIES);
+    let count = rng.draw(1..=3);
+    let excluded = rng.pick(&IDS);
     let pick_request = PickRequest {
         strategy: Some(strategy),
         key: "ann".into(),

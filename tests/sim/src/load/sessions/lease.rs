@@ -57,7 +57,9 @@ impl<'a> Lease<'a> {
         ttl: Millis,
         until: Time,
     ) -> Self {
-        let (subject, ttl, tried) = (subject.into(), Duration::from_millis(ttl.0), trace::now());
+        let subject = subject.into();
+        let ttl = Duration::from_millis(ttl.0);
+        let tried = trace::now();
         Self { scene, rules, subject, session, ttl, until, tried, may_be_ended: false, is_over: false }
     }
 
@@ -144,7 +146,8 @@ impl<'a> Lease<'a> {
     }
 
     fn end(&self) -> Option<(Time, Cause)> {
-        let (ledger, key) = (self.scene.ledger(), session::key(self.session));
+        let ledger = self.scene.ledger();
+        let key = session::key(self.session);
         if let Some(last) = ledger.entries.iter().rposition(|entry| entry.leases.contains(&self.session)) {
             let end = ledger.entries.get(last + 1)?;
             let has_expired = matches!(end.command.as_ref()?.action, Action::Expire(_));

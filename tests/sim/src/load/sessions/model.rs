@@ -16,7 +16,8 @@ pub fn check(load_context: &LoadContext) -> Verdict {
     let mut living = BTreeMap::<_, (Session, Time)>::new();
     let mut owners = BTreeMap::new();
     for (entry, change) in load_context.ledger().changes() {
-        let (at, mut ended) = (change.revision, BTreeMap::new());
+        let at = change.revision;
+        let mut ended = BTreeMap::new();
         for event in &change.events {
             let Some(id) = session::id_of(&event.key) else { continue };
             if let Some(record) = &event.record {
@@ -39,7 +40,8 @@ pub fn check(load_context: &LoadContext) -> Verdict {
             }
         }
         for event in change.events.iter().filter(|event| !is_leased(&event.key)) {
-            let (key, owner) = (&event.key, owners.remove(&event.key));
+            let key = &event.key;
+            let owner = owners.remove(&event.key);
             if key.resource_type() == ResourceType::KV && event.cause != Cause::Command {
                 let done = if event.record.is_some() { OnExpire::Release } else { OnExpire::Delete };
                 let due = owner.and_then(|owner| ended.get(&owner));

@@ -96,7 +96,8 @@ impl TrackedMessage<'_> {
 
 impl Cursor<'_> {
     fn apply(&mut self, entry: &Entry) -> Verdict {
-        let (most, now) = (self.subscription.max_deliveries, entry.time);
+        let most = self.subscription.max_deliveries;
+        let now = entry.time;
         if let Some(logged) = self.subscription.logged(entry) {
             logged.receipts.iter().try_for_each(|it| self.settle(*it, &logged.how, now))?;
         }
@@ -144,7 +145,8 @@ impl Cursor<'_> {
     }
 
     fn receive(&mut self, entry: &Entry, request: &Receive, got: &Received) -> Verdict {
-        let (session, subject) = (got.session, self.subscription.subject);
+        let session = got.session;
+        let subject = self.subscription.subject;
         ensure!(
             self.consumer.is_none() || self.consumer == session,
             "P2",
@@ -157,7 +159,8 @@ impl Cursor<'_> {
             request.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
         // A pattern's cursor may be in the middle of a revision, and a gap starts at the cursor.
         let gap = got.gap.map(|(from, to)| (from.saturating_sub(is_pattern(subject).into()), to));
-        let (mut deliveries, mut room) = (got.deliveries.iter(), request.max);
+        let mut deliveries = got.deliveries.iter();
+        let mut room = request.max;
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
@@ -171,7 +174,8 @@ impl Cursor<'_> {
                     "the subscription skipped the dropped message {body:?} without reporting a gap"
                 );
             } else if it.state == State::Due && room > 0 {
-                (room, it.deliveries) = (room - 1, it.deliveries + 1);
+                room = room - 1;
+                it.deliveries = it.deliveries + 1;
                 let delivery = deliveries.next();
                 let reported = delivery.map(|it| (&it.message.body, it.deliveries));
                 ensure!(

@@ -77,7 +77,8 @@ impl Model {
             _ => {}
         }
         for dropped in described(entry, "dropped").filter(|it| TOPICS.contains(&&*it.name)) {
-            let (topic, seq) = (&*dropped.name, dropped.item.and_then(|seq| seq.parse().ok()));
+            let topic = &*dropped.name;
+            let seq = dropped.item.and_then(|seq| seq.parse().ok());
             for it in self
                 .messages
                 .iter_mut()
@@ -91,7 +92,8 @@ impl Model {
                     "{:?} was dropped within the retention limits of {topic}",
                     it.body
                 );
-                (it.gone, it.is_loss) = (Some(entry.revision), true);
+                it.gone = Some(entry.revision);
+                it.is_loss = true;
             }
         }
         Ok(())
@@ -103,7 +105,9 @@ impl Model {
         Publish { topic, messages, .. }: Publish,
         outcome: &Outcome,
     ) -> Verdict {
-        let (last, bounds, revision) = (self.of(&topic).len() as u64, &self.bounds[&topic], entry.revision);
+        let last = self.of(&topic).len() as u64;
+        let bounds = &self.bounds[&topic];
+        let revision = entry.revision;
         let expected = Outcome::Published { first: last + 1, last: last + messages.len() as u64 };
         ensure!(
             *outcome == expected,
@@ -132,7 +136,8 @@ impl Model {
                     NAME,
                     "{topic} is full but accepted a message"
                 );
-                (it.gone, it.is_loss) = (Some(revision), true);
+                it.gone = Some(revision);
+                it.is_loss = true;
             } else {
                 kept.push(it.key.clone());
             }

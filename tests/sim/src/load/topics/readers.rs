@@ -42,21 +42,21 @@ pub struct Reader {
 
 impl Reader {
     pub async fn run(load_context: &LoadContext, client: &Client) -> Self {
-        let (rng, subject) = (&client.rng, client.rng.pick(&SUBJECTS));
+        let rng = &client.rng;
+        let subject = client.rng.pick(&SUBJECTS);
         let mut reader = Self { name: client.name.clone(), subject, news: Vec::new(), listened: Vec::new() };
         while load_context.is_running() {
             let after = reader.news.last().map_or(0, |(_, news)| news.after);
             let freshness = Freshness { stale: rng.chance(0.3), ..Freshness::default() };
             let what = format!("{subject} after={after} stale={}", freshness.stale);
             if rng.chance(0.5) {
-                let (slowness, began) = (Duration::from_millis(rng.pick(&[0, 0, 700])), trace::now());
+                let slowness = Duration::from_millis(rng.pick(&[0, 0, 700]));
+                let began = trace::now();
                 let request = async move |app, caller, out| {
                     follow(&app, &caller, (subject, after), freshness, slowness, out).await
                 };
-                let (mut stream, end) = (
-                    client.stream(NAME, format!("follow {what}"), request),
-                    Instant::now() + rng.millis(5..=4000),
-                );
+                let mut stream = client.stream(NAME, format!("follow {what}"), request);
+                let end = Instant::now() + rng.millis(5..=4000);
                 while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
                     reader.news.push((trace::now(), news));
                 }
@@ -71,8 +71,8 @@ impl Reader {
                 };
                 let request = async move |app, caller| {
                     let page = awaited(app::read(&app, &caller, wanted.clone(), freshness).await?).await?;
-                    let (after, complete) =
-                        (app::position(subject, page.upto), (!page.more).then_some(page.revision));
+                    let after = app::position(subject, page.upto);
+                    let complete = (!page.more).then_some(page.revision);
                     Ok(ReadBatch { gap: page.gap, messages: numbered(page.found), after, complete })
                 };
                 let call = attempt(client, NAME, format!("read {what} wait={wait}"), wait, request).await;
@@ -88,7 +88,8 @@ impl Reader {
     pub fn check(&self, load_context: &LoadContext, model: &Model) -> Verdict {
         let Self { name, subject, .. } = self;
         let all = model.of(subject);
-        let (mut ahead, mut gaps) = (&all[..], Vec::new());
+        let mut ahead = &all[..];
+        let mut gaps = Vec::new();
         for (at, news) in &self.news {
             if let Some(gap) = news.gap {
                 // A gap does not advance the reader's position, so the next request may report it again.

@@ -30,8 +30,8 @@ impl Subscription {
     pub async fn make(client: &Client) -> Self {
         let rng = &client.rng;
         // The model does not cover suspects, which need at least three deliveries (ADR 0050).
-        let (mode, max_deliveries) =
-            (if rng.chance(0.2) { Mode::Exclusive } else { Mode::Shared }, rng.pick(&[0, 2, 2]));
+        let mode = if rng.chance(0.2) { Mode::Exclusive } else { Mode::Shared };
+        let max_deliveries = rng.pick(&[0, 2, 2]);
         let it = Self { subject: rng.pick(&SUBJECTS), max_deliveries, mode };
         let request = async move |app, caller| {
             let settings = Settings { mode, visibility: VISIBILITY, max_deliveries, ..Settings::default() };

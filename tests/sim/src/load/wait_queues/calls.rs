@@ -12,8 +12,11 @@ use super::{PERMITS, Terms};
 use crate::load::claims::{ClaimReference, ClaimSpec, ServedRequest};
 
 pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
-    let (attach, wait) = (serving.patience.attach.clone(), serving.waits);
-    let (name, owner, meta) = (spec.names[0].into(), "".into(), "".into());
+    let attach = serving.patience.attach.clone();
+    let wait = serving.waits;
+    let name = spec.names[0].into();
+    let owner = "".into();
+    let meta = "".into();
     match spec.terms {
         Terms::Lock(mode) if spec.names.len() > 1 => {
             let locks = spec.names.iter().map(|&name| (name.into(), mode)).collect();
@@ -27,7 +30,8 @@ pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(
             serving.claim(claim, |holds| Ok((holds[0].1.session, holds[0].1.token))).await
         }
         Terms::Lock(mode) => {
-            let (reentrant, convert) = (false, false);
+            let reentrant = false;
+            let convert = false;
             let request = recipes::lock::Acquire {
                 lock: name,
                 mode,
@@ -91,7 +95,8 @@ impl HolderAction {
         };
         let hold = HoldRef { kind, name: name.into(), session, token };
         let token = token.unwrap_or_default();
-        let (value, content_type) = (Value::from(token.to_string().as_bytes()), ContentType::Text);
+        let value = Value::from(token.to_string().as_bytes());
+        let content_type = ContentType::Text;
         match (self, of) {
             (Self::Renew, _) => holder::renew(app, &caller, &hold).await.map(drop),
             (Self::Release, Lock(_)) => lock::release(app, caller, lock).await.map(drop),
@@ -113,7 +118,8 @@ impl HolderAction {
                     Priority(_) => Condition::IsLeader,
                 };
                 let guards = vec![condition(name.into(), token).encode()];
-                let (key, precondition) = (Key::new(ResourceType::KV, name.as_bytes()), Precondition::None);
+                let key = Key::new(ResourceType::KV, name.as_bytes());
+                let precondition = Precondition::None;
                 let put = Put {
                     key,
                     value,

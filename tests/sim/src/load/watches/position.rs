@@ -50,7 +50,8 @@ impl<'a> Position<'a> {
                     subject,
                     "{name} moved backwards from revision {after} to {revision}"
                 );
-                (self.after, self.awaits_snapshot) = (*revision, false);
+                self.after = *revision;
+                self.awaits_snapshot = false;
             }
             // The snapshot's revision was compacted before the watcher read it.
             (Frame::Lagged { after: 0 }, true) => self.is_compacted()?,

@@ -110,7 +110,8 @@ pub async fn run(client: &Coracle) {
 impl Workload {
     async fn run(&self, client: &Coracle) {
         let queue = client.queue(self.queue);
-        let (min, max) = (Duration::from_secs(20).into(), Duration::from_mins(5).into());
+        let min = Duration::from_secs(20).into();
+        let max = Duration::from_mins(5).into();
         let mut config = QueueSpec::default();
         config.retry = Some(QueueBackoff { min, max, factor: 2 });
         retry(self.queue, async || queue.set_config(&config).await.map(drop)).await;

@@ -39,7 +39,8 @@ const FEEDS: &[Feed] = &[
 ];
 
 fn order(number: usize) -> (String, serde_json::Value) {
-    let (order, status) = (48_120 + number / 3, cycle(&["placed", "paid", "shipped"], number));
+    let order = 48_120 + number / 3;
+    let status = cycle(&["placed", "paid", "shipped"], number);
     (format!("order-{order}"), json!({"order": order, "status": status, "cents": 900 + vary(order, 24_000)}))
 }
 

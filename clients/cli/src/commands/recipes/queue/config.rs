@@ -84,7 +84,8 @@ impl FlowArgs {
         flow.max_in_flight = self.max_in_flight.or(flow.max_in_flight);
         flow.dedup = dedup.or(flow.dedup);
         if self.rate.is_some() {
-            (flow.rate, flow.burst) = (self.rate, self.burst);
+            flow.rate = self.rate;
+            flow.burst = self.burst;
         }
         flow
     }

@@ -88,7 +88,8 @@ fn is_flow_limit(reason: WaitingFor) -> bool {
 
 /// Builds a message's table row. A dead letter shows the deliveries, group and reason from its original queue.
 fn message_row(found: &MessageInfo, with_waiting_for: bool, value_bytes: usize) -> Vec<String> {
-    let (message, dead) = (&found.message, found.message.dead.as_ref());
+    let message = &found.message;
+    let dead = found.message.dead.as_ref();
     let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
     let mut row = vec![
         message.id.clone(),
@@ -157,7 +158,9 @@ pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
         fields.extend(missing.map(|id| ("missing", id)));
     }
     if let Some(draining) = &queue.draining {
-        let (generation, left, size) = (draining.generation, draining.left, draining.size);
+        let generation = draining.generation;
+        let left = draining.left;
+        let size = draining.size;
         fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
     }
     connection.output().item(&queue, &fields)

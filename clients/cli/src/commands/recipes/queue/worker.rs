@@ -236,7 +236,8 @@ fn print_curl(connection: &Connection, work: &Work) -> Result<(), Failure> {
     );
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.options.visibility.map(|span| span.to_string()).unwrap_or_default();
-    let (delay, once) = (work.options.retry_delay.to_string(), work.options.once.to_string());
+    let delay = work.options.retry_delay.to_string();
+    let once = work.options.once.to_string();
     let owner = work.options.owner.as_deref().map(coracle_client::curl::escape).unwrap_or_default();
     let variables = [
         ("name", work.queue.as_str()),

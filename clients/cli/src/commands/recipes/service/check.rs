@@ -76,7 +76,9 @@ impl HealthCheckArgs {
                 other => other.into(),
             })?,
             (None, Some(line)) => {
-                let (line, service, id) = (line.clone(), instance.service.to_owned(), instance.id.to_owned());
+                let line = line.clone();
+                let service = instance.service.to_owned();
+                let id = instance.id.to_owned();
                 HealthCheck::new(move || {
                     let command = SupervisedCommand::new(&["/bin/sh", "-c", &line].map(OsString::from));
                     let command =
@@ -95,7 +97,8 @@ async fn probe(command: SupervisedCommand<'static>) -> Result<Health, Failure> {
     let (writer, mut reader) = pipe::pipe()?;
     let command = command.log(File::from(writer.into_blocking_fd()?))?;
     let mut running = command.input(Vec::new()).mark_descendants().start().await?;
-    let (mut output, mut is_open) = (Vec::new(), true);
+    let mut output = Vec::new();
+    let mut is_open = true;
     let end = loop {
         output.drain(..output.len().saturating_sub(OUTPUT_BYTES));
         output.reserve(OUTPUT_BYTES);

@@ -45,8 +45,10 @@ pub enum StrategyArg {
 
 pub async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(), Failure> {
     let mut config = ServiceSpec::default();
-    (config.protect, config.deregister_after) = (args.protect, args.deregister_after);
-    (config.eject_errors, config.eject_for) = (args.eject_errors, args.eject_for);
+    config.protect = args.protect;
+    config.deregister_after = args.deregister_after;
+    config.eject_errors = args.eject_errors;
+    config.eject_for = args.eject_for;
     config.slow_start = args.slow_start;
     config.strategy = args.strategy.map(|strategy| match strategy {
         StrategyArg::RoundRobin => DefaultStrategy::RoundRobin,

@@ -189,7 +189,8 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
 /// Prints the instances, or runs a command with them, at startup and on each change.
 pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Failure> {
     let mut watch = service.watch_instances().start_with_snapshot();
-    let (mut seen, mut minimum) = (InstanceCache::default(), MinimumItems::new("instances", args.min));
+    let mut seen = InstanceCache::default();
+    let mut minimum = MinimumItems::new("instances", args.min);
     let mut reloads = Reloads::new(!args.no_retry);
     while next_settled(&mut watch, args.settle, reloads.retry_at(), |update| apply(&mut seen, &update?))
         .await?
@@ -227,8 +228,12 @@ fn apply(seen: &mut InstanceCache, update: &WatchUpdate<InstanceInfo>) -> Result
 /// Clears the fields that change constantly and do not matter to callers, so that instances can be compared.
 fn without_volatile_fields(instance: &InstanceInfo) -> InstanceInfo {
     let mut stable = instance.clone();
-    (stable.generation, stable.load, stable.up_since) = (0, None, None);
-    (stable.session, stable.ttl, stable.valid_for) = (None, None, None);
+    stable.generation = 0;
+    stable.load = None;
+    stable.up_since = None;
+    stable.session = None;
+    stable.ttl = None;
+    stable.valid_for = None;
     stable
 }
 

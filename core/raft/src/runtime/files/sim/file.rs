@@ -50,7 +50,9 @@ impl File for SimFile {
     }
 
     fn write_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()> {
-        let (mut disk, bytes, offset) = (self.disk()?, parts.concat(), size(offset)?);
+        let mut disk = self.disk()?;
+        let bytes = parts.concat();
+        let offset = size(offset)?;
         disk.begin(Operation::Write)?;
         let holes = disk.file(self.file).visible.holes(offset..offset + bytes.len());
         disk.check_space(if disk.is_copy_on_write { holes.max(bytes.len()) } else { holes })?;
@@ -60,7 +62,8 @@ impl File for SimFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        let (mut disk, length) = (self.disk()?, size(length)?);
+        let mut disk = self.disk()?;
+        let length = size(length)?;
         disk.begin(Operation::Allocate)?;
         let holes = disk.file(self.file).visible.holes(0..length);
         disk.check_space(holes)?;

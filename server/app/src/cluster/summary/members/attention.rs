@@ -29,7 +29,8 @@ pub(super) fn availability(
     has_leader: bool,
     fault_tolerance: u64,
 ) -> Option<AttentionItem> {
-    let (name, problem) = (&member.name, member.problem.as_ref()?);
+    let name = &member.name;
+    let problem = member.problem.as_ref()?;
     let (kind, advice) = match member.state {
         MemberState::Down => {
             ("member_down", "Start it, fix the connection, or replace it if it is permanently lost.")
@@ -81,7 +82,8 @@ pub(super) fn clock(name: &str, ahead_millis: i64) -> AttentionItem {
 }
 
 pub(super) fn certificate(member: &MemberSummary, now: Timestamp) -> Option<AttentionItem> {
-    let (name, expires) = (&member.name, member.certificate_expires?);
+    let name = &member.name;
+    let expires = member.certificate_expires?;
     let (severity, verb) = match expires.unix_ms().saturating_sub(now.0) {
         0 => (Severity::Critical, "expired"),
         1..CERTIFICATE_WARNING_MILLIS => (Severity::Warning, "expires"),

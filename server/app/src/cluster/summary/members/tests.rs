@@ -131,7 +131,8 @@ fn nothing_may_fail_without_a_leader() {
 fn disks_and_certificates_are_reported_before_they_fail() {
     let disk = |free, total, is_full| {
         Cluster::of(1).with_report(1, |report| {
-            (report.disk_free_bytes, report.disk_total_bytes) = (Some(free), Some(total));
+            report.disk_free_bytes = Some(free);
+            report.disk_total_bytes = Some(total);
             report.is_disk_full = is_full;
         })
     };

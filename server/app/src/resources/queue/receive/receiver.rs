@@ -78,7 +78,8 @@ impl QueueReceiver {
         // A retry finds its position, or its messages, in the stored replies.
         let kept = find().filter(|_| !self.app.has_idempotency_key(&self.caller));
         let Some(KeptPosition { ticket, is_suitable }) = kept else { return Ok(false) };
-        let (caller, receive) = (&self.caller, self.operation());
+        let caller = &self.caller;
+        let receive = self.operation();
         // `Leave` does not check whose position it removes. The log will reject this request.
         if !self.app.is_authorized(caller, &receive) {
             return Ok(false);
@@ -88,7 +89,8 @@ impl QueueReceiver {
             self.app.write(caller.unconditional(), leave.encode()).await?;
             return Ok(false);
         }
-        (self.ticket, self.is_continued) = (Some(ticket), true);
+        self.ticket = Some(ticket);
+        self.is_continued = true;
         self.undo_guard.arm(Some(Undo::Program(leave.into())));
         Ok(true)
     }

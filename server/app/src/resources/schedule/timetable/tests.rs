@@ -113,7 +113,8 @@ fn zones_are_found_in_any_capitalization_and_others_are_rejected() {
 
 #[test]
 fn intervals_are_aligned_and_a_single_time_may_be_slightly_past() {
-    let (now, grace) = (Timestamp(10_000), Millis(1_000));
+    let now = Timestamp(10_000);
+    let grace = Millis(1_000);
     assert_eq!(
         Timetable::Every(Millis(2_500)).first_times(now, grace)[..2],
         [Timestamp(12_500), Timestamp(15_000)]

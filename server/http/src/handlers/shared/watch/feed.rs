@@ -231,8 +231,10 @@ impl WatchFeed {
             let is_written = self.write_cached(
                 is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
                 |feed| {
-                    let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
-                    let (written, attribution) = (written.insert(0), &feed.attribution);
+                    let selection = feed.stream.selection();
+                    let write_event = &feed.write_event;
+                    let written = written.insert(0);
+                    let attribution = &feed.attribution;
                     let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
                     feed.frames.change(
                         change,
@@ -307,7 +309,8 @@ impl WatchFeed {
         write: impl FnOnce(&mut Self) -> bool,
     ) -> bool {
         let what = what.filter(|_| self.shares).map(|(revision, kind)| {
-            let (selection, sse) = (self.stream.selection().clone(), self.frames.sse());
+            let selection = self.stream.selection().clone();
+            let sse = self.frames.sse();
             FrameCacheKey { selection, revision, kind, sse, values: ValueEncoding::current() }
         });
         if let Some(made) = what.as_ref().and_then(|what| self.state.frame_cache.find(what)) {

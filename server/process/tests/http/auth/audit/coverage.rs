@@ -69,7 +69,8 @@ impl AuditedNode {
 async fn every_route_is_audited_unless_it_is_a_read_or_an_ordinary_write() {
     let node = AuditedNode::start().await;
     furnish(&node.admin, "config", "plain").await;
-    let (mut ordinary, mut wrong) = (ORDINARY.split_whitespace().collect::<Vec<_>>(), Vec::new());
+    let mut ordinary = ORDINARY.split_whitespace().collect::<Vec<_>>();
+    let mut wrong = Vec::new();
     let mut all = operations();
     all.retain(|(method, path, _)| !matches!(&**method, "GET" | "HEAD") || *path == "/v1/snapshot");
     // Objects are deleted after they are used, and the administrator's token is replaced last.
@@ -127,7 +128,8 @@ async fn every_etcd_method_is_audited_unless_it_is_a_read_or_an_ordinary_write()
 
     let node = AuditedNode::start().await;
     let tcp = tokio::net::TcpStream::connect(node.running.address).await.unwrap();
-    let (executor, io) = (hyper_util::rt::TokioExecutor::new(), hyper_util::rt::TokioIo::new(tcp));
+    let executor = hyper_util::rt::TokioExecutor::new();
+    let io = hyper_util::rt::TokioIo::new(tcp);
     let (mut grpc, connection) = hyper::client::conn::http2::handshake(executor, io).await.unwrap();
     tokio::spawn(connection);
     for row in methods {
@@ -151,7 +153,8 @@ async fn a_request_is_audited_by_what_it_does() {
     let close = format!("DELETE /v1/sessions/{}", other.session("ttl=1h").await);
     other.send("POST /v3/lease/grant", &[], r#"{"ID":7,"TTL":3600}"#).await.response(false).await;
     let range = json!({"key": "YQ==", "range_end": "Yg=="});
-    let (etcd, native) = (json!([{"request_delete_range": range}]), json!([{"op": "delete", "prefix": "a"}]));
+    let etcd = json!([{"request_delete_range": range}]);
+    let native = json!([{"op": "delete", "prefix": "a"}]);
     let deleted = Some(r#"delete start="a" end="b""#);
     for (line, body, words) in [
         ("PUT /v1/versions/policies?prefix=a&keep=2", Value::Null, Some("?prefix=a&keep=2")),

@@ -68,7 +68,8 @@ impl Dataset {
 
     /// Applies one operation for each item, in any order.
     pub async fn each(&self, operations: impl Iterator<Item = Operation>, together: usize) {
-        let (mut operations, mut entries) = (operations.peekable(), Vec::new());
+        let mut operations = operations.peekable();
+        let mut entries = Vec::new();
         while operations.peek().is_some() {
             let then = operations.by_ref().take(together).collect();
             let transaction = Transaction { conditions: Vec::new(), then, otherwise: Vec::new() };
@@ -111,7 +112,8 @@ impl Dataset {
 
     pub async fn locks(&self) {
         let acquire = |lock: Box<str>, mode, number| {
-            let (owner, meta) = ("somebody".into(), "".into());
+            let owner = "somebody".into();
+            let meta = "".into();
             let attach = attached(number);
             let acquire = lock::Acquire {
                 lock,
@@ -136,12 +138,15 @@ impl Dataset {
 
     pub async fn semaphores(&self) {
         let acquire = |semaphore: Box<str>, permits, limit, number| {
-            let (owner, meta) = ("somebody".into(), "".into());
-            let (attach, limit) = (attached(number), Some(limit));
+            let owner = "somebody".into();
+            let meta = "".into();
+            let attach = attached(number);
+            let limit = Some(limit);
             let acquire = semaphore::Acquire { semaphore, permits, limit, attach, owner, meta, wait: true };
             recipes::Operation::Semaphore(semaphore::Operation::Acquire(acquire))
         };
-        let (waiting, most) = (self.many.min(semaphore::MAX_WAITERS), semaphore::MAX_PERMITS);
+        let waiting = self.many.min(semaphore::MAX_WAITERS);
+        let most = semaphore::MAX_PERMITS;
         self.sessions(self.many + waiting).await;
         self.recipes((0..self.many).map(|n| acquire(name("s", n), 1, 1, n))).await;
         self.recipes((0..self.many).map(|n| acquire("crowded".into(), 1, most, n))).await;
@@ -150,9 +155,11 @@ impl Dataset {
 
     pub async fn elections(&self) {
         let campaign = |election: Box<str>, number| {
-            let (value, content_type) = (Value::from(&b"somebody"[..]), ContentType::Text);
+            let value = Value::from(&b"somebody"[..]);
+            let content_type = ContentType::Text;
             let candidacy = election::Candidacy { priority: 0, value, content_type };
-            let (attach, owner) = (attached(number), "somebody".into());
+            let attach = attached(number);
+            let owner = "somebody".into();
             let campaign = election::Campaign { election, candidacy, attach, owner, wait: true };
             recipes::Operation::Election(election::Operation::Campaign(campaign))
         };
@@ -191,7 +198,9 @@ impl Dataset {
 
     pub async fn topics(&self) {
         let publish = |topic: Box<str>, bytes| {
-            let (headers, content_type, body) = (Vec::new(), ContentType::Text, vec![b'x'; bytes].into());
+            let headers = Vec::new();
+            let content_type = ContentType::Text;
+            let body = vec![b'x'; bytes].into();
             let draft =
                 topic::NewTopicMessage { key: None, ttl: None, headers, content_type, body, dead: None };
             let publish = topic::Publish { topic, messages: vec![draft], expect_last_seq: None };
@@ -222,7 +231,8 @@ impl Dataset {
             recipes::Operation::Barrier(barrier::Operation::Create(create))
         };
         let enter = |n| {
-            let (barrier, id) = ("crowded".into(), name("p", n));
+            let barrier = "crowded".into();
+            let id = name("p", n);
             let enter = barrier::Enter { barrier, id, attach: Attach::None, wait: true, generation: None };
             recipes::Operation::Barrier(barrier::Operation::Enter(enter))
         };
@@ -296,7 +306,9 @@ impl Dataset {
 
     pub async fn groups(&self) {
         let join = |group: Box<str>, n| {
-            let (attach, payload, content_type) = (attached(n), Value::from(&b"{}"[..]), ContentType::Json);
+            let attach = attached(n);
+            let payload = Value::from(&b"{}"[..]);
+            let content_type = ContentType::Json;
             let join = group::Join { group, id: name("m", n), attach, payload, content_type, progress: None };
             recipes::Operation::Group(group::Operation::Join(join))
         };

@@ -42,8 +42,10 @@ pub fn looking(address: SocketAddr, url: String) -> BackgroundLoad {
 impl PutLatencies {
     /// Measures puts beside other work. Clients use their own threads, so the server keeps its one, as on a small machine.
     pub async fn during(address: SocketAddr, doing: BackgroundLoad) -> Self {
-        let (over, read_count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (until, counted) = (over.clone(), read_count.clone());
+        let over = Arc::new(AtomicBool::new(false));
+        let read_count = Arc::new(AtomicU64::new(0));
+        let until = over.clone();
+        let counted = read_count.clone();
         let other = std::thread::spawn(move || counted.store(doing(until), Ordering::Relaxed));
         let puts = tokio::task::spawn_blocking(move || runtime().block_on(put(address))).await.unwrap();
         over.store(true, Ordering::Relaxed);
@@ -59,7 +61,9 @@ impl PutLatencies {
 
     /// Formats the measurement for a report.
     pub fn beside(&self, alone: &Self) -> String {
-        let (p99, before, read_count) = (self.p99(), alone.p99(), self.looks);
+        let p99 = self.p99();
+        let before = alone.p99();
+        let read_count = self.looks;
         let times = p99.as_secs_f64() / before.as_secs_f64();
         format!("puts {times:>5.1} × (p99 {p99:.1?}, alone {before:.1?}), {read_count} looks")
     }
@@ -68,7 +72,8 @@ impl PutLatencies {
 async fn put(address: SocketAddr) -> Vec<Duration> {
     let end = Instant::now() + TIME;
     let writer = |number: usize| async move {
-        let (mut client, mut took) = (Client::connect(address).await, Vec::new());
+        let mut client = Client::connect(address).await;
+        let mut took = Vec::new();
         while Instant::now() < end {
             let begun = Instant::now();
             assert!(client.put(&format!("/v1/kv/put/{number}"), b"x").await.status < 300);

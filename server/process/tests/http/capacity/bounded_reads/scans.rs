@@ -18,8 +18,11 @@ fn assert_bounded(pages: &[Value], total: usize) {
 }
 
 fn acquire(name: &str, session: usize) -> recipes::Operation {
-    let (lock, mode, attach) = (name.into(), lock::Mode::Exclusive, attached(session as u64));
-    let (owner, meta) = ("".into(), "".into());
+    let lock = name.into();
+    let mode = lock::Mode::Exclusive;
+    let attach = attached(session as u64);
+    let owner = "".into();
+    let meta = "".into();
     let acquire = lock::Acquire {
         lock,
         mode,

@@ -50,7 +50,8 @@ async fn responses_match_those_recorded_from_etcd() {
 async fn play(address: SocketAddr, conversation: &str) -> String {
     let mut client = Client::connect(address).await;
     while index(&client.put("/v2/keys/_begin", b"").await) < BEGIN {}
-    let (mut waiting, mut played) = (BTreeMap::new(), String::new());
+    let mut waiting = BTreeMap::new();
+    let mut played = String::new();
     for line in conversation.lines().filter(|line| !line.starts_with("  ")) {
         let _ = writeln!(played, "{line}");
         let answer = match line.split(' ').collect::<Vec<_>>()[..] {

@@ -28,7 +28,8 @@ impl Explained {
             let explained = events.filter(|event| event["owner"].is_string() || event["cause"].is_string());
             self.lines.extend(explained.map(line));
         }
-        let (mut actual, mut expected): (Vec<_>, _) = (self.lines.drain(..).collect(), expected.to_vec());
+        let mut actual: Vec<_> = self.lines.drain(..).collect();
+        let mut expected = expected.to_vec();
         actual.sort_unstable();
         expected.sort_unstable();
         assert_eq!(actual, expected);

@@ -180,7 +180,8 @@ async fn nack_for_failure(
             && matches!(tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.message_info(&job.message().id)).await, Ok(Ok(info)) if info.message.expires.is_some());
         return Nack { uncounted: !has_deadline, ..uncounted(STOPPED) };
     }
-    let (id, deliveries) = (&job.message().id, job.message().deliveries);
+    let id = &job.message().id;
+    let deliveries = job.message().deliveries;
     report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
     let delay = if end.code() == EXIT_RETRY_LATER {
         Some(work.options.retry_delay.into())

@@ -44,7 +44,8 @@ impl Target {
     async fn next_queue(&mut self) -> Result<String, Failure> {
         loop {
             self.changed().await;
-            let (schedule, name) = (&self.schedule, self.schedule.name());
+            let schedule = &self.schedule;
+            let name = self.schedule.name();
             let shown = match retry_while_unavailable(|| schedule.show()).await {
                 Err(error) if error.error_code() == Some(ErrorCode::ScheduleNotFound) => {
                     if !std::mem::replace(&mut self.is_missing, true) {
