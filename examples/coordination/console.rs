@@ -58,7 +58,10 @@ impl Observations {
             self.returned += 1;
         }
         let name = event.owner.as_deref().and_then(|name| name.strip_prefix(PLANT));
-        let (Some(name), true) = (name.map(str::to_owned), event.family == "sessions") else { return };
+        if event.family != "sessions" {
+            return;
+        }
+        let Some(name) = name.map(str::to_owned) else { return };
         match event.op.as_str() {
             "opened" => drop(self.present.insert(name)),
             "updated" => {

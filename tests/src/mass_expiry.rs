@@ -86,7 +86,8 @@ impl MassExpiry {
             .flat_map(|other| {
                 let keeper = nodes[other % 3].clone();
                 let locker = nodes[(other + 1) % 3].clone();
-                let (stop, again) = (stop.clone(), stop.clone());
+                let stop = stop.clone();
+                let again = stop.clone();
                 [tokio::spawn(keep(keeper, stop)), tokio::spawn(lock(locker, other, again))]
             })
             .collect();

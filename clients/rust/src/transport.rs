@@ -372,7 +372,9 @@ async fn read_error_response(response: reqwest::Response) -> AttemptError {
             if is_misrouted && has_escaped_slash && !problem.detail.contains("%2F") {
                 problem.detail.push_str(DECODED_SLASH_HINT);
             }
-            if let (429, Some(after)) = (status, retry_after) {
+            if status == 429
+                && let Some(after) = retry_after
+            {
                 problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
             }
             AttemptError::Problem { problem: Box::new(problem), retry_after }

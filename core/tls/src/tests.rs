@@ -153,7 +153,8 @@ fn only_utf8_printable_and_ia5_strings_are_common_names() {
 
 #[test]
 fn the_last_common_name_counts() {
-    let [first, last] = [common_name(UTF8, b"z"), common_name(UTF8, b"a")];
+    let first = common_name(UTF8, b"z");
+    let last = common_name(UTF8, b"a");
     for (components, expected) in [
         (vec![], None),
         (vec![first.clone(), last.clone()], Some("a")),

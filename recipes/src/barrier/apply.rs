@@ -24,8 +24,8 @@ pub(crate) fn apply(
         Operation::Leave(claim) => leave(txn, &claim),
         Operation::Withdraw(claim) => {
             let handle = BarrierHandle::new(&claim.barrier);
-            if let (Some(config), Some((stage, party, session))) =
-                (handle.config(txn.view()), handle.find(txn.view(), &claim.id))
+            if let Some(config) = handle.config(txn.view())
+                && let Some((stage, party, session)) = handle.find(txn.view(), &claim.id)
                 && stage == PartyStage::Waiting
                 && (claim.session.is_none() || claim.session == session)
             {

@@ -228,7 +228,10 @@ impl BarrierHandle {
         txn.record_waiter(&self.member_key(id));
         let index = Value::from(id.as_bytes());
         txn.put(self.queue_key(party.arrival), index, ContentType::Binary, None);
-        if let (1, Some(timeout), Kind::Cyclic) = (state.waiting, config.timeout, config.kind) {
+        if state.waiting == 1
+            && let Some(timeout) = config.timeout
+            && config.kind == Kind::Cyclic
+        {
             let due = Timestamp(txn.now().0.saturating_add(timeout.0));
             timer::set(txn, due, RESOURCE_TYPE, &self.timer_payload(state.generation));
             state.due = Some(due);

@@ -86,7 +86,8 @@ impl QueueTxn<'_, '_> {
                 }
                 // A consumer with a message in flight gets a `taken` event.
                 let cause = if part == INCARNATION_TAGS[0] { Cause::Broken } else { Cause::Command };
-                if let (Some((_, part)), Some(record)) = (QueueKeys::parse(&key), self.txn.take(&key, cause))
+                if let Some(record) = self.txn.take(&key, cause)
+                    && let Some((_, part)) = QueueKeys::parse(&key)
                 {
                     self.on_key_deleted(part, &record);
                     if matches!(part, QueueKeyKind::Body(_)) {

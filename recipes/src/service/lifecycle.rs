@@ -87,7 +87,9 @@ pub fn renew(
     check_bounds("load", update.load.unwrap_or(0).into(), 0, SCALE.into())?;
     let keys = ServiceKeys::new(&named.service);
     let was = find(txn, &keys, named)?;
-    if let (Some(_), Some(session)) = (was.lost, was.session()) {
+    if was.lost.is_some()
+        && let Some(session) = was.session()
+    {
         return Err(Rejection::Lost(session).into());
     }
     let mut instance = was.clone();

@@ -169,8 +169,9 @@ pub fn find_gap(
 
 /// Merges two gaps into one that covers both.
 pub(super) fn merge_gaps(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
-    let (one, other) = (one.or(other)?, other.or(one)?);
-    Some((one.0.min(other.0), one.1.max(other.1)))
+    let first = one.or(other)?;
+    let second = other.or(one)?;
+    Some((first.0.min(second.0), first.1.max(second.1)))
 }
 
 /// Returns the newest message ahead of a reader that a topic lost after the loss number `heard`.

@@ -95,7 +95,8 @@ impl LoadedKeys {
 impl JwtIssuer {
     /// `None` without `--jwt-issuer`. Fails on unusable settings and files, and does not contact the issuer.
     pub async fn from_config(config: &Config) -> Result<Option<Arc<Self>>, String> {
-        let (Some(name), Some(location)) = (&config.jwt_issuer, &config.jwt_keys) else { return Ok(None) };
+        let Some(name) = &config.jwt_issuer else { return Ok(None) };
+        let Some(location) = &config.jwt_keys else { return Ok(None) };
         let source = KeySource::new(location, config);
         let known = source.initial_keys().await.map_err(|why| format!("{why} source={location}"))?;
         let keys = watch::Sender::new(LoadedKeys { known, ..LoadedKeys::default() });

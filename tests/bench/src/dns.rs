@@ -157,10 +157,11 @@ impl Dns {
             for _ in 0..self.rounds {
                 for (side, (rates, costs, failed)) in sides.iter().zip(&mut results) {
                     self.offer(side.address, kind, WARMUP).await?;
-                    let (before, began) = (side.processes.read()?.servers, Instant::now());
+                    let before = side.processes.read()?.servers;
+                    let began = Instant::now();
                     let tally = self.offer(side.address, kind, window).await?;
-                    let (cpu, answered) =
-                        (side.processes.read()?.servers.saturating_sub(before), tally.answered.to_f64());
+                    let cpu = side.processes.read()?.servers.saturating_sub(before);
+                    let answered = tally.answered.to_f64();
                     ensure!(tally.answered > 0, "{} answered no {name} query with all instances", side.title);
                     rates.push(answered / began.elapsed().as_secs_f64());
                     costs.push(cpu.as_secs_f64() * 1e6 / answered);

@@ -115,12 +115,14 @@ pub async fn run(options: Overload) -> Result<()> {
     tasks.spawn_local(offer(rate, shared_state.clone()));
 
     sleep(WARMUP).await;
-    let (before, opened) = (watched.read()?, Instant::now());
+    let before = watched.read()?;
+    let opened = Instant::now();
     shared_state.unsent.set(0);
     shared_state.measuring.set(true);
     sleep(Duration::from_secs(options.seconds)).await;
     shared_state.measuring.set(false);
-    let (after, window) = (watched.read()?, opened.elapsed());
+    let after = watched.read()?;
+    let window = opened.elapsed();
     shared_state.ended.set(true);
     while let Some(task) = tasks.join_next().await {
         task??;

@@ -262,7 +262,9 @@ impl Link {
         loop {
             let mut answer = self.receive().await?;
             ensure!(answer.remaining() >= 16, "response header is truncated");
-            let (answered, _, code) = (answer.get_i32(), answer.get_i64(), answer.get_i32());
+            let answered = answer.get_i32();
+            let _zxid = answer.get_i64();
+            let code = answer.get_i32();
             if answered == EVENT {
                 continue;
             }

@@ -86,7 +86,8 @@ async fn a_dropped_guard_does_not_end_the_next_hold() {
 #[tokio::test(flavor = "multi_thread")]
 async fn abandoned_wait_keeps_neither_position_nor_grant() {
     let (_cluster, client, session) = start().await;
-    let (locks, both) = (client.locks(), json!({"items": [{"name": "x"}, {"name": "y"}]}));
+    let locks = client.locks();
+    let both = json!({"items": [{"name": "x"}, {"name": "y"}]});
     let both = serde_json::from_value(both).unwrap();
     for (count, is_granted) in [(1, false), (1, true), (2, false), (2, true)] {
         let other = client.lock("x").acquire().await.unwrap();

@@ -56,8 +56,8 @@ async fn disconnected_waiter_leaves_the_queue_and_redirected_waiter_keeps_its_po
     hangs_up.abort();
     has_keys(&other, "l/", "l0", 1).await;
 
-    let (sent_away, mut frames) =
-        (lock(&there, 3), watch(&there, &[json!({"create_request": {"key": b64("x")}})]).await);
+    let sent_away = lock(&there, 3);
+    let mut frames = watch(&there, &[json!({"create_request": {"key": b64("x")}})]).await;
     has_keys(&other, "l/", "l0", 2).await;
     cluster.nodes[stopping].terminate().await;
     assert_eq!(sent_away.await.unwrap()["message"], "etcdserver: server stopped");

@@ -120,7 +120,8 @@ async fn pages_of_one_revision_are_complete_while_the_keys_change() {
 async fn a_transaction_that_writes_reads_old_revisions_in_the_chosen_branch() {
     let cluster = Cluster::start_with(1, &ON_DISK).await;
     let http = cluster.nodes[0].http();
-    let [one, two] = [put(http, "k", "one", 0).await, put(http, "k", "two", 0).await];
+    let one = put(http, "k", "one", 0).await;
+    let two = put(http, "k", "two", 0).await;
     let three = put(http, "k", "three", 0).await;
     let is_absent = json!([{"key": b64("k"), "target": "VERSION", "version": 0}]);
     let nested =

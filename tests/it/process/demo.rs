@@ -43,7 +43,8 @@ fn any(items: &Value, condition: impl Fn(&Value) -> bool) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_fills_the_cluster_and_survives_a_killed_node_and_user_actions() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), ports::reserve_consecutive(202));
+    let folder = tempfile::tempdir().unwrap();
+    let port = ports::reserve_consecutive(202);
     let output = tempfile::NamedTempFile::new().unwrap();
     let mut command = Command::new(program::path());
     command.args(["dev", "--demo", "--base-port", &port.to_string()]).env("TMPDIR", folder.path());

@@ -39,7 +39,8 @@ impl Given {
             let received = http.post(&format!("{path}/receive?visibility=1h"), "").expect(200).await.json();
             received["items"][0]["receipt"].as_str().unwrap().to_owned()
         };
-        let (receipt, delivery) = (receipt("/v1/queues/jobs").await, receipt(AUDIT).await);
+        let delivery = receipt(AUDIT).await;
+        let receipt = receipt("/v1/queues/jobs").await;
         let id = http.post("/v1/counters/ids/add", "").expect(200).await.number("value");
         let page = http.get("/v1/kv?prefix=&limit=1").expect(200).await;
         let token = lock.number("token");

@@ -12,7 +12,8 @@ use super::{coracle, mode, run};
 #[test]
 fn keys_are_private_and_never_silently_overwritten() {
     let folder = tempfile::tempdir().unwrap();
-    let (folder, certs) = (folder.path(), folder.path().join("coracle-certs"));
+    let folder = folder.path();
+    let certs = folder.join("coracle-certs");
     let refused = |line: &str, why: &str| {
         let output = coracle(folder, line.split(' '));
         assert!(
@@ -48,7 +49,8 @@ fn keys_are_private_and_never_silently_overwritten() {
 #[test]
 fn revoking_a_name_revokes_replaced_and_moved_certificates() {
     let folder = tempfile::tempdir().unwrap();
-    let (folder, certs) = (folder.path(), folder.path().join("coracle-certs"));
+    let folder = folder.path();
+    let certs = folder.join("coracle-certs");
     let statuses = |name: &str| -> Vec<String> {
         let lines = run(folder, &format!("cert ls {name} -o ndjson"));
         let status = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["status"].to_string();

@@ -120,7 +120,7 @@ async fn follower_span_includes_the_leaders_timings() {
         let put = cluster.nodes[node].http().put("/v1/kv/a", "1").header("traceparent", &traceparent(number));
         let is_done = put.timeout(TIMEOUT).send().await.unwrap().status < 300;
         let call = collector.call(&trace_id(number)).await;
-        if let (true, [whole]) = (is_done, &call.children(&call.span)[..]) {
+        if is_done && let [whole] = &call.children(&call.span)[..] {
             let mut parts = stages(&call, whole);
             // The followers may be faster than the leader's disk.
             parts.retain(|part| *part != "log");

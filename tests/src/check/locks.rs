@@ -56,7 +56,8 @@ pub fn check(history: &History, log: &EventLog, wrong: &mut Vec<String>) {
         // Within a revision, apply releases before grants, regardless of the order of the events.
         for ends in [true, false] {
             for event in change.events.iter().filter(|event| event.family == "locks") {
-                let (name, Some(token)) = (event.name.as_str(), event.token) else { continue };
+                let name = event.name.as_str();
+                let Some(token) = event.token else { continue };
                 let revision = change.revision;
                 if ends && event.op != "acquired" {
                     if holders.remove(name) != Some(token) {

@@ -109,7 +109,8 @@ async fn sample(shared: Arc<Shared>, node: usize) -> Vec<LeaderSample> {
         let call = shared.nodes[node].get("/v1/cluster").timeout(Duration::from_secs(3));
         let Ok(reply) = call.send().await else { continue };
         let json = reply.json();
-        let (Some(term), leader) = (json["term"].as_u64(), json["leader"].as_str()) else { continue };
+        let Some(term) = json["term"].as_u64() else { continue };
+        let leader = json["leader"].as_str();
         // A member that replaces another at the same address starts with its own terms.
         let node = reply.string("member_id").parse().expect("the id of a member");
         samples.push(LeaderSample { node, term, leader: leader.map(str::to_owned) });

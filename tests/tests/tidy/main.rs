@@ -367,7 +367,8 @@ fn workspace_members() -> impl Iterator<Item = String> {
 /// `lock_held` of the row `LockHeld "lock_held" 409 …`.
 fn problem_code(line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
-    let (_, text, status) = (words.next()?, words.next()?, words.next()?);
+    let text = words.nth(1)?;
+    let status = words.next()?;
     let code = text.strip_prefix('"')?.strip_suffix('"')?;
     (status.len() == 3 && status.bytes().all(|b| b.is_ascii_digit())).then(|| code.to_owned())
 }

@@ -203,7 +203,9 @@ fn auth_field(is_enabled: bool) -> (&'static str, String) {
 
 /// Returns the name and password of `--user`. With `--curl` the password is a placeholder, and there is no prompt.
 fn user_credentials(connection: &Connection) -> Result<(String, Secret), Failure> {
-    if let (CliCredentials::User { name, .. }, true) = (&connection.credentials, connection.curl) {
+    if let CliCredentials::User { name, .. } = &connection.credentials
+        && connection.curl
+    {
         return Ok((name.clone(), Secret("shown".to_owned())));
     }
     let login = connection

@@ -267,7 +267,8 @@ fn startup_failure(node: &DevNode, status: ExitStatus) -> Failure {
 
 /// The suggested locks differ from each other and from those that the demo holds, so that no command waits.
 fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
-    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return };
+    let Some(first) = nodes.first() else { return };
+    let Some(last) = nodes.last() else { return };
     for node in nodes {
         println!("{}", node.summary());
     }

@@ -98,7 +98,9 @@ impl Connection {
         }
         self.credentials = self.credential_args.resolve(self.url == DEFAULT_URL)?;
         let variable = std::env::var_os("CORACLE_TIMEOUT").filter(|text| !text.is_empty());
-        if let (None, Some(text)) = (self.timeout, variable) {
+        if self.timeout.is_none()
+            && let Some(text) = variable
+        {
             let timeout = text.to_string_lossy().parse();
             self.timeout =
                 Some(timeout.map_err(|error| Failure::Usage(format!("CORACLE_TIMEOUT: {error}")))?);

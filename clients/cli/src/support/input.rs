@@ -17,7 +17,8 @@ pub fn read(file: impl AsRef<Path>) -> Result<Vec<u8>, Failure> {
         return std::fs::read(file)
             .map_err(|error| Failure::Other(format!("{error} path={}", file.display())));
     }
-    let (mut input, mut bytes) = (std::io::stdin().lock(), Vec::new());
+    let mut input = std::io::stdin().lock();
+    let mut bytes = Vec::new();
     if input.is_terminal() {
         report!("coracle: reading standard input; press Ctrl-D to finish");
     }

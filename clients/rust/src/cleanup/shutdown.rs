@@ -43,7 +43,8 @@ impl ShutdownCleanup {
     }
 
     fn time_left(&self) -> Duration {
-        let (mut end, now) = (self.end.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
         end.take_if(|end| now > *end + BUDGET_RESET_AFTER);
         end.get_or_insert(now + SHUTDOWN_BUDGET).saturating_duration_since(now)
     }

@@ -236,7 +236,8 @@ impl LossChannel {
     /// Renews the sessions whose last renewal precedes a change. Returns the scope that the stream needs, or `None` to
     /// end the reader.
     fn renew_changed(&self) -> Option<Scope> {
-        let (mut state, mut doubtful_renewals) = (self.state(), 0);
+        let mut state = self.state();
+        let mut doubtful_renewals = 0;
         for member in state.members.values_mut().flatten().filter(|it| it.changed > 0 || it.doubtful > 0) {
             let Some(session) = member.session.upgrade() else { continue };
             let known = session.status.borrow().losses_revision.unwrap_or(0);

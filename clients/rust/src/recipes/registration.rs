@@ -222,7 +222,8 @@ impl Registration {
     /// Like [`Self::set_status`], with a reason that is stored if the status changes. It is shortened to 256 bytes, and
     /// control characters become spaces. The cluster ignores the note below feature level 8.
     pub fn set_status_with_note(&self, status: Status, note: &str) {
-        let (mut body, mut updates) = (lock(&self.shared.body), lock(&self.shared.updates));
+        let mut body = lock(&self.shared.body);
+        let mut updates = lock(&self.shared.updates);
         body.status = Some(status);
         body.note = health::to_note(note);
         updates.status = body.status;

@@ -329,7 +329,9 @@ impl<M> Worker<M> {
     async fn receive_batch<B: WorkBatch>(&self, options: &ReceiveOptions) -> Result<(B, BootInstant), Error> {
         let on_gap = self.on_gap.clone();
         let report_gap = move |batch: &B| {
-            if let (Some(gap), Some(callback)) = (batch.gap(), &on_gap) {
+            if let Some(gap) = batch.gap()
+                && let Some(callback) = &on_gap
+            {
                 callback(&gap);
             }
         };

@@ -92,7 +92,9 @@ async fn queue_and_topic_calls_match_the_openapi_document() {
 async fn claim_calls_match_the_openapi_document() {
     let (server, client) = refusing().await;
     let session = ID.parse().unwrap();
-    let (locks, semaphores, election) = (client.locks(), client.semaphores(), client.election("e"));
+    let locks = client.locks();
+    let semaphores = client.semaphores();
+    let election = client.election("e");
     each![
         locks.list(),
         locks.show("l"),

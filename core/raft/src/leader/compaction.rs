@@ -29,7 +29,8 @@ pub async fn run(node: Arc<NodeInner>) {
         }
         // The limits are applied as of this tick. Following the writes would take one more entry for each round of
         // them, and every node would read a block of its archive for each such entry.
-        let (revision, now) = (node.shared.read().store.revision(), node.shared.clock.stamp());
+        let revision = node.shared.read().store.revision();
+        let now = node.shared.clock.stamp();
         while node.is_leader() {
             // History on disk gives way first.
             let is_full = node.is_full();

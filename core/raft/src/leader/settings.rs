@@ -196,7 +196,10 @@ async fn propose(
     });
     let reply = timeout_at(deadline, reply).await.map_err(|_| Unavailable::CommitTimeout)?;
     let reply = reply.unwrap_or(Err(Unavailable::Lost))?;
-    if let (Ok(_), false, Action::Configure(settings)) = (&reply.result, reply.replayed, &command.action) {
+    if reply.result.is_ok()
+        && !reply.replayed
+        && let Action::Configure(settings) = &command.action
+    {
         tracing::info!(
             by = &*command.principal.0,
             quota = settings.quota_bytes,

@@ -28,7 +28,9 @@ impl NodeInner {
     /// Uses the hints for the members that this node is not connected to.
     pub fn add_hints(&self, hints: impl IntoIterator<Item = (NodeId, String)>) {
         for (id, ip) in hints {
-            if let (Ok(ip), None) = (ip.parse(), self.peers.connected_address(id)) {
+            if let Ok(ip) = ip.parse()
+                && self.peers.connected_address(id).is_none()
+            {
                 self.peers.add_hint(id, ip);
             }
         }

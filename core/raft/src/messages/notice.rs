@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn only_own_signature_is_accepted_and_latest_notice_wins() {
-        let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let own = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let own = MemberKey::read_or_generate(own.path()).unwrap();
         let other = MemberKey::read_or_generate(other.path()).unwrap();
         let sign = |key: &MemberKey, peer: &str, before| {

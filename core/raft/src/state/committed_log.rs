@@ -42,7 +42,8 @@ impl CommittedLog {
         leader: &Vote,
         entries: impl IntoIterator<Item = LogId>,
     ) -> Result<(), RaftUnavailable> {
-        let (Some(committed), Some(own)) = (self.last(), self.wal.stamp().vote) else { return Ok(()) };
+        let Some(committed) = self.last() else { return Ok(()) };
+        let Some(own) = self.wal.stamp().vote else { return Ok(()) };
         let term = leader.leader_id.term;
         // A deposed leader can have entries that were overwritten. openraft rejects it.
         if term < own.leader_id.term || InjectedBug::ForkedLogIgnored.is_on() {

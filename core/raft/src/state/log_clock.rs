@@ -111,7 +111,9 @@ impl LogClock {
 
     /// Adds the time for which the machine was suspended, if any, to the elapsed time.
     pub fn account_for_suspend(&self) {
-        if let (Some(booted), Some(up)) = (self.uptime_at_start, uptime()) {
+        if let Some(booted) = self.uptime_at_start
+            && let Some(up) = uptime()
+        {
             let slept = up - booted - self.awake();
             if slept > self.suspended.load(Ordering::Relaxed) + MIN_SUSPEND_MILLIS {
                 self.suspended.store(slept, Ordering::Relaxed);

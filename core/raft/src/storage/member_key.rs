@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn key_persists_and_verifies_only_its_own_signatures() {
-        let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let here = tempfile::tempdir().unwrap();
+        let there = tempfile::tempdir().unwrap();
         let signature = MemberKey::read_or_generate(here.path()).unwrap().sign(b"n1 is at h:1");
         let key = MemberKey::read_or_generate(here.path()).unwrap();
         let other = MemberKey::read_or_generate(there.path()).unwrap();

@@ -156,7 +156,8 @@ impl StageTimer {
 impl Drop for RunningStage {
     fn drop(&mut self) {
         let Some(times) = &self.call.times else { return };
-        let (mut times, to) = (times.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let mut times = times.lock().unwrap_or_else(PoisonError::into_inner);
+        let to = Instant::now();
         times.add(self.stage, self.from, to);
         let Some(took) = self.took else { return };
         let mut at = self.from;

@@ -46,7 +46,8 @@ fn step(files: &dyn FileSystem, root: &Path, seed: u64) -> std::io::Result<()> {
 
 #[test]
 fn simulated_disk_matches_the_real_one_and_keeps_synced_data() {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::new(1));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SimDisk::new(1);
     let root = dir.path();
     disk.create_dir(root).unwrap();
     for seed in 0..2000 {

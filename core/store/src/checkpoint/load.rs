@@ -191,7 +191,8 @@ impl Loader {
         }
         state.policy = Policy::build(&state.keys);
         for chunk in self.chunks {
-            let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { continue };
+            let Some(first) = chunk.first() else { continue };
+            let Some(last) = chunk.last() else { continue };
             state.unsaved.chunks.push_back((first.revision, last.revision));
             for change in chunk {
                 // The front of a chunk may have left the tail already.

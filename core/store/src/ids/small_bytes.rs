@@ -91,9 +91,10 @@ impl Ord for SmallBytes {
             // lengths differ.
             (Self::Inline(length, bytes), Self::Inline(other_length, other)) => {
                 for at in [0, 8, 16, INLINE_BYTES - 8] {
-                    let (number, other) = (number(bytes, at), number(other, at));
-                    if number != other {
-                        return number.cmp(&other);
+                    let ours = number(bytes, at);
+                    let theirs = number(other, at);
+                    if ours != theirs {
+                        return ours.cmp(&theirs);
                     }
                 }
                 length.cmp(other_length)

@@ -41,7 +41,8 @@ impl Txn<'_> {
         let Event { key, record, previous, cause } = event;
         let newest = self.state.versions().newest(key);
         let newest = newest.or_else(|| previous.as_ref().map(|it| self.record_initial_value(key, it)));
-        if let (Some(previous), Some(record)) = (previous, record)
+        if let Some(previous) = previous
+            && let Some(record) = record
             && same_contents(previous, record)
             && previous.session().is_some() == record.session().is_some()
         {

@@ -214,7 +214,8 @@ fn authentication_cannot_be_enabled_below_its_feature_level() {
 
 #[test]
 fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
-    let [old, new] = [[1; 32].into(), [2; 32].into()];
+    let old = [1; 32].into();
+    let new = [2; 32].into();
     let role = Role { rules: vec![Privilege::Backup.permission().into()], ..Role::default() };
     for (level, expected) in
         [(FeatureLevel::ACCESS_CONTROL, Err(Rejection::Malformed)), (FeatureLevel::WAITER_EVICTION, Ok(()))]

@@ -59,7 +59,8 @@ impl Model {
         self.now = self.now.max(time);
         let idempotency = command.idempotency.as_ref();
         let name = idempotency.map(|idempotency| (command.principal.clone(), idempotency.key.clone()));
-        if let (Some(idempotency), Some(name)) = (idempotency, &name)
+        if let Some(idempotency) = idempotency
+            && let Some(name) = &name
             && let Some((fingerprint, reply)) = self.replies.get(name)
         {
             if *fingerprint == idempotency.fingerprint {
@@ -81,7 +82,10 @@ impl Model {
                     | Rejection::SessionExists(_)
                     | Rejection::DuplicateKey(_))
         );
-        if let (Some(idempotency), Some(name), true) = (idempotency, name, kept) {
+        if let Some(idempotency) = idempotency
+            && let Some(name) = name
+            && kept
+        {
             self.replies.insert(name, (idempotency.fingerprint, reply.clone()));
         }
         reply

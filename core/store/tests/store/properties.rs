@@ -278,7 +278,8 @@ proptest! {
 
     #[test]
     fn store_agrees_with_the_model(entries in entries(40), ranges in prop::collection::vec(range(), 8)) {
-        let (mut store, mut model) = (store(), Model::new());
+        let mut store = store();
+        let mut model = Model::new();
         let mut time = Timestamp(0);
         for Entry { pass, command } in &entries {
             time.0 += pass;

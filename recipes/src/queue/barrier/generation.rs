@@ -158,7 +158,9 @@ impl QueueTxn<'_, '_> {
     pub fn start_deadline(&mut self, slot: u64, generation: &mut Generation) {
         self.stop_deadline(slot, generation);
         let deadline = self.config.barrier.as_ref().and_then(|barrier| barrier.deadline);
-        if let (Some(deadline), Some(since)) = (deadline, generation.since) {
+        if let Some(deadline) = deadline
+            && let Some(since) = generation.since
+        {
             let at = since.after(deadline.after);
             timers::set_deadline(self.txn, &self.keys, slot, at);
             generation.deadline = Some(at);

@@ -348,8 +348,8 @@ fn session_keeps_a_claimed_resource_exactly_while_it_has_a_requester() {
 #[test]
 fn checkpoint_at_any_time_preserves_the_requesters() {
     use Event::{AskedByAnother, GivenUp, Released, Repeated};
-    let (recipe, events) =
-        (locks(), [Event::Granted, GivenUp(1), Repeated, AskedByAnother, Released(A), Released(B)]);
+    let recipe = locks();
+    let events = [Event::Granted, GivenUp(1), Repeated, AskedByAnother, Released(A), Released(B)];
     for moments in 0..1 << events.len() {
         let mut run = Run::begin(&recipe);
         let mut disk = std::collections::BTreeMap::new();

@@ -301,8 +301,8 @@ impl Model {
             _ => 0,
         };
         let up = self.instances.iter().filter(|((service, _), it)| *service == at.0 && it.is_up());
-        let (up, ejected): (Vec<_>, Vec<_>) =
-            (up.clone().collect(), up.filter(|(_, it)| !it.is_healthy()).collect());
+        let ejected: Vec<_> = up.clone().filter(|(_, it)| !it.is_healthy()).collect();
+        let up: Vec<_> = up.collect();
         if before + 1 >= settings.eject_errors && it.is_healthy() && (ejected.len() + 1) * 2 <= up.len() {
             self.strikes.remove(&at);
             let until = Timestamp(self.now).after(settings.eject_for);

@@ -399,8 +399,9 @@ impl Model {
 pub type ExpectedReceive = (Vec<(String, MessagePosition, String, u64)>, Option<(u64, u64)>);
 
 fn together(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
-    let (one, other) = (one.or(other)?, other.or(one)?);
-    Some((one.0.min(other.0), one.1.max(other.1)))
+    let first = one.or(other)?;
+    let second = other.or(one)?;
+    Some((first.0.min(second.0), first.1.max(second.1)))
 }
 
 /// Returns whether a receiver at a position has yet to scan a message. A pattern scans all topics.

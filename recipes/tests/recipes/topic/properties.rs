@@ -293,10 +293,11 @@ impl Run {
                 let receive = Receive { from, attach, max: *max, visibility, acks, ack };
                 let actual = self.operate(Operation::Receive(receive));
                 let expected = self.model.receive(*of, *session, *max, !at_most_once, revision);
-                let (Ok(topic::Outcome::Received(actual)), Some(expected)) = (&actual, &expected) else {
-                    assert!(actual.is_err() && expected.is_none(), "{actual:?} {expected:?}");
+                let Some(expected) = &expected else {
+                    assert!(actual.is_err(), "{actual:?}");
                     return;
                 };
+                let Ok(topic::Outcome::Received(actual)) = &actual else { panic!("{actual:?} {expected:?}") };
                 let one = |d: &topic::Delivery| {
                     let body = String::from_utf8(d.message.body.to_vec()).unwrap();
                     (d.topic.to_string(), d.receipt.position, body, d.deliveries)

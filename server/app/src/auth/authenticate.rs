@@ -156,7 +156,9 @@ impl App {
         credentials: &RequestCredentials,
         mut auth: AuthContext,
     ) -> AuthContext {
-        if let (RequestCredentials::Token(digest), false) = (credentials, auth.is_anonymous()) {
+        if let RequestCredentials::Token(digest) = credentials
+            && !auth.is_anonymous()
+        {
             self.auth.last_use.record(store.policy(), digest);
         }
         DryRunRequest::attach(store, client, credentials, &mut auth);

@@ -225,7 +225,10 @@ pub fn structured(rule: &Rule) -> Option<api::Rule> {
         }
         NameSet::Range(_, None) if matches!(&*first, "" | "\0") => data.prefix = Some(String::new()),
         NameSet::Range(_, None) => data.start = Some(first),
-        NameSet::Range(_, Some(end)) => (data.start, data.end) = (Some(first), Some(name(end)?)),
+        NameSet::Range(_, Some(end)) => {
+            data.start = Some(first);
+            data.end = Some(name(end)?);
+        }
     }
     Some(data)
 }

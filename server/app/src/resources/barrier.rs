@@ -124,7 +124,9 @@ pub async fn wait(
 ) -> Result<Deferred<(bool, Revision)>, ApiError> {
     app.read_barrier(caller.deadline).await?;
     let begin = after.unwrap_or_else(|| app.revision());
-    let (app, name, gate) = (app.clone(), name.to_owned(), barrier::gate_key(name));
+    let app = app.clone();
+    let gate = barrier::gate_key(name);
+    let name = name.to_owned();
     let selection = Selection::Key(gate);
     let watched = (app.clone(), name.clone());
     let read_fn = move || {

@@ -165,7 +165,9 @@ pub async fn member(
         return Err(error.with("group", name).with("id", id).at_revision(revision));
     };
     let mut member = GroupMemberInfo { id: id.to_owned(), session, data: payload, slots: None };
-    if let (Some(slots), Some(ids)) = (slots, ids) {
+    if let Some(slots) = slots
+        && let Some(ids) = ids
+    {
         let position = ids.iter().position(|other| other == id);
         let owners = app.assignments.slot_owners(ids, slots).await?;
         let own = (0..).zip(owners.iter()).filter(|(_, at)| Some(**at) == position);

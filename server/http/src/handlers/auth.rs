@@ -158,7 +158,9 @@ async fn set_user(
         return Err(Problem::from_code(ErrorCode::IdempotencyKeyReused, detail).into());
     }
     let mut response = written_response::<User>(&call, &name, &done)?;
-    if let (Some(AuditNote(detail, _)), Some(_)) = (response.extensions_mut().get_mut(), password) {
+    if let Some(AuditNote(detail, _)) = response.extensions_mut().get_mut()
+        && password.is_some()
+    {
         detail.push_str(", with a password");
     }
     Ok(response)

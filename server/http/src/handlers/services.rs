@@ -137,7 +137,9 @@ async fn put(
     let register = Register { named: named.clone(), description, status, attach, note, unverified };
     let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
     let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
-    if let (Some(prepared), Some(session)) = (prepared, current_state.instance.session()) {
+    if let Some(prepared) = prepared
+        && let Some(session) = current_state.instance.session()
+    {
         let response = sessions::hold_written(&call, prepared, done.map(|_| session)).await?;
         undo_guard.disarm();
         return Ok(response.into());

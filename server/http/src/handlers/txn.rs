@@ -78,8 +78,9 @@ async fn run(
     QueryParams(comment): QueryParams<Comment>,
     Write(mut call, mut caller, TxnBody(txn, warning)): Write<TxnBody>,
 ) -> ApiResult<api::TxnResult> {
-    let words = |branch: &[api::TxnStep]| branch.iter().map(|it| it.operation.word()).collect::<Vec<_>>();
-    let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
+    let words_of = |branch: &[api::TxnStep]| branch.iter().map(|it| it.operation.word()).collect::<Vec<_>>();
+    let words = words_of(&txn.then);
+    let other_words = words_of(&txn.otherwise);
     check_unique_keys(&txn.then)?;
     check_unique_keys(&txn.otherwise)?;
     if txn

@@ -113,7 +113,9 @@ impl Drop for RequestRecord {
                 if self.status.is_some() { "request completed" } else { "client disconnected before the response" }
             );
         }
-        if let (Some(recording), Some((_, call))) = (&self.recording, &self.trace) {
+        if let Some(recording) = &self.recording
+            && let Some((_, call)) = &self.trace
+        {
             recording.end(self, &call.take_times());
         }
     }

@@ -56,7 +56,9 @@ pub fn parameters(Endpoint { path, operation, .. }: &Endpoint) -> Vec<Value> {
             "name": "format", "in": "query", "description": "The response format. The `Accept` header can also select it.",
             "schema": { "type": "string", "enum": formats }, "example": first,
         });
-        if let ("ndjson" | "sse", Some((_, when))) = (*first, operation.stream) {
+        if let "ndjson" | "sse" = *first
+            && let Some((_, when)) = operation.stream
+        {
             set_unless_empty(&mut format, "x-with", when);
         }
         params.push(format);

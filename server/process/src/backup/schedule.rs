@@ -25,8 +25,8 @@ const TAKEOVER_DELAY: Duration = Duration::from_mins(1);
 /// Starts a task that saves backups until the node drains, if `--snapshot-dir` is set.
 pub(crate) fn start(app: &App) {
     let Some(dir) = app.config.snapshot_dir.clone() else { return };
-    let (app, directory) =
-        (app.clone(), BackupDirectory { dir, keep: NonZero::new(app.config.snapshot_keep) });
+    let directory = BackupDirectory { dir, keep: NonZero::new(app.config.snapshot_keep) };
+    let app = app.clone();
     tokio::spawn(async move {
         tokio::select! {
             () = app.drained() => {}

@@ -32,7 +32,9 @@ fn close(value: &mut Value) {
             if let Some(known) = members.remove("x-extensible-enum") {
                 members.insert("enum".to_owned(), known);
             }
-            if let (Some(codes), Some(problem)) = (members.get("x-problem-codes"), members.get("schema")) {
+            if let Some(codes) = members.get("x-problem-codes")
+                && let Some(problem) = members.get("schema")
+            {
                 let schema = json!({ "allOf": [problem, { "properties": { "code": { "enum": codes } } }] });
                 members.insert("schema".to_owned(), schema);
             }

@@ -103,7 +103,8 @@ async fn a_restart_preserves_all_data() {
 
 #[tokio::test]
 async fn a_fresh_volume_counts_as_empty() {
-    let (volume, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let volume = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(volume.path().join("data/lost+found")).unwrap();
     std::fs::create_dir(other.path().join("lost+found")).unwrap();
     let server = Server::start(config(volume.path())).await.unwrap();

@@ -53,7 +53,10 @@ impl Ledger {
             self.revisions.windows(2).all(|two| two[0] != two[1]),
             "two writes returned the same revision"
         );
-        let (Some(first), Some(last)) = (self.keys.keys().min(), self.keys.keys().max()) else {
+        let Some(first) = self.keys.keys().min() else {
+            return Ok(());
+        };
+        let Some(last) = self.keys.keys().max() else {
             return Ok(());
         };
         let mut from = first.clone();

@@ -116,7 +116,9 @@ async fn operate(load_context: &LoadContext, client: &Client, queue: Queue) -> V
 async fn read_dead(app: App, caller: Caller) -> Result<Vec<(MessageId, (Value, u32))>, ApiError> {
     let queue = app::dead_letters(&app, &caller, NAME).await?;
     let list = app::MessageSelector { queue, state: None, generation: None };
-    let (letters, mut after, mut dead) = (list.lister(|found| found.read()), None, Vec::new());
+    let letters = list.lister(|found| found.read());
+    let mut after = None;
+    let mut dead = Vec::new();
     while let Some((position, letter)) =
         letters.next_batch(&app, None, after.as_deref(), 1).await?.items.pop()
     {

@@ -74,7 +74,8 @@ thread_local! {
 
 impl Process {
     pub fn new(world: Rc<World>, host: Rc<Host>, rng: SeededRng) -> Rc<Self> {
-        let (disk, build) = (host.disk.borrow().clone(), host.build.get());
+        let disk = host.disk.borrow().clone();
+        let build = host.build.get();
         let (pauses, held_back, is_dead) = Default::default();
         Rc::new_cyclic(|own| Self {
             host,

@@ -244,7 +244,8 @@ async fn rotate(
     if let Some(end) = rotated.previous_expires {
         report!("coracle: the old secret stays valid until {end}");
     }
-    if let (Some(end), Some(secret)) = (rotated.expires, &rotated.token)
+    if let Some(end) = rotated.expires
+        && let Some(secret) = &rotated.token
         && let Ok(me) = connection.client()?.with_token(secret)?.auth().caller_info().await
         && !me.allow.iter().any(|rule| matches!(&**rule, "write own-token" | "admin *"))
     {

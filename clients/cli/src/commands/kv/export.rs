@@ -219,7 +219,9 @@ async fn export(
     }
     writer.write_content_types(types)?;
     progress.finish();
-    if let (Some(manifest), Some(deleted)) = (&mut writer.manifest, &mut summary.deleted) {
+    if let Some(manifest) = &mut writer.manifest
+        && let Some(deleted) = &mut summary.deleted
+    {
         *deleted += manifest.delete_stale(&needed, |_| true)?;
     }
     Ok(())
@@ -410,7 +412,8 @@ mod tests {
 
     #[test]
     fn symlinks_cannot_escape_the_directory() {
-        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
         std::os::unix::fs::symlink(outside.path().join("target"), root.path().join("file")).unwrap();
         let mut writer = TreeWriter::new(root.path(), FileAccess::default()).unwrap();

@@ -159,7 +159,9 @@ impl Manifest {
             if let Some(renamed) = inode(&path).and_then(|inode| needed_inodes.get(&inode)) {
                 let old = self.own.files.remove(&name);
                 let new = self.own.files.entry(encode(renamed)).or_insert(FileRecord::Found);
-                if let (FileRecord::Found, Some(old)) = (&new, old) {
+                if let FileRecord::Found = &new
+                    && let Some(old) = old
+                {
                     *new = old;
                 }
                 continue;

@@ -31,7 +31,9 @@ pub fn render(difference: &KeyDifference, diff: &KeyDiff) -> String {
         let _ = writeln!(out, "{sign} {key}\trevision {revision}{note}{deadline}");
     }
     let [old, new] = [before, after].map(|value| value.map_or(&[][..], |value| &value.bytes));
-    if let (Some(old), Some(new)) = (text_of(old), text_of(new)) {
+    if let Some(old) = text_of(old)
+        && let Some(new) = text_of(new)
+    {
         write_hunks(&mut out, old, new);
     } else if old != new {
         let _ = writeln!(out, "Binary values differ: {} bytes before, {} bytes after", old.len(), new.len());

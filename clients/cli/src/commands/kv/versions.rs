@@ -123,7 +123,9 @@ pub async fn history(connection: &Connection, args: KvHistoryArgs) -> Result<(),
     let key = args.scope.key.as_deref().map(bytes);
     let limit = args.limit.unwrap_or(u64::MAX);
     let source = args.source.or(connection.curl.then_some(Source::History));
-    if let (Some(key), Some(Source::History)) = (key, source) {
+    if let Some(key) = key
+        && let Some(Source::History) = source
+    {
         return list::history(connection, key, limit).await;
     }
     let mut versions = match (args.scope.versions(connection)?.list().limit(limit).await, key) {
@@ -258,7 +260,7 @@ fn preview(connection: &Connection, mut diff: KeyDiff) -> Result<(), Failure> {
         }
     }
     diff.items.retain(|it| it.before.is_some() || it.after.is_some());
-    (diff.from, diff.to) = (diff.to, diff.from);
+    std::mem::swap(&mut diff.from, &mut diff.to);
     print_diff(connection, &diff)?;
     report!(
         "coracle: dry run, nothing was written; to apply exactly this, replace --dry-run with --if-unchanged-since {}",

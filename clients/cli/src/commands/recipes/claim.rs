@@ -186,7 +186,8 @@ impl Grant {
 
     /// Reports who broke the claim and why. Only the history records that, so nothing is printed if it cannot be read.
     async fn report_break(&self, connection: &Connection, loss: LossReason) {
-        let (LossReason::Revoked, Ok(client)) = (loss, connection.client()) else { return };
+        let LossReason::Revoked = loss else { return };
+        let Ok(client) = connection.client() else { return };
         let search = client.history().families(&[&self.family]).name(&self.name).ops(&["broken"]).limit(1);
         let Ok(Ok(found)) = tokio::time::timeout(BREAK_LOOKUP_TIMEOUT, search).await else { return };
         // A fencing token is the revision of its grant. An earlier break ended another hold.

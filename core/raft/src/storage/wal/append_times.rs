@@ -41,7 +41,8 @@ impl RecentAppends {
     }
 
     pub(super) fn record_durable(&self, batch: u64) {
-        let (mut kept, now) = (self.lock(), Instant::now());
+        let mut kept = self.lock();
+        let now = Instant::now();
         let recent = kept.iter_mut().rev().take_while(|append| append.batch >= batch);
         recent.filter(|append| append.batch == batch).for_each(|append| append.times.durable = Some(now));
     }

@@ -110,7 +110,9 @@ impl InboundHandshake {
             Err(RejectReason::RolledBack { seen }) => request_fresh_hello(reader, seen).await?,
             Err(reject) => Err(reject),
         };
-        if let (Ok(hello), Some(member)) = (&verdict, &member) {
+        if let Ok(hello) = &verdict
+            && let Some(member) = &member
+        {
             let is_lost =
                 member.process() != hello.process || self.peers.connected_address(hello.from).is_none();
             // A probe may come from a copy of the member.

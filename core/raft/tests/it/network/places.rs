@@ -62,7 +62,8 @@ async fn foreign_node_at_one_address_is_ignored_if_the_member_is_at_another() {
 
 #[tokio::test]
 async fn open_connection_is_kept_until_the_member_leaves_that_address() {
-    let (pair, elsewhere) = (pair().await, pair().await);
+    let elsewhere = pair().await;
+    let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     pair.peers.set_member(2, &member(wire.address));
     found(&pair.peers).await;

@@ -62,7 +62,9 @@ pub async fn read_generation(
     if found.0.is_some() || wait.is_zero() {
         return Ok(Deferred::Ready(found));
     }
-    let (app, slot, end) = (app.clone(), app.admit_waiter()?, Instant::now() + wait.as_duration());
+    let slot = app.admit_waiter()?;
+    let app = app.clone();
+    let end = Instant::now() + wait.as_duration();
     Ok(Deferred::Pending(Box::pin(async move {
         let _place = slot;
         loop {

@@ -66,7 +66,7 @@ async fn fire_batch(app: &App, now: Timestamp) -> bool {
 async fn take_step(app: &App, step: Step, blocked: Option<Box<str>>) -> bool {
     let postponement = match propose(app, Operation::Step(step.clone())).await {
         Ok(is_applied) => {
-            if let (true, Action::Miss { count, .. }) = (is_applied, &step.action) {
+            if is_applied && let Action::Miss { count, .. } = &step.action {
                 tracing::warn!(schedule = &*step.name, count, "a schedule has missed due times");
             }
             return is_applied;

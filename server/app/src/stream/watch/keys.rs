@@ -276,7 +276,9 @@ impl KeySource {
         &mut self,
         app: &App,
     ) -> Result<(Revision, SnapshotItems, Option<KeyCursor>), HistoryError> {
-        if let (Some(service), KeyCursor::Objects(revision, _)) = (&self.service, &self.at) {
+        if let Some(service) = &self.service
+            && let KeyCursor::Objects(revision, _) = &self.at
+        {
             service.load(app, *revision).await?;
         }
         Ok(match (&mut self.at, &self.scope.snapshot) {

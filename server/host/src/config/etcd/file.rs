@@ -56,7 +56,10 @@ fn read_section(section: &str, entries: &Mapping, input: &mut EtcdInput) -> Resu
         let wrong = || format!("a value has the wrong type or indentation {place}");
         let flag = flag_name(section, &key);
         if SECTIONS.contains(&key.as_str()) {
-            let ("", Value::Mapping(inner)) = (section, value) else { return Err(wrong()) };
+            if !section.is_empty() {
+                return Err(wrong());
+            }
+            let Value::Mapping(inner) = value else { return Err(wrong()) };
             read_section(&key, inner, input)?;
         } else if is_unsupported(section, &key) && !value.is_empty() {
             return Err(format!("this field is not supported: use the keys of etcd's sample file {place}"));

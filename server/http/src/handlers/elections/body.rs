@@ -62,7 +62,8 @@ impl ClaimResponse for ElectionClaim {
     type Queued = api::Waiting;
 
     fn granted(revision: Revision, leader: &Leader, valid_for: Span) -> Reply<Self::Granted> {
-        let (leader, token) = (wire::session(leader.session), leader.token.0);
+        let token = leader.token.0;
+        let leader = wire::session(leader.session);
         let body = api::Elected { leader, session: Some(leader), token, valid_for };
         Reply::read(revision, &body)
     }

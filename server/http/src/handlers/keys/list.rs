@@ -103,7 +103,9 @@ words!(Order { "asc" => Ascending, "desc" => Descending });
 
 async fn list(QueryParams(params): QueryParams<ListKeysParams>, mut call: Call) -> ApiResult<Listed> {
     let ListKeysParams { listing, key, one, page, mode } = params;
-    if let (Some(key), Some(one)) = (key, one) {
+    if let Some(key) = key
+        && let Some(one) = one
+    {
         return Ok(read::get(PathParams(key), QueryParams(one), call).await?.widen(Listed::from));
     }
     let Listing { range, keys_only, contains, count_only, delimiter, order } = listing;
@@ -180,7 +182,9 @@ async fn delete(
     QueryParams(params): QueryParams<DeleteRangeParams>,
     Write(mut call, mut caller, ()): Write,
 ) -> ApiResult<api::Deleted> {
-    if let (Some(key), Some(one)) = (params.key, params.one) {
+    if let Some(key) = params.key
+        && let Some(one) = params.one
+    {
         return write::delete(PathParams(key), QueryParams(one), Write(call, caller, ())).await;
     }
     let Some(keys) = selector(params.range)? else {

@@ -119,7 +119,9 @@ async fn put(
     let keeps_value = keep_value.then_some(true);
     let put = Put { key, value, content_type, attach, precondition, return_previous, deadline, keeps_value };
     let done = app::put(&call.state, caller, put).await?;
-    if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
+    if let Some(prepared) = prepared
+        && let Some(session) = done.outcome.session
+    {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);
     }
     let valid_for = valid_for(&call, private, done.outcome.session).await;
@@ -132,7 +134,7 @@ async fn valid_for(
     private: Option<(SessionId, Span)>,
     session: Option<SessionId>,
 ) -> Option<Span> {
-    let (Some(_), Some(session)) = (private, session) else { return None };
+    let session = private.and(session)?;
     Some(call.state.initial_ttl(private, session, call.received).await)
 }
 
@@ -190,7 +192,9 @@ async fn append(
     params.comment.add_to(&mut caller, &call).await?;
     let append = Append { directory, value, content_type, attach, deadline };
     let done = app::append(&call.state, caller, append).await?;
-    if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
+    if let Some(prepared) = prepared
+        && let Some(session) = done.outcome.session
+    {
         return sessions::hold_written(&call, prepared, done.map(|_| session)).await.map(Reply::from);
     }
     let valid_for = valid_for(&call, private, done.outcome.session).await;

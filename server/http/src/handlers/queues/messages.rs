@@ -286,7 +286,9 @@ fn write_event(out: &mut Vec<u8>, event: &Event, state: Option<MessageStateKind>
         if !queue::is_message_event(event) || !frame::any_event(out, event) {
             return false;
         }
-        if let (Some(value), Some(record)) = (queue::sent_value(event), event.record.as_deref()) {
+        if let Some(value) = queue::sent_value(event)
+            && let Some(record) = event.record.as_deref()
+        {
             out.pop();
             json::typed_value_fields(out, value.as_bytes(), &record.content_type);
             out.push(b'}');

@@ -97,7 +97,9 @@ async fn receive(
     let Lifetime { attach, private, .. } = lifetime;
     let terms = QueueReceiveOptions { max: max.into(), visibility, bound, at_most_once, node: None };
     let queue = name.as_str().into();
-    if let (Some(prepared), Attach::Private(open)) = (prepared, &attach) {
+    if let Some(prepared) = prepared
+        && let Attach::Private(open) = &attach
+    {
         let wanted = ConsumeRequest { queue, terms, open: open.clone(), wait, owner };
         let stream =
             Box::pin(app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
@@ -142,7 +144,9 @@ fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> UntypedReply {
     let mut response = respond::raw_value(done.revision, &message.content_type, message.value.as_bytes());
     let headers = response.headers_mut();
     let mut add = |name: &str, value: &str| {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) {
+        if let Ok(name) = HeaderName::try_from(name)
+            && let Ok(value) = HeaderValue::from_str(value)
+        {
             headers.insert(name, value);
         }
     };

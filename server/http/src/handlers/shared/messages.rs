@@ -49,7 +49,9 @@ where
 
     fn fingerprinted<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         let mut bytes = Cow::from(bytes);
-        if let (Self::One(_, headers), true) = (self, B::FINGERPRINTS_HEADERS) {
+        if let Self::One(_, headers) = self
+            && B::FINGERPRINTS_HEADERS
+        {
             for (name, value) in headers {
                 bytes.to_mut().extend(format!("\n{name}: {value}").into_bytes());
             }

@@ -26,7 +26,8 @@ async fn is_passed_over(
     waiter: &TestPrincipal,
     revoke: impl AsyncFnOnce() -> TestPrincipal,
 ) {
-    let [held, next] = [holder.session("ttl=1h").await, holder.session("ttl=1h").await];
+    let held = holder.session("ttl=1h").await;
+    let next = holder.session("ttl=1h").await;
     let revoked = waiter.session("ttl=1h").await;
     holder.expect_ok("PUT /v1/barriers/a.meeting", r#"{"kind":"double","parties":3}"#).await;
     for target in [

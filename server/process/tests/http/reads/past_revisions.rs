@@ -107,7 +107,8 @@ async fn every_list_shows_an_archived_revision_while_writes_continue() {
     let running = start_with_tail("0").await;
     let sessions = write_everything(&running, "old", 5).await;
     let paths: Vec<_> = LISTS.iter().map(|list| format!("/v1/{list}&limit=2")).collect();
-    let (revision, mut expected) = (running.state().0.0, Vec::new());
+    let revision = running.state().0.0;
+    let mut expected = Vec::new();
     for path in &paths {
         expected.push(contents(&pages(&running, path).await));
         assert!(expected.last().unwrap().len() > 2, "{path} must have several pages");
@@ -155,7 +156,8 @@ async fn a_large_object_is_read_from_the_archive() {
     let running = start_with_tail("0").await;
     let session = running.session().await;
     run(&running, (0..600).map(|n| format!("PUT groups/crowd/members/m{n}?session={session}"))).await;
-    let (revision, expected) = (running.state().0.0, pages(&running, "/v1/groups?prefix=").await);
+    let revision = running.state().0.0;
+    let expected = pages(&running, "/v1/groups?prefix=").await;
     run(&running, [format!("DELETE sessions/{session}")]).await;
     assert_eq!(contents(&pages_at(&running, "/v1/groups?prefix=", revision).await), contents(&expected));
 }

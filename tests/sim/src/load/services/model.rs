@@ -63,7 +63,8 @@ pub fn check(load_context: &LoadContext) -> Verdict {
             if let Some((id, _, is)) = instance_change(event) {
                 real.remove(&*id);
                 real.extend(is.as_ref().and_then(Row::of).map(|row| (id.into_boxed_str(), row)));
-            } else if let (Some(session), None) = (session::id_of(&event.key), &event.record)
+            } else if let Some(session) = session::id_of(&event.key)
+                && event.record.is_none()
                 && table.lose(session, entry)
             {
                 ensure!(
