@@ -265,7 +265,8 @@ mod tests {
             (b"c\0o\0", "UTF-8"),
         ] {
             let message = Secret::read_token(saved).unwrap_err().to_string();
-            assert!(message.contains(why) && !message.contains("cor_"), "{message}");
+            assert!(message.contains(why), "{message}");
+            assert!(!message.contains("cor_"), "{message}");
         }
         assert!(Secret::read(io::repeat(b'a')).unwrap_err().to_string().contains("longer"));
     }

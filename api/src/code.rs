@@ -338,7 +338,8 @@ generation_mismatch 409 after_reread none
         for code in ErrorCode::ALL {
             assert_eq!(code.as_str().parse(), Ok(*code));
             assert!((400..600).contains(&code.status()), "{code}");
-            assert!(!code.title().is_empty() && !code.title().ends_with('.'), "{code}");
+            assert!(!code.title().is_empty(), "{code}");
+            assert!(!code.title().ends_with('.'), "{code}");
         }
         assert_eq!("unrecognised".parse::<ErrorCode>(), Err(UnknownCode("unrecognised".into())));
         assert_eq!(serde_json::from_str::<ErrorCode>("\"of_the_future\"").unwrap(), ErrorCode::Unrecognised);

@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn missing_duplicate_and_reordered_events_are_detected() {
         let good = [put(2, "a", 1), put(3, "b", 1), put(4, "a", 2), put(5, "a", 3)];
-        assert!(in_order(&good).is_ok() && versions_are_dense(&good).is_ok());
+        assert!(in_order(&good).is_ok());
+        assert!(versions_are_dense(&good).is_ok());
         let missing = [put(2, "a", 1), put(5, "a", 3)];
         assert!(versions_are_dense(&missing).is_err());
         let doubled = [put(2, "a", 1), put(2, "a", 1)];

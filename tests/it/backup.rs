@@ -45,11 +45,8 @@ async fn json(folder: &Path, url: &str, line: &str) -> Value {
 async fn fails(folder: &Path, url: &str, line: &str, code: i32, expected_text: &str) {
     let output = run(folder, url, line).await;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.code() == Some(code) && stderr.contains(expected_text),
-        "{line}: {}: {stderr}",
-        output.status
-    );
+    assert_eq!(output.status.code(), Some(code), "{line}: {}: {stderr}", output.status);
+    assert!(stderr.contains(expected_text), "{line}: {}: {stderr}", output.status);
 }
 
 /// Runs `snapshot verify`. It contacts no node, so it gets no URL.
@@ -94,7 +91,8 @@ async fn follower_backup_has_every_resource_type_at_one_revision() {
     let found = verified(folder, "all.snap").await;
     let status = json(folder, &url, "cluster status").await;
     for field in ["cluster_id", "revision", "epoch", "feature_level", "state_hash", "settings"] {
-        assert!(!found[field].is_null() && found[field] == status[field], "{field}: {found} {status}");
+        assert!(!found[field].is_null(), "{field}: {found} {status}");
+        assert_eq!(found[field], status[field], "{field}: {found} {status}");
         assert_eq!(found[field], saved[field], "{field}");
     }
     assert_eq!(found["settings"]["history_count"], 4321);

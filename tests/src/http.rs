@@ -300,7 +300,8 @@ impl TestResponse {
         ] {
             assert!(words.contains(&problem[member].as_str().unwrap_or_default()), "{member}: {self:?}");
         }
-        assert!(problem["title"].is_string() && problem["detail"].is_string(), "{self:?}");
+        assert!(problem["title"].is_string(), "{self:?}");
+        assert!(problem["detail"].is_string(), "{self:?}");
     }
 }
 

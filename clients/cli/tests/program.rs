@@ -37,7 +37,8 @@ fn usage_errors_exit_with_2_and_print_to_stderr() {
     for arguments in [&["kv", "fly"][..], &["serve", "--what", "1"], &["serve", "--quota", "much"]] {
         let output = coracle(arguments);
         assert_eq!(code(&output), Some(2), "{arguments:?}");
-        assert!(output.stdout.is_empty() && !output.stderr.is_empty(), "{arguments:?}");
+        assert!(output.stdout.is_empty(), "{arguments:?}");
+        assert!(!output.stderr.is_empty(), "{arguments:?}");
     }
 }
 
@@ -94,10 +95,8 @@ fn curl_is_shown_and_not_run() {
     let output = coracle(&["kv", "put", "app/color", "blue", "--curl"]);
     let printed = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success());
-    assert!(
-        printed.starts_with("curl -X PUT http://127.0.0.1:9/v1/kv/app") && printed.contains("blue"),
-        "{printed}"
-    );
+    assert!(printed.starts_with("curl -X PUT http://127.0.0.1:9/v1/kv/app"), "{printed}");
+    assert!(printed.contains("blue"), "{printed}");
 }
 
 #[test]
@@ -116,7 +115,8 @@ fn the_settings_show_where_they_come_from() {
     let output = coracle(&["serve", "--quota", "1GiB", "--print-config"]);
     let printed = String::from_utf8(output.stdout).unwrap();
     let quota = printed.lines().find(|line| line.contains("quota")).expect("the quota is shown");
-    assert!(quota.contains("1GiB") && quota.contains("flag"), "{quota}");
+    assert!(quota.contains("1GiB"), "{quota}");
+    assert!(quota.contains("flag"), "{quota}");
 }
 
 /// Collects the command at `path` and all its subcommands, each with its help text.
@@ -233,7 +233,8 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
                 code(&output) == Some(0) && curl.starts_with("curl ") && out.contains(UNREACHABLE_URL);
             let refused = code(&output) == Some(2) && err.contains("no curl command");
             if has_script {
-                assert!(out.contains(UNREACHABLE_URL) && out.lines().count() == 1, "{example:?}: {output:?}");
+                assert!(out.contains(UNREACHABLE_URL), "{example:?}: {output:?}");
+                assert_eq!(out.lines().count(), 1, "{example:?}: {output:?}");
                 assert!(Command::new("sh").arg("-nc").arg(&*out).status().unwrap().success(), "{out}");
             } else {
                 assert!(if has_none { refused } else { printed }, "{example:?}: {output:?}");

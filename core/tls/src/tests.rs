@@ -250,7 +250,8 @@ fn long_negative_zero_and_padded_serial_numbers_can_be_revoked() {
         assert_eq!(Facts::of(&certificate).unwrap().serial, serial);
         for version in [None, Some(1)] {
             let revoked = read_crl(version, &[sequence(&[crl_entry(&serial)])]).unwrap();
-            assert!(revoked.any([&certificate]) && !revoked.any([&Sample::default().encode()]));
+            assert!(revoked.any([&certificate]));
+            assert!(!revoked.any([&Sample::default().encode()]));
         }
     }
 }

@@ -61,13 +61,18 @@ mod tests {
     #[test]
     fn topic_names_and_patterns_are_validated() {
         for name in ["a", "orders.paid", "ä.ö", "a b.c/d"] {
-            assert!(is_topic(name) && is_subject(name) && !is_pattern(name), "{name}");
+            assert!(is_topic(name), "{name}");
+            assert!(is_subject(name), "{name}");
+            assert!(!is_pattern(name), "{name}");
         }
         for pattern in ["*", ">", "orders.*", "orders.>", "*.paid", "a.*.>"] {
-            assert!(!is_topic(pattern) && is_subject(pattern) && is_pattern(pattern), "{pattern}");
+            assert!(!is_topic(pattern), "{pattern}");
+            assert!(is_subject(pattern), "{pattern}");
+            assert!(is_pattern(pattern), "{pattern}");
         }
         for nothing in ["", ".", "a.", ".a", "a..b", "a*", "a.b>", ">.a", "a.>.b", "**"] {
-            assert!(!is_topic(nothing) && !is_subject(nothing), "{nothing}");
+            assert!(!is_topic(nothing), "{nothing}");
+            assert!(!is_subject(nothing), "{nothing}");
         }
     }
 

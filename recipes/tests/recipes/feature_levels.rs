@@ -67,7 +67,8 @@ fn check_recordings(levels: impl IntoIterator<Item = u8>) {
     for level in levels.into_iter().map(FeatureLevel) {
         let entries = entries(level);
         let recorded = std::fs::read(file(level, "hashes")).unwrap();
-        assert!(entries.len() > 10_000 && recorded.len() == 2 * entries.len(), "level {}", level.0);
+        assert!(entries.len() > 10_000, "level {}", level.0);
+        assert_eq!(recorded.len(), 2 * entries.len(), "level {}", level.0);
         let hashes = replay(&entries, level);
         if let Some(number) = hashes.iter().zip(recorded.chunks(2)).position(|(own, theirs)| own != theirs) {
             let Entry { run, command, .. } = &entries[number];
@@ -245,7 +246,8 @@ fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
         }
     }
     println!("rejected and accepted: {counts:?}");
-    assert!(counts.len() == 7 && counts.values().flatten().all(|count| *count >= 100), "{counts:?}");
+    assert_eq!(counts.len(), 7, "{counts:?}");
+    assert!(counts.values().flatten().all(|count| *count >= 100), "{counts:?}");
 }
 
 fn kind_at_level_7(command: &Command) -> Option<&'static str> {
@@ -285,5 +287,6 @@ fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
         }
     }
     println!("without and with effect: {counts:?}");
-    assert!(counts.len() == 6 && counts.values().flatten().all(|count| *count >= 20), "{counts:?}");
+    assert_eq!(counts.len(), 6, "{counts:?}");
+    assert!(counts.values().flatten().all(|count| *count >= 20), "{counts:?}");
 }

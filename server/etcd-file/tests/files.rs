@@ -146,6 +146,7 @@ fn random_damage_never_panics_or_passes_the_checksum() {
             refused += usize::from(all(&without_checksum(&file)).is_err());
             assert!(all(&whole[..random.random_range(0..whole.len() - 32)]).is_err());
         }
-        assert!(refused > rounds / 10 && refused < rounds, "refused={refused}");
+        assert!(refused > rounds / 10, "refused={refused}");
+        assert!(refused < rounds, "refused={refused}");
     }
 }

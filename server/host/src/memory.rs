@@ -114,7 +114,9 @@ mod tests {
         for (memory, expect) in [(64 * GIB, 2 * GIB), (8 * GIB, 2 * GIB), (GIB, GIB / 4), (1000, MIB)] {
             assert_eq!(default_quota(Some(memory)), expect);
         }
-        assert!(fits(2 * GIB, Some(8 * GIB)) && !fits(2 * GIB, Some(3 * GIB)) && fits(u64::MAX, None));
+        assert!(fits(2 * GIB, Some(8 * GIB)));
+        assert!(!fits(2 * GIB, Some(3 * GIB)));
+        assert!(fits(u64::MAX, None));
         assert_eq!(
             (default_max_unsent(Some(GIB)).0, default_max_unsent(Some(64 * GIB)).0),
             (64 * MIB, 256 * MIB)

@@ -42,8 +42,10 @@ fn panics_and_dropped_lines_are_logged_as_json_objects() {
     });
     let panic = lines.next().expect("a line");
     let message = panic["fields"]["message"].as_str().expect("a message");
-    assert!(panic["level"] == "ERROR" && message.contains("panicked at"), "{panic}");
-    assert!(message.contains("two\n\"lines\"") && message.lines().count() > 3, "no backtrace: {message}");
+    assert_eq!(panic["level"], "ERROR", "{panic}");
+    assert!(message.contains("panicked at"), "{panic}");
+    assert!(message.contains("two\n\"lines\""), "no backtrace: {message}");
+    assert!(message.lines().count() > 3, "no backtrace: {message}");
     let dropped = lines.find(|line| line["level"] == "WARN").expect("a line");
     assert_eq!(dropped["fields"]["lines"], 1, "{dropped}");
     drop(child.stdin.take());

@@ -106,7 +106,8 @@ mod tests {
         assert!(found.iter().any(|section| section.page.contains("lock")));
         assert!(found.iter().all(|section| section.text.to_lowercase().contains("token")
             || section.heading.to_lowercase().contains("token")));
-        assert!(search("lock nosuchwordanywhere").is_empty() && search(" ").is_empty());
+        assert!(search("lock nosuchwordanywhere").is_empty());
+        assert!(search(" ").is_empty());
         assert!(!page("<script>").contains("<script"));
     }
 

@@ -188,6 +188,7 @@ fn only_a_major_upgrade_of_a_public_dependency_is_reported() {
 #[test]
 fn unusable_input_is_an_error() {
     let error = rustdoc::parse(r#"{"format_version":9999}"#).unwrap_err().to_string();
-    assert!(error.contains("format 9999") && error.contains("Use Rust 1."), "{error}");
+    assert!(error.contains("format 9999"), "{error}");
+    assert!(error.contains("Use Rust 1."), "{error}");
     assert!(Surface::new(&document(&[("empty", "")], None), None).is_err());
 }

@@ -149,7 +149,8 @@ async fn a_mistake_names_its_line_and_prevents_every_change() {
     ] {
         let printed = errors(&fixture, &format!("[queues.valid]\n{text}"));
         let is_named = |it: &str| it.contains(&format!("d/g:{}: ", line + 1)) && it.contains(reason);
-        assert!(printed.starts_with("2\n") && printed.lines().any(is_named), "{text}: {printed}");
+        assert!(printed.starts_with("2\n"), "{text}: {printed}");
+        assert!(printed.lines().any(is_named), "{text}: {printed}");
         assert!(!printed.contains("hunter2"));
     }
     assert!(errors(&fixture, "# nothing").contains("declares no objects"));

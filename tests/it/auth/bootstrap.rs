@@ -103,7 +103,9 @@ async fn existing_cluster_keeps_authentication_disabled() {
         node.add_args(&[format!("--default-peer-secret-file={}", secret.display())]);
         node.restart().await;
         node.http().get("/v1/kv/c").expect(200).await;
-        assert!(!file(node).exists() && !secret.exists() && !node.data().join("ADMIN").exists());
+        assert!(!file(node).exists());
+        assert!(!secret.exists());
+        assert!(!node.data().join("ADMIN").exists());
     }
 }
 
@@ -132,7 +134,8 @@ async fn bootstrap_survives_kill_9_after_each_file() {
         let before = fs::read(&token).ok();
         node.restart().await;
         is_closed_by(node, &token).await;
-        assert!(before.is_none_or(|before| before == fs::read(&token).unwrap()) && secret.exists());
+        assert!(before.is_none_or(|before| before == fs::read(&token).unwrap()));
+        assert!(secret.exists());
     }
 }
 
@@ -151,7 +154,8 @@ async fn invalid_auth_settings_prevent_bootstrap() {
         let flag = format!("{flag}={}", folder.join(path).display());
         node.add_args(&[&flag]);
         let output = node.expect_start_failure().await;
-        assert!(output.contains(why) && !node.data().join("IDENTITY").exists(), "{output}");
+        assert!(output.contains(why), "{output}");
+        assert!(!node.data().join("IDENTITY").exists(), "{output}");
         node.remove_flag(&flag);
     }
     // The interrupted attempts have left no effect.
@@ -214,7 +218,8 @@ fn rescue(data: &Path, file: &Path, time_limit: &str) -> Output {
 async fn a_lost_token_is_replaced_from_the_disk() {
     let mut cluster = founders(1);
     let [second, third, audit] = ["second", "third", "audit"].map(|name| cluster.folder().join(name));
-    assert!(!rescue(cluster.folder(), &second, "0s").status.success() && !second.exists());
+    assert!(!rescue(cluster.folder(), &second, "0s").status.success());
+    assert!(!second.exists());
     let node = &mut cluster.nodes[0];
     node.add_args(&[format!("--audit-log={}", audit.display())]);
     node.restart().await;
@@ -254,7 +259,8 @@ async fn restored_cluster_keeps_authentication_and_tokens_and_reports_it() {
     super::run(&fixture, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
     fixture.cluster.nodes[0].kill9();
     let output = super::run(&fixture, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
-    assert!(output.contains("authentication is enabled") && output.contains("cert secret"), "{output}");
+    assert!(output.contains("authentication is enabled"), "{output}");
+    assert!(output.contains("cert secret"), "{output}");
     fixture.cluster.nodes[0].restart().await;
     super::prints(&fixture, &[("fails c kv get a", "6\n…"), ("c --token-file reader kv get a -o raw", "b…")]);
 }

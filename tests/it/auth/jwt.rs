@@ -87,10 +87,8 @@ async fn each_rejection_has_its_reason_in_the_response_and_the_log() {
         // The second request finds the token in the cache, if it got there.
         for _ in 0..2 {
             let response = settled(&fixture, &token).await;
-            assert!(
-                response.contains("unauthenticated") && response.contains(reason),
-                "{reason}: {response}"
-            );
+            assert!(response.contains("unauthenticated"), "{reason}: {response}");
+            assert!(response.contains(reason), "{reason}: {response}");
         }
         // The audit log merges a client's rejections above ten a second, so repeat the request until it has a line.
         wait::until(reason, wait::TIMEOUT, || async {

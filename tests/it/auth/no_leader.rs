@@ -47,6 +47,7 @@ async fn a_password_works_for_diagnosis_without_a_leader() {
         ("op", "right", "summary", 0, "locks"),
     ] {
         let (code, output) = run(&format!("--user {user} --password-file {password} {line}"));
-        assert!(code == expected_code && output.contains(expected_text), "{user}, {line}: {code}: {output}");
+        assert_eq!(code, expected_code, "{user}, {line}: {code}: {output}");
+        assert!(output.contains(expected_text), "{user}, {line}: {code}: {output}");
     }
 }

@@ -70,7 +70,8 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
     };
     let (write_results, allowed) = tokio::join!(writers, administrator);
     let written: Vec<_> = write_results.iter().flat_map(|(written, _)| written).collect();
-    assert!(!written.is_empty() && write_results.iter().any(|(_, denied)| *denied > 0));
+    assert!(!written.is_empty());
+    assert!(write_results.iter().any(|(_, denied)| *denied > 0));
     for revision in written {
         assert!(allowed.iter().any(|while_so| while_so.contains(revision)), "{revision} {allowed:?}");
     }
@@ -127,7 +128,8 @@ async fn no_secret_is_in_a_log_a_metric_or_a_file() {
     for (node, http) in cluster.nodes.iter_mut().zip(&https) {
         assert!(!has_secret(by(ADMIN, http.get("/metrics")).expect(200).await.text().as_bytes()));
         node.terminate().await;
-        assert!(node.log().contains("/v1/auth/") && !has_secret(node.log().as_bytes()), "{}", node.log());
+        assert!(node.log().contains("/v1/auth/"), "{}", node.log());
+        assert!(!has_secret(node.log().as_bytes()), "{}", node.log());
         let mut folders = vec![node.data().to_owned()];
         while let Some(folder) = folders.pop() {
             for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -175,6 +177,7 @@ async fn write_rate_holds_on_every_node_and_across_restarts() {
             Ok(reply)
         })
         .await;
-        assert!(reply.status == 429 && reply.text().contains("limit=write_rate"), "{}", reply.text());
+        assert_eq!(reply.status, 429, "{}", reply.text());
+        assert!(reply.text().contains("limit=write_rate"), "{}", reply.text());
     }
 }

@@ -60,7 +60,8 @@ async fn the_command_keeps_the_backups_of_a_cluster_that_lost_its_disks() {
         start(&mut cluster).await;
         assert!(write_and_save(&cluster, "other", 5).await.contains(WARNING));
         let now = backups(&dir);
-        assert!(old.iter().all(|name| now.contains(name)) && now.len() == 2 + kept, "{old:?} {now:?}");
+        assert!(old.iter().all(|name| now.contains(name)), "{old:?} {now:?}");
+        assert_eq!(now.len(), 2 + kept, "{old:?} {now:?}");
     }
 }
 
@@ -84,7 +85,8 @@ async fn an_upgraded_cluster_rotates_the_backups_of_the_previous_release() {
     .await;
     assert!(!write_and_save(&cluster, "after", 2).await.contains(WARNING));
     let now = backups(&dir);
-    assert!(now.len() == 2 && old.iter().all(|name| !now.contains(name)), "{old:?} {now:?}");
+    assert_eq!(now.len(), 2, "{old:?} {now:?}");
+    assert!(old.iter().all(|name| !now.contains(name)), "{old:?} {now:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,7 +125,8 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
             |name: &String| name.split('-').nth(2).unwrap().parse::<coracle_client::api::Instant>().unwrap();
         let times: Vec<u64> = new.iter().map(|name| saved(name).unix_ms()).collect();
         // A node may have been killed between saving and deleting.
-        assert!((3..=4).contains(&new.len()) && times.is_sorted_by(|a, b| b - a >= 2000), "{new:?}");
+        assert!((3..=4).contains(&new.len()), "{new:?}");
+        assert!(times.is_sorted_by(|a, b| b - a >= 2000), "{new:?}");
         old = new;
     }
 }

@@ -167,10 +167,7 @@ async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
             .arg(coracle_tests::program::path());
         let output = limited.current_dir(folder).output().await.unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.code() == Some(code) && stderr.contains(expected_text),
-            "{line}: {}: {stderr}",
-            output.status
-        );
+        assert_eq!(output.status.code(), Some(code), "{line}: {}: {stderr}", output.status);
+        assert!(stderr.contains(expected_text), "{line}: {}: {stderr}", output.status);
     }
 }

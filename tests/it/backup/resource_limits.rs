@@ -48,7 +48,8 @@ async fn wait_for_abort(node: &Node, times: usize, why: &str) {
 async fn is_cut(mut stream: TcpStream) {
     let mut rest = Vec::new();
     let _ = stream.read_to_end(&mut rest).await;
-    assert!(rest.len() < BULK.bytes && !rest.ends_with(b"\r\n0\r\n\r\n"), "{}", rest.len());
+    assert!(rest.len() < BULK.bytes, "{}", rest.len());
+    assert!(!rest.ends_with(b"\r\n0\r\n\r\n"), "{}", rest.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]

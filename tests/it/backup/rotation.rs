@@ -132,8 +132,6 @@ async fn server_rotates_backups_and_reports_their_status() {
     node.restart().await;
     above(node, SUCCESS, first).await;
     node.terminate().await;
-    assert!(
-        there.iter().all(|name| shelf.join(name).exists())
-            && !node.log_since_start().contains("backup saved")
-    );
+    assert!(there.iter().all(|name| shelf.join(name).exists()));
+    assert!(!node.log_since_start().contains("backup saved"));
 }

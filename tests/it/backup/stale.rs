@@ -106,7 +106,8 @@ async fn last_node_serves_stale_reads_exports_and_backups() {
     for life in ["first", "second"] {
         printed(folder, url, "snapshot save a.snap --stale --timeout 1m").await;
         let found = verified(folder, "a.snap").await;
-        assert!(found["revision"] == revision && found["state_hash"] == *hash, "{life}: {found}");
+        assert_eq!(found["revision"], revision, "{life}: {found}");
+        assert_eq!(found["state_hash"], *hash, "{life}: {found}");
         cluster.nodes[last].kill9();
         cluster.nodes[last].start();
     }

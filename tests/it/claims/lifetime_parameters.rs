@@ -256,11 +256,8 @@ async fn check_in_turn(families: &[Family]) {
             let first = held.next().await.expect("a frame");
             assert_eq!(first["type"], family.first, "{}: {first}", family.name);
             if family.first == "acquired" {
-                assert!(
-                    first["session"].is_string() && first["valid_for"].is_string(),
-                    "{}: {first}",
-                    family.name
-                );
+                assert!(first["session"].is_string(), "{}: {first}", family.name);
+                assert!(first["valid_for"].is_string(), "{}: {first}", family.name);
                 assert!(first["token"].as_u64() > Some(0), "{}: {first}", family.name);
             } else {
                 assert_eq!(first["position"], 1, "{}: {first}", family.name);

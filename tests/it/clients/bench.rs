@@ -30,7 +30,8 @@ async fn bench_runs_every_workload_and_cleans_up() {
     let work: Vec<&str> = figures.iter().filter_map(|figures| figures["work"].as_str()).collect();
     assert_eq!(work, ["put", "get", "lock", "queue"]);
     for figures in &figures {
-        assert!(figures["operations"].as_u64() > Some(0) && figures["errors"].is_null(), "{figures}");
+        assert!(figures["operations"].as_u64() > Some(0), "{figures}");
+        assert!(figures["errors"].is_null(), "{figures}");
         assert!(figures["p50_ms"].as_f64() <= figures["max_ms"].as_f64(), "{figures}");
     }
     for path in ["/v1/kv", "/v1/sessions", "/v1/queues", "/v1/locks"] {

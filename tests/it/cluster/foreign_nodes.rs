@@ -89,8 +89,10 @@ async fn bootstrap_typo_stops_only_the_misconfigured_node() {
     cluster.nodes[1].start();
     assert!(!cluster.nodes[2].wait_for_exit(START_TIMEOUT).await.success());
     let output = cluster.nodes[2].log();
-    assert!(output.contains("--cluster-token differs") && !output.contains("slip"), "{output}");
+    assert!(output.contains("--cluster-token differs"), "{output}");
+    assert!(!output.contains("slip"), "{output}");
     cluster.ready().await;
     writes(&cluster.nodes[1]).await;
-    assert!(cluster.nodes[0].is_running() && cluster.nodes[1].is_running());
+    assert!(cluster.nodes[0].is_running());
+    assert!(cluster.nodes[1].is_running());
 }

@@ -130,7 +130,8 @@ async fn the_directory_of_another_node_is_refused() {
     let output = cluster.nodes[two].expect_start_failure().await;
     println!("{output}");
     write(&cluster, leader, "b").await;
-    assert!(cluster.nodes[one].is_running() && cluster.nodes[leader].is_running());
+    assert!(cluster.nodes[one].is_running());
+    assert!(cluster.nodes[leader].is_running());
 }
 
 #[tokio::test(flavor = "multi_thread")]

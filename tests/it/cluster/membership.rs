@@ -57,7 +57,8 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
 
     // The removed node restarts and learns of its removal. It exits with 0, so that a supervisor does not restart it.
     let (status, output) = cluster.nodes[gone].run_to_exit().await;
-    assert!(status.success() && output.contains("removed"), "{status} {output}");
+    assert!(status.success(), "{status} {output}");
+    assert!(output.contains("removed"), "{status} {output}");
     load.wait_for_writes(100).await;
     let history = load.stop().await;
     let members = http.get("/v1/members").expect(200).await.json();
@@ -189,7 +190,8 @@ async fn a_ready_node_has_its_new_addresses_recorded() {
             }
             node.restart().await;
             let recorded = member(node.http(), &node.name).await.to_string();
-            assert!(recorded.contains(&node.peer_address()) && recorded.contains(&node.url()), "{recorded}");
+            assert!(recorded.contains(&node.peer_address()), "{recorded}");
+            assert!(recorded.contains(&node.url()), "{recorded}");
         }
     }
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;

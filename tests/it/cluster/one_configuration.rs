@@ -76,7 +76,8 @@ async fn assert_waits(node: &mut Node, reason: &str) {
     wait_for_log(node, reason).await;
     // Long enough for a wrong bootstrap.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(node.is_running() && !node.data().join("IDENTITY").exists(), "{}", node.log());
+    assert!(node.is_running(), "{}", node.log());
+    assert!(!node.data().join("IDENTITY").exists(), "{}", node.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,7 +263,8 @@ async fn removed_member_joins_again_at_its_next_start() {
         http.delete(&format!("/v1/members/{old}")).expect(200).await;
         if is_running {
             wait_for_log(node, "idle until it is stopped").await;
-            assert!(node.is_running() && std::net::TcpStream::connect(node.peer_address()).is_err());
+            assert!(node.is_running());
+            assert!(std::net::TcpStream::connect(node.peer_address()).is_err());
             node.terminate().await;
         } else {
             assert!(node.expect_start_failure().await.contains("at its next start"));

@@ -95,7 +95,9 @@ async fn flags_of_all_voters_take_effect_and_defaults_can_be_restored() {
     command.args(["-u", &cluster.nodes[2].url(), "cluster", "set", "--quota", "3GiB", "--history-age", "1h"]);
     let output = command.args(["-o", "table"]).output().expect("the program starts");
     let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && stdout.contains("3GiB") && stdout.contains("1h"), "{output:?}");
+    assert!(output.status.success(), "{output:?}");
+    assert!(stdout.contains("3GiB"), "{output:?}");
+    assert!(stdout.contains("1h"), "{output:?}");
     for node in &cluster.nodes {
         has(node, "quota_bytes", 3 * GIB).await;
         assert_eq!(settings(node).await["history_age"], "1h");

@@ -201,5 +201,6 @@ async fn run_in_namespace(test: &str, resolvers: &str) {
     let program = fs::canonicalize(coracle_tests::program::path()).unwrap();
     let output = command.env(INSIDE, "1").env("CORACLE_BIN", program).output().await.unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
+    assert!(output.status.success(), "{printed}");
+    assert!(printed.contains(" 1 passed"), "{printed}");
 }

@@ -99,7 +99,8 @@ async fn long_keys_are_listed_read_exported_and_deleted() {
     }
     put(http, "k/z", "last", 0).await;
     let names = paged(http, "/v1/kv?prefix=k/&").await;
-    assert!(names[..6] == keys && names[6..] == ["k/z"]);
+    assert_eq!(names[..6], keys);
+    assert_eq!(names[6..], ["k/z"]);
     assert!(paged(http, "/v1/kv?prefix=k/&order=desc&").await.iter().rev().eq(&names));
     assert_eq!(
         paged(http, "/v1/kv?prefix=k/&delimiter=/&").await,

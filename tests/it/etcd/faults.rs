@@ -90,7 +90,8 @@ async fn an_outage_ends_watches_and_waits_and_a_waiter_keeps_its_position() {
     assert_eq!(v2_watch.next().await, None);
     http.get("/v2/keys/x?wait=true").expect(500).await;
     let rejected = http.post("/v3/watch", create.to_string()).send().await.unwrap().text();
-    assert!(rejected.contains("\"code\":14") && !rejected.contains("created"), "{rejected}");
+    assert!(rejected.contains("\"code\":14"), "{rejected}");
+    assert!(!rejected.contains("created"), "{rejected}");
 
     cluster.nodes[1].resume();
     has_keys(http, "l/", "l0", 2).await;
@@ -142,7 +143,8 @@ async fn last_node_serves_a_snapshot_and_its_leases() {
     cluster.nodes[1].kill9();
     cluster.nodes[2].kill9();
     let snapshot = http.post("/v3/maintenance/snapshot", "{}").timeout(4 * TIMEOUT).expect(200).await.text();
-    assert!(snapshot.contains("blob") && !snapshot.contains("error"), "{snapshot}");
+    assert!(snapshot.contains("blob"), "{snapshot}");
+    assert!(!snapshot.contains("error"), "{snapshot}");
     assert_eq!(v3(&http, "lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
 }
 

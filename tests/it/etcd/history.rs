@@ -198,7 +198,8 @@ async fn history_that_a_node_lacks_is_unavailable_and_not_compacted() {
     assert_eq!(v3(http, "kv/range", json!({"key": b64("k")})).await["kvs"][0]["value"], b64("new"));
     let from = json!({"create_request": {"key": b64("k"), "start_revision": old}});
     let ended = watch(http, &[from]).await.next().await.unwrap();
-    assert!(ended["result"].is_null() && ended["error"].to_string().contains("history"), "{ended}");
+    assert!(ended["result"].is_null(), "{ended}");
+    assert!(ended["error"].to_string().contains("history"), "{ended}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

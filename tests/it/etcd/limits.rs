@@ -190,6 +190,7 @@ async fn v2_error_mentions_hold_level() {
     for call in [http.get("/v2/keys/k"), http.put("/v2/keys/k?value=1", ""), http.get("/v2/keys/k?wait=true")]
     {
         let reply = call.send().await.unwrap();
-        assert!(reply.status == 500 && reply.string("cause").contains("--hold-level"), "{reply:?}");
+        assert_eq!(reply.status, 500, "{reply:?}");
+        assert!(reply.string("cause").contains("--hold-level"), "{reply:?}");
     }
 }

@@ -44,7 +44,8 @@ async fn imports(url: &str, source: &str, options: &[&str], numbers: Value) -> S
 
 async fn refuses(url: &str, source: &str, options: &[&str], expected: i32, expected_text: &str) {
     let (code, _, output) = import(url, source, options).await;
-    assert!(code == expected && output.contains(expected_text), "{code}: {output}");
+    assert_eq!(code, expected, "{code}: {output}");
+    assert!(output.contains(expected_text), "{code}: {output}");
 }
 
 async fn ask(http: &HttpClient, path: &str, request: Value) -> Value {
@@ -175,7 +176,8 @@ async fn a_running_source_is_read_at_one_revision() {
     let late = Mishap::Overtaken(from_node.http().delete("/v1/kv/k/600").into());
     let tap = Tap::to(from_node.address(), "/v3/kv/range", 1, late).await;
     let output = imports(&to_node.url(), &tap.url, &[], json!({"written": 703, "leases": 3})).await;
-    assert!(output.contains("reading 703/703") && output.contains("has been written to since"), "{output}");
+    assert!(output.contains("reading 703/703"), "{output}");
+    assert!(output.contains("has been written to since"), "{output}");
     has(to_node.http(), &source).await;
 }
 

@@ -57,7 +57,8 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     for put in puts {
         let reply = put.await.expect("no panic");
         // The outage has ended the request with an unknown outcome.
-        assert!(reply.status >= 500 && reply.string("effect") == "unknown", "{reply:?}");
+        assert!(reply.status >= 500, "{reply:?}");
+        assert_eq!(reply.string("effect"), "unknown", "{reply:?}");
     }
     let reply = release.await.expect("no panic");
     assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");

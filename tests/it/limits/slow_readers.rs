@@ -110,7 +110,8 @@ async fn unread_streams_use_little_memory() {
         http.put("/v1/kv/large", vec![byte; LARGE]).timeout(PATIENCE).expect(200).await;
         let change = reader.until("change", PATIENCE).await;
         let value = change["events"][0]["value"].as_str().expect("a value");
-        assert!(value.len() == LARGE && value.as_bytes()[0] == byte);
+        assert_eq!(value.len(), LARGE);
+        assert_eq!(value.as_bytes()[0], byte);
     }
     let grown = node.resident_bytes().saturating_sub(before);
     assert!(grown < 150 * MIB, "{} MiB more for {STREAMS} streams of 1 MiB values", grown / MIB);

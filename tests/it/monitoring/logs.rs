@@ -98,11 +98,8 @@ fn startup_errors_use_the_json_log_format() {
         command.current_dir(folder).env_clear().envs(variables.iter().copied());
         let output = command.args(node.command_line()).args(flags.split(' ')).output().expect("it runs");
         let stderr = String::from_utf8(output.stderr).expect("text");
-        assert!(
-            output.status.code() == Some(code) && stderr.ends_with('\n'),
-            "{flags}: {}\n{stderr}",
-            output.status
-        );
+        assert_eq!(output.status.code(), Some(code), "{flags}: {}\n{stderr}", output.status);
+        assert!(stderr.ends_with('\n'), "{flags}: {}\n{stderr}", output.status);
         let lines = objects(&stderr);
         assert!(words.iter().all(|word| lines.iter().any(|line| has(line, &[word]))), "{flags}: {stderr}");
         assert_eq!(lines[lines.len() - 1]["level"], if code == 0 { "WARN" } else { "ERROR" }, "{flags}");
@@ -138,6 +135,7 @@ async fn slow_fsyncs_are_counted_and_logged_once_a_minute() {
         if lines.is_empty() { Err("not yet") } else { Ok(lines) }
     })
     .await;
-    assert!(lines.len() < 3 && lines[0]["fields"]["seconds"].as_f64() >= Some(0.25), "{lines:?}");
+    assert!(lines.len() < 3, "{lines:?}");
+    assert!(lines[0]["fields"]["seconds"].as_f64() >= Some(0.25), "{lines:?}");
     running.kill().await.expect("the process can be waited for");
 }

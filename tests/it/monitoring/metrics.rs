@@ -114,7 +114,8 @@ async fn the_oldest_queues_are_named_and_the_others_counted() {
     assert_eq!(samples.starting_with("named_queue_oldest_seconds"), [r#"{queue="b"}"#, odd]);
     let [old, young] =
         [odd, r#"{queue="b"}"#].map(|it| samples.value(&format!("named_queue_oldest_seconds{it}")));
-    assert!(old > young + 0.9 && (old - samples.value("queue_oldest_seconds")).abs() < 1e-9, "{samples:?}");
+    assert!(old > young + 0.9, "{samples:?}");
+    assert!((old - samples.value("queue_oldest_seconds")).abs() < 1e-9, "{samples:?}");
     samples.expect(&[
         ("queues", 5),
         ("unnamed_queues", 2),

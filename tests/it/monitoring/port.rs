@@ -59,10 +59,12 @@ async fn metrics_port_needs_no_certificate_and_does_not_serve_the_api() {
         ("GET /metrics/../v1/kv", 404, "--listen"),
     ] {
         let answer = ask(&address, line).await;
-        assert!(answer.statuses() == [status] && answer.text().contains(words), "{line}: {}", answer.text());
+        assert_eq!(answer.statuses(), [status], "{line}: {}", answer.text());
+        assert!(answer.text().contains(words), "{line}: {}", answer.text());
     }
     let head = ask(&address, "HEAD /readyz").await;
-    assert!(head.statuses() == [200] && head.text().ends_with("\r\n\r\n"), "{}", head.text());
+    assert_eq!(head.statuses(), [200], "{}", head.text());
+    assert!(head.text().ends_with("\r\n\r\n"), "{}", head.text());
 }
 
 #[tokio::test]

@@ -69,7 +69,8 @@ async fn readers_of_a_replaced_cluster_get_a_gap_and_the_current_state() {
         assert_eq!(http.get(&format!("/v1/kv/k?{query}")).expect(200).await.text(), "new");
     }
     let page = http.get("/v1/topics/t/messages?after=50").expect(200).await.json();
-    assert!(page["gap"].is_object() && page["items"][0]["value"] == "new", "{page}");
+    assert!(page["gap"].is_object(), "{page}");
+    assert_eq!(page["items"][0]["value"], "new", "{page}");
     let mut events = client.events(Some("kv")).after(50);
     assert!(matches!(events.next().await, Some(Ok(Update::Gap { from: 50, .. }))));
     assert!(matches!(events.next().await, Some(Ok(Update::Change { .. }))));

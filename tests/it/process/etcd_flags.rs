@@ -150,7 +150,8 @@ async fn the_host_whitelist_is_exact_for_every_api_and_with_authentication() {
     }
     let without_host =
         raw::exchange(&node.address(), b"GET /v1/cluster HTTP/1.0\r\n\r\n", TIMEOUT).await.text();
-    assert!(without_host.contains(" 400 ") && without_host.contains("host"), "{without_host}");
+    assert!(without_host.contains(" 400 "), "{without_host}");
+    assert!(without_host.contains("host"), "{without_host}");
 
     let token = json!({"token": format!("cor_{}", "0".repeat(43))});
     http.post("/v1/auth/init", token.to_string()).timeout(TIMEOUT).expect_success().await;
@@ -192,7 +193,8 @@ fn serve_names_the_counterpart_of_a_flag_of_etcd() {
     ] {
         let output = Command::new(program::path()).args(["serve", flag]).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && error.contains(expected), "{flag}: {error}");
+        assert_eq!(output.status.code(), Some(2), "{flag}: {error}");
+        assert!(error.contains(expected), "{flag}: {error}");
     }
 }
 
@@ -213,5 +215,6 @@ async fn metrics_need_no_token_and_hide_names_when_authentication_is_enabled() {
     }
     http.get("/v1/cluster").timeout(TIMEOUT).expect(401).await;
     let text = http.get("/metrics").timeout(TIMEOUT).expect(200).await.text();
-    assert!(text.contains("etcd_server_has_leader 1") && !text.contains("secret"), "{text}");
+    assert!(text.contains("etcd_server_has_leader 1"), "{text}");
+    assert!(!text.contains("secret"), "{text}");
 }

@@ -149,11 +149,10 @@ fn dev_reports_an_occupied_port_before_creating_anything() {
     let mut command = Command::new(program::path());
     let output = command.args(["dev", "--base-port", &port]).current_dir(&folder).output().expect("it runs");
     let output_text = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output_text.contains(&format!("port {port} is in use")) && output_text.contains("--base-port"),
-        "{output_text}"
-    );
-    assert!(output.stdout.is_empty() && !folder.path().join("coracle-dev").exists());
+    assert!(output_text.contains(&format!("port {port} is in use")), "{output_text}");
+    assert!(output_text.contains("--base-port"), "{output_text}");
+    assert!(output.stdout.is_empty());
+    assert!(!folder.path().join("coracle-dev").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

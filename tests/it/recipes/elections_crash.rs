@@ -21,10 +21,12 @@ async fn raft_leader_crash_never_elects_two_leaders() {
     let log = cluster.agreed_event_log().await;
     let wrong = history.violations(&log, ELECTION);
     assert!(wrong.is_empty(), "{} violations:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(history.terms.len() >= 60 && history.guarded_writes.len() >= 60, "{}", history.summary());
+    assert!(history.terms.len() >= 60, "{}", history.summary());
+    assert!(history.guarded_writes.len() >= 60, "{}", history.summary());
     assert!(history.stale_writes >= 20, "{}", history.summary());
     assert!(history.observers.iter().all(|seen| seen.len() >= 30), "{}", history.summary());
     let of = |op: &str| log.events("elections").filter(|(_, event)| event.op == op).count();
-    assert!(of("expired") >= 3 && of("resigned") >= 10, "expected both lost terms and resignations");
+    assert!(of("expired") >= 3, "expected both lost terms and resignations");
+    assert!(of("resigned") >= 10, "expected both lost terms and resignations");
     cluster.converged().await;
 }

@@ -25,7 +25,8 @@ pub fn unix_ms(time: &str) -> u64 {
 }
 
 fn assert_every_second(times: &[u64]) {
-    assert!(times.len() > 1 && times.windows(2).all(|pair| pair[1] == pair[0] + 1000), "{times:?}");
+    assert!(times.len() > 1, "{times:?}");
+    assert!(times.windows(2).all(|pair| pair[1] == pair[0] + 1000), "{times:?}");
 }
 
 /// Waits until the schedule satisfies `condition`, and returns it.
@@ -124,7 +125,8 @@ async fn times_of_a_downtime_are_caught_up_or_missed_as_configured() {
     let paused = node.http().post("/v1/schedules/none/pause", "").expect(200).await.json();
     let sent = sent_times(node, "none").await;
     let missed = paused["totals"]["missed"].as_u64().unwrap();
-    assert!(missed >= 2 && sent.is_sorted_by(|earlier, later| earlier < later), "{paused} {sent:?}");
+    assert!(missed >= 2, "{paused} {sent:?}");
+    assert!(sent.is_sorted_by(|earlier, later| earlier < later), "{paused} {sent:?}");
     assert!(!sent.contains(&(back / 1000 * 1000 - 2000)), "a time of the downtime was sent: {sent:?}");
 
     // On a very slow machine, the single time had passed before its schedule was created.

@@ -244,7 +244,8 @@ impl Kept {
             reply if reply.status == 200 => self.renewed = sent,
             reply => {
                 let silent = self.renewed.elapsed();
-                assert!(reply.status == 410 && silent >= Self::TTL, "after {silent:?}: {reply:?}");
+                assert_eq!(reply.status, 410, "after {silent:?}: {reply:?}");
+                assert!(silent >= Self::TTL, "after {silent:?}: {reply:?}");
                 *self = Self::open(http).await;
             }
         }

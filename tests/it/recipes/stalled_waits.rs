@@ -39,10 +39,8 @@ async fn waits_on_a_stalled_node_succeed_or_can_be_retried() {
         if response.json()["retry"] == "other_node" {
             response = http.post(&path, "").send().await.unwrap();
         }
-        assert!(
-            response.status == 200 && response.json()["items"] != serde_json::json!([]),
-            "{path}: {response:?}"
-        );
+        assert_eq!(response.status, 200, "{path}: {response:?}");
+        assert_ne!(response.json()["items"], serde_json::json!([]), "{path}: {response:?}");
     });
     let stall = async {
         has_sessions(http, paths.len() + 1).await;
@@ -75,10 +73,8 @@ async fn a_retry_opens_a_new_session_if_the_first_one_expired_unseen() {
                 .send()
                 .await
                 .unwrap();
-            assert!(
-                response.status < 300 && response.header("idempotency-replayed") != "true",
-                "{response:?}"
-            );
+            assert!(response.status < 300, "{response:?}");
+            assert_ne!(response.header("idempotency-replayed"), "true", "{response:?}");
         }
         has_sessions(http, 0).await;
     }

@@ -55,7 +55,8 @@ async fn restore_keeps_data_and_releases_claims() {
 
     let (made, output) = result(&restore(&file, node, &[]));
     assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(3), &json!(1)));
-    assert!(output.contains("locks 24h") && output.contains("2 counter(s)"), "{output}");
+    assert!(output.contains("locks 24h"), "{output}");
+    assert!(output.contains("2 counter(s)"), "{output}");
     let mut epoch = None;
     for start in ["first", "second"] {
         node.restart().await;
@@ -125,10 +126,8 @@ async fn restore_reports_deleted_keys_and_longest_ttls() {
     let file = save(&cluster.nodes[0], "leases.snapshot");
     let (made, output) = result(&restore(&file, &Node::new("new", cluster.folder()), &[]));
     assert_eq!((&made["sessions_ended"], &made["keys_deleted"]), (&json!(4), &json!(2)));
-    assert!(
-        output.contains("2 key(s) were deleted") && output.contains("TTLs: kv 8760h, locks 1h\n"),
-        "{output}"
-    );
+    assert!(output.contains("2 key(s) were deleted"), "{output}");
+    assert!(output.contains("TTLs: kv 8760h, locks 1h\n"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

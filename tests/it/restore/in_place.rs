@@ -54,7 +54,8 @@ async fn reset_moves_only_the_data_of_a_stopped_node() {
         assert!(coracle(["reset", "--data", text(directory)]).status.success());
     }
     assert!(fs::read_dir(&data).unwrap().map(|it| it.unwrap().file_name()).eq(["removed"]));
-    assert!(data.with_extension("old-1").join("IDENTITY").exists() && !data.with_extension("old-2").exists());
+    assert!(data.with_extension("old-1").join("IDENTITY").exists());
+    assert!(!data.with_extension("old-2").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -41,7 +41,8 @@ async fn a_restore_keeps_revisions_exact_in_14_digits() {
     let cluster = restored(false).await;
     for _ in 0..2 {
         let (first, written) = watch_like_lua(&cluster.nodes[0]).await;
-        assert!(first == written && (10_u64.pow(12)..10_u64.pow(14)).contains(&written), "{first} {written}");
+        assert_eq!(first, written, "{first} {written}");
+        assert!((10_u64.pow(12)..10_u64.pow(14)).contains(&written), "{first} {written}");
     }
 }
 
@@ -52,7 +53,8 @@ async fn a_rounded_start_revision_of_16_digits_misses_no_event() {
     // The first revision is rounded down to before the epoch, and the second up into the future.
     for _ in 0..2 {
         let (first, written) = watch_like_lua(node).await;
-        assert!(first == written && written > 10_u64.pow(15), "{first} {written}");
+        assert_eq!(first, written, "{first} {written}");
+        assert!(written > 10_u64.pow(15), "{first} {written}");
         for _ in 0..60 {
             put(node, "other").await;
         }

@@ -90,7 +90,8 @@ async fn an_initial_member_with_a_new_disk_can_follow_the_advice() {
         put(&cluster.nodes[0], "without").await;
         let node = &mut cluster.nodes[2];
         let output = node.expect_start_failure().await;
-        assert!(output.contains("coracle cluster replace") && output.contains("--join"), "{output}");
+        assert!(output.contains("coracle cluster replace"), "{output}");
+        assert!(output.contains("--join"), "{output}");
         // What `cluster replace` does before it waits for the new member.
         let removed = coracle(["-u", &url, "cluster", "remove", "n3"]);
         assert!(removed.status.success(), "{removed:?}");

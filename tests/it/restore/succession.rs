@@ -42,7 +42,8 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     cluster.nodes.iter_mut().for_each(Node::kill9);
     let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
     let output = recover(survivor, "first", &[]).await;
-    assert!(output.contains("disable n1 and n2") && output.contains("they can form a majority"), "{output}");
+    assert!(output.contains("disable n1 and n2"), "{output}");
+    assert!(output.contains("they can form a majority"), "{output}");
     survivor.kill9();
     recover(survivor, "second", &[]).await;
 
@@ -65,7 +66,8 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     for node in &mut *old {
         let output = node.expect_start_failure().await;
         let marker = node.data().join("REPLACED");
-        assert!(output.contains(REPLACED) && output.contains(text(&marker)), "{output}");
+        assert!(output.contains(REPLACED), "{output}");
+        assert!(output.contains(text(&marker)), "{output}");
         // The recovery was a mistake.
         fs::remove_file(marker).unwrap();
         node.start();

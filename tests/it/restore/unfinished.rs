@@ -66,7 +66,8 @@ async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
         assert!(refusal(&second).contains("another restore or recovery is writing"), "{second:?}");
 
         let output = new.expect_start_failure().await;
-        assert!(output.contains("has not finished") && output.contains("run it again"), "{output}");
+        assert!(output.contains("has not finished"), "{output}");
+        assert!(output.contains("run it again"), "{output}");
         let output = refusal(&coracle(["recover", "--from", text(&data), "--data", text(&spare)]));
         assert!(output.contains("has not finished"), "{output}");
         // Only what a restore makes is removed.

@@ -31,7 +31,8 @@ async fn a_party_stays_inside_until_it_leaves() {
     // No session can expire and remove a party.
     let inside = get(&fixture, "/v1/barriers/b").await;
     let parties = inside["present"].as_array().expect("parties");
-    assert!(parties.len() == 2 && parties.iter().all(|party| party["session"].is_null()), "{inside}");
+    assert_eq!(parties.len(), 2, "{inside}");
+    assert!(parties.iter().all(|party| party["session"].is_null()), "{inside}");
     let mut fast = fixture.start("coracle barrier leave b fast");
     barrier_has(&fixture, "leaving", 1).await;
     fixture.run("coracle barrier leave b slow").await;

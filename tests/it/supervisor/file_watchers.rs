@@ -134,7 +134,8 @@ async fn an_export_keeps_what_was_there_before_it() {
     }
     fixture.run(EXPORT).await;
     assert_eq!(fixture.read("etc/mine"), "mine");
-    assert!(fixture.path("etc/conf.d").is_dir() && !fixture.path("etc/conf.d/a").exists());
+    assert!(fixture.path("etc/conf.d").is_dir());
+    assert!(!fixture.path("etc/conf.d/a").exists());
     fixture.has("said", "no export wrote it").await;
 }
 

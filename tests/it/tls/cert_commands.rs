@@ -16,10 +16,8 @@ fn keys_are_private_and_never_silently_overwritten() {
     let certs = folder.join("coracle-certs");
     let refused = |line: &str, why: &str| {
         let output = coracle(folder, line.split(' '));
-        assert!(
-            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(why),
-            "{output:?}"
-        );
+        assert!(!output.status.success(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
     };
     refused("cert client ann", "create a CA with `coracle cert ca`");
     for line in ["cert authority", "cert node n1 10.0.0.1 n1.example", "cert client ann", "cert secret s"] {
@@ -66,7 +64,8 @@ fn revoking_a_name_revokes_replaced_and_moved_certificates() {
     }
     fs::rename(certs.join("n1.pem"), folder.join("given-away")).unwrap();
     let output = revoke("n1");
-    assert!(output.contains("Revoked 2 certificates.") && !output.contains("warning"), "{output}");
+    assert!(output.contains("Revoked 2 certificates."), "{output}");
+    assert!(!output.contains("warning"), "{output}");
     assert!(revoke("n1").contains("Revoked 0 certificates (2 already revoked)"));
 
     // What version 0.1.1 leaves behind.
@@ -77,7 +76,8 @@ fn revoking_a_name_revokes_replaced_and_moved_certificates() {
     assert!(revoke("first").contains("Revoked 1 certificate."));
     assert_eq!(statuses("ann"), ["revoked", "valid", "valid"]);
     let output = revoke("ann");
-    assert!(output.contains("Revoked 2 certificates (1 already") && output.contains("0.1.1"), "{output}");
+    assert!(output.contains("Revoked 2 certificates (1 already"), "{output}");
+    assert!(output.contains("0.1.1"), "{output}");
     assert_eq!(statuses("ann"), ["revoked"; 3]);
     assert_eq!(statuses("bob"), ["valid"]);
 }

@@ -65,10 +65,12 @@ async fn curl_connects_with_client_certificates() {
     let certificate =
         ["--cacert", text(&ca_file), "--cert", text(&user.certificate), "--key", text(&user.key)];
     let (good, output) = curl(&[&certificate[..], &["-X", "PUT", "-d", "blue", &url]].concat());
-    assert!(good && output.contains("\"version\":1"), "{output}");
+    assert!(good, "{output}");
+    assert!(output.contains("\"version\":1"), "{output}");
     for version in ["--http1.1", "--http2"] {
         let (good, output) = curl(&[&certificate[..], &[version, "-w", " %{http_version}", &url]].concat());
-        assert!(good && output.starts_with("blue"), "{version}: {output}");
+        assert!(good, "{version}: {output}");
+        assert!(output.starts_with("blue"), "{version}: {output}");
         println!("{version}: {output}");
     }
     for (name, arguments) in [
@@ -94,14 +96,16 @@ async fn plain_or_tls_on_the_wrong_port_leaves_the_node_working() {
     let plain = Cluster::start(1).await;
     let request = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let answer = raw::exchange(&secure.nodes[0].address(), request, Duration::from_secs(2)).await;
-    assert!(answer.statuses() == [400] && answer.closed, "{answer:?}");
+    assert_eq!(answer.statuses(), [400], "{answer:?}");
+    assert!(answer.closed, "{answer:?}");
     let url = format!("https://127.0.0.1:{}/livez", plain.nodes[0].listen);
     let (good, output) = curl(&["-k", &url]);
     assert!(!good, "{output}");
     secure.nodes[0].http().get("/livez").expect(200).await;
     plain.nodes[0].http().get("/livez").expect(200).await;
     // Neither node may have panicked on the mismatched connections.
-    assert!(!secure.nodes[0].log().contains("panicked") && !plain.nodes[0].log().contains("panicked"));
+    assert!(!secure.nodes[0].log().contains("panicked"));
+    assert!(!plain.nodes[0].log().contains("panicked"));
 }
 
 fn peers(identity: &TestCertificate, ca: &TestCa) -> Vec<String> {
@@ -161,7 +165,8 @@ async fn peers_trust_only_their_own_ca() {
         wait_for_log(&cluster.nodes[node], &["no leader", reason]).await;
         wait_for_log(&cluster.nodes[node], &["cannot be reached", reason]).await;
         let status = cluster.nodes[node].status().await.expect("a status");
-        assert!(status["revision"].as_u64() < Some(before) && status["leader"].is_null(), "{name}: {status}");
+        assert!(status["revision"].as_u64() < Some(before), "{name}: {status}");
+        assert!(status["leader"].is_null(), "{name}: {status}");
         let metrics = cluster.nodes[node].http().get("/metrics").expect(200).await.text();
         let is_down = |line: &&str| line.starts_with("coracle_member_up{") && line.ends_with(" 0");
         assert_eq!(metrics.lines().filter(is_down).count(), 2, "{metrics}");
@@ -217,10 +222,8 @@ async fn cli_explains_tls_errors() {
                 .output()
                 .expect("it runs");
             let printed = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                printed.contains(expected) && matches!(output.status.code(), Some(1 | 2)),
-                "{url} {call:?}: {printed}"
-            );
+            assert!(printed.contains(expected), "{url} {call:?}: {printed}");
+            assert!(matches!(output.status.code(), Some(1 | 2)), "{url} {call:?}: {printed}");
         }
     }
     wait_for_log(node, &["rejected a connection to the client port", "is missing"]).await;

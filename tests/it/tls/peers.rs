@@ -315,7 +315,8 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
         let output = apart().args(["sh", "-c", SCRIPT]).arg(program::path()).args(flags).output().unwrap();
         let log = fs::read_to_string(folder.path().join("log")).unwrap();
         let answers = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && answers.starts_with("ok\n[+]"), "{output:?} {log}");
+        assert!(output.status.success(), "{output:?} {log}");
+        assert!(answers.starts_with("ok\n[+]"), "{output:?} {log}");
         let metric = format!("coracle_open{{door=\"peers\"}} {}", u8::from(remedy.is_some()));
         assert!(answers.contains(&metric), "{answers}");
         for (text, mark) in
@@ -333,7 +334,8 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
 
 async fn refuses_to_open_its_port(node: &mut Node, cause: &str) {
     let output = node.expect_start_failure().await;
-    assert!(output.contains(cause) && output.contains(ALLOW_PLAIN), "{output}");
+    assert!(output.contains(cause), "{output}");
+    assert!(output.contains(ALLOW_PLAIN), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -123,11 +123,13 @@ async fn symlink_swap_reloads_all_files_without_closing_connections() {
     let ann = old.issue("ann");
     let bob = new.issue("bob");
     let mut frames = watch(&client(fixture.ports[0], old, &ann)).await;
-    assert!(fixture.admits(old, &ann).await && !fixture.admits(old, &bob).await);
+    assert!(fixture.admits(old, &ann).await);
+    assert!(!fixture.admits(old, &bob).await);
 
     causes(fixture.node(), &["for clients", RELOADED], || mount(folder, "second", &new.issue("node"), &new))
         .await;
-    assert!(fixture.admits(&new, &bob).await && !fixture.admits(old, &bob).await);
+    assert!(fixture.admits(&new, &bob).await);
+    assert!(!fixture.admits(old, &bob).await);
     for refused in [ann, new.issue_expired("late"), foreign.issue("eve")] {
         assert!(!fixture.admits(&new, &refused).await, "{refused:?}");
     }
@@ -206,7 +208,8 @@ async fn only_connections_of_a_revoked_certificate_end() {
     for http in &anns {
         assert!(http.get("/livez").send().await.is_err());
     }
-    assert!(!fixture.admits(ca, &ann).await && fixture.admits(ca, &bob).await);
+    assert!(!fixture.admits(ca, &ann).await);
+    assert!(fixture.admits(ca, &bob).await);
     client(fixture.ports[0], ca, &bob).put("/v1/kv/a", "x").expect(201).await;
     staying.until("change", TIMEOUT).await;
     wait_for_log(node, 0, &["rejected a connection to the client port", "is revoked"]).await;

@@ -105,10 +105,8 @@ async fn each_request_has_one_line_and_a_problem_names_its_trace() {
             (line["message"].as_str(), line["method"].as_str()),
             (Some("request completed"), Some("GET"))
         );
-        assert!(
-            line["status"] == reply.status && line["path"].as_str().unwrap().starts_with("/v1/kv"),
-            "{line}"
-        );
+        assert_eq!(line["status"], reply.status, "{line}");
+        assert!(line["path"].as_str().unwrap().starts_with("/v1/kv"), "{line}");
         assert_eq!(line["traceparent"].as_str(), trace);
     }
 }

@@ -38,10 +38,8 @@ fn stages<'a>(call: &'a Call, of: &Span) -> Vec<&'a str> {
     let children = call.children(of);
     let mut at = of.start_time_unix_nano;
     for child in &children {
-        assert!(
-            at <= child.start_time_unix_nano && child.start_time_unix_nano <= child.end_time_unix_nano,
-            "{call:?}"
-        );
+        assert!(at <= child.start_time_unix_nano, "{call:?}");
+        assert!(child.start_time_unix_nano <= child.end_time_unix_nano, "{call:?}");
         at = child.end_time_unix_nano;
     }
     assert!(at <= of.end_time_unix_nano, "{call:?}");
@@ -64,7 +62,8 @@ async fn a_call_is_a_span_of_its_callers_trace() {
         span.flags,
         1 | SpanFlags::ContextHasIsRemoteMask as u32 | SpanFlags::ContextIsRemoteMask as u32
     );
-    assert!(before <= span.start_time_unix_nano && span.end_time_unix_nano <= now());
+    assert!(before <= span.start_time_unix_nano);
+    assert!(span.end_time_unix_nano <= now());
     let expected = json!({
         "http.request.method": "POST", "http.route": "/v1/counters/{name}/add", "http.response.status_code": 200,
         "url.scheme": "http", "network.protocol.version": "1.1", "coracle.request.id": added.header("coracle-request-id"),
@@ -179,7 +178,8 @@ async fn lock_wait_counts_as_wait_time_even_after_a_disconnect() {
     leaves.abort();
     let call = collector.call(&trace_id(2)).await;
     assert_eq!(call.attributes["coracle.caller_left"], true);
-    assert!(call.attributes.get("http.response.status_code").is_none() && call.seconds("propose").is_some());
+    assert!(call.attributes.get("http.response.status_code").is_none());
+    assert!(call.seconds("propose").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -226,7 +226,8 @@ async fn no_secret_is_in_a_span() {
         Ok(spans)
     })
     .await;
-    assert!(spans.contains("/v1/auth/login") && !spans.contains("PLANTED"), "{spans}");
+    assert!(spans.contains("/v1/auth/login"), "{spans}");
+    assert!(!spans.contains("PLANTED"), "{spans}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,14 +17,17 @@ fn first_seeds_violate_no_rule() {
     let search = Search { seeds: 3..7, overrides: PlanOverrides::default(), threads: 2, is_twice: false };
     let totals = search.run(|_, _| ControlFlow::Continue(()));
     assert!(totals.violations.is_empty(), "`cargo sim tell SEED` prints the trace: {:#?}", totals.violations);
-    assert!(totals.runs == 4 && totals.counts["entries"] > 300, "{totals:?}");
+    assert_eq!(totals.runs, 4, "{totals:?}");
+    assert!(totals.counts["entries"] > 300, "{totals:?}");
     assert!(totals.counts["archive: blocks read"] > 0, "{totals:?}");
 }
 
 #[test]
 fn seed_is_deterministic_across_processes() {
     let (code, story) = sim("tell 13 --whole");
-    assert!(code == Some(0) && story.contains(" receives ") && story.contains("digest"), "{story}");
+    assert_eq!(code, Some(0), "{story}");
+    assert!(story.contains(" receives "), "{story}");
+    assert!(story.contains("digest"), "{story}");
     assert!(sim("tell 13 --whole").1 == story);
 }
 
@@ -32,12 +35,14 @@ fn seed_is_deterministic_across_processes() {
 fn failing_run_is_minimized() {
     let (code, story) =
         sim("run --from 1 --runs 20 --threads 1 --bug GuardTakesOldToken --loads locks,counters");
-    assert!(code == Some(1) && story.contains("\nBROKEN L5 "), "{story}");
+    assert_eq!(code, Some(1), "{story}");
+    assert!(story.contains("\nBROKEN L5 "), "{story}");
     assert!(story.contains("loads: [locks], faults: []"), "{story}");
 }
 
 #[test]
 fn unknown_fault_name_lists_valid_names() {
     let (code, output) = sim("run --faults kil");
-    assert!(code == Some(2) && output.contains("kill, restart"), "{output}");
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("kill, restart"), "{output}");
 }

@@ -40,7 +40,8 @@ pub async fn send(node: &HttpClient, action: &Action, key: Option<&str>) -> Atte
     }
     let problem = reply.json();
     let code = problem["code"].as_str().unwrap_or_default().to_owned();
-    assert!(!code.is_empty() && reply.status >= 400, "neither a valid response nor an error: {reply:?}");
+    assert!(!code.is_empty(), "neither a valid response nor an error: {reply:?}");
+    assert!(reply.status >= 400, "neither a valid response nor an error: {reply:?}");
     if problem["effect"] != "none" {
         return AttemptResult::Unknown(code);
     }

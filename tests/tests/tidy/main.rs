@@ -402,8 +402,10 @@ fn links(text: &str) -> Vec<String> {
 
 #[test]
 fn tidy_parsers_detect_violations() {
-    assert!(has_word("use std::fs;", "std::fs") && has_word("a: Instant,", "Instant"));
-    assert!(!has_word("InstantLike", "Instant") && !has_word("brand::x", "rand::"));
+    assert!(has_word("use std::fs;", "std::fs"));
+    assert!(has_word("a: Instant,", "Instant"));
+    assert!(!has_word("InstantLike", "Instant"));
+    assert!(!has_word("brand::x", "rand::"));
     assert_eq!(links("[a](b.md#c) `[x](y)` [d](e)"), ["b.md#c", "e"]);
     assert_eq!(problem_code("    LockHeld \"lock_held\" 409 AfterChange").as_deref(), Some("lock_held"));
     assert_eq!(dependency_name("serde.workspace = true").as_deref(), Some("serde"));

@@ -118,6 +118,8 @@ mod tests {
         let words = ["coracle", "--stale", "serve", "-o", "json", "--timeout", "5s"];
         let matches = Args::definition().try_get_matches_from(words).unwrap();
         let connection = Args::from_arg_matches(&matches).unwrap().connection;
-        assert!(connection.stale && connection.output.is_some() && connection.timeout.is_some());
+        assert!(connection.stale);
+        assert!(connection.output.is_some());
+        assert!(connection.timeout.is_some());
     }
 }

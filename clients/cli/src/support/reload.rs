@@ -62,7 +62,8 @@ mod tests {
         for seconds in [1, 2, 4, 8, 16, 30, 30] {
             reloads.record("a", 1);
             assert_eq!(reloads.retry_at(), Some(Instant::now() + Duration::from_secs(seconds)));
-            assert!(!reloads.is_due(&"a") && reloads.is_due(&"b"));
+            assert!(!reloads.is_due(&"a"));
+            assert!(reloads.is_due(&"b"));
             tokio::time::advance(Duration::from_secs(seconds)).await;
             assert!(reloads.is_due(&"a"));
         }

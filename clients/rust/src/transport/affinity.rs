@@ -228,8 +228,11 @@ mod tests {
         let first = (1, 0);
         let second = (2, 0);
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
-        assert!(accepts(first, 0) && accepts(second, 1));
-        assert!(!accepts(first, 2) && accepts(second, 6) && !accepts(first, 8));
+        assert!(accepts(first, 0));
+        assert!(accepts(second, 1));
+        assert!(!accepts(first, 2));
+        assert!(accepts(second, 6));
+        assert!(!accepts(first, 8));
         assert!(accepts(first, 13), "the second cluster is gone");
     }
 
@@ -240,8 +243,12 @@ mod tests {
         let wiped = (1, 0);
         let restored = (2, 7);
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
-        assert!(accepts(restored, 0) && !accepts(wiped, 1) && accepts(wiped, 6));
-        assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 67));
+        assert!(accepts(restored, 0));
+        assert!(!accepts(wiped, 1));
+        assert!(accepts(wiped, 6));
+        assert!(accepts((3, 8), 7));
+        assert!(!accepts(wiped, 8));
+        assert!(!accepts(wiped, 67));
         assert!(accepts(wiped, 68), "the restore was undone");
     }
 }

@@ -223,6 +223,7 @@ mod tests {
         for code in ["queue_not_found", "schedule_not_found", "rate_not_found"] {
             assert!(settles(code), "{code}");
         }
-        assert!(!settles("route_not_found") && !settles("of_the_future"));
+        assert!(!settles("route_not_found"));
+        assert!(!settles("of_the_future"));
     }
 }

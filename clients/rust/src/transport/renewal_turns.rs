@@ -122,7 +122,8 @@ mod tests {
         let mut taken = join_all((0..MAX_RETRIES).map(|_| turns.take(Duration::ZERO, true))).await;
         let mut long = Box::pin(turns.take(Duration::from_secs(50), true));
         let mut short = Box::pin(turns.take(Duration::from_secs(15), true));
-        assert!(waits(&mut long).await && waits(&mut short).await);
+        assert!(waits(&mut long).await);
+        assert!(waits(&mut short).await);
 
         drop(taken.pop());
         assert!(waits(&mut long).await);

@@ -78,7 +78,8 @@ async fn wait_for_permits_continues_on_another_node() {
     assert_eq!((permits.token(), permits.fence().to_string().as_str()), (811, "semaphores/gpu; token=811"));
     let requests = of(&server, "/acquire");
     let expected = format!("/v1/semaphores/gpu/acquire?session={ID}&wait=10s&keep=true&permits=2&limit=5");
-    assert!(requests.len() >= 4 && requests.iter().all(|request| request.target == expected), "{requests:?}");
+    assert!(requests.len() >= 4, "{requests:?}");
+    assert!(requests.iter().all(|request| request.target == expected), "{requests:?}");
     permits.release().await.unwrap();
     assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
 }

@@ -79,6 +79,7 @@ fn instance_caches_accept_superseded_updates() {
     }
     let mut seen = Seen::default();
     let mut seen_v2 = SeenV2::default();
-    assert!(seen.update(&snapshot()).unwrap() && seen_v2.update(&snapshot()).unwrap());
+    assert!(seen.update(&snapshot()).unwrap());
+    assert!(seen_v2.update(&snapshot()).unwrap());
     assert_eq!((seen.instances().count(), seen_v2.instances().count()), (1, 1));
 }

@@ -239,7 +239,9 @@ async fn first_attempt_with_an_expired_idempotency_key_is_retried_with_a_newer_k
     client.kv().put("a", "1").await.unwrap();
     client.kv().put("a", "1").await.unwrap();
     let seen = server.seen();
-    assert!(made(&seen[0]) < forgotten && made(&seen[1]) > forgotten && made(&seen[2]) > forgotten);
+    assert!(made(&seen[0]) < forgotten);
+    assert!(made(&seen[1]) > forgotten);
+    assert!(made(&seen[2]) > forgotten);
     // After an attempt that may have been applied, the effect is unknown.
     let error = client.kv().put("a", "1").await.unwrap_err();
     assert_eq!(error.error_code(), Some(ErrorCode::IdempotencyKeyExpired));

@@ -103,7 +103,8 @@ async fn each_lost_hold_is_reported_once() {
         }
     }
     assert_eq!(names, ["a", "b", "c"]);
-    assert!(stalled && !session.stalled());
+    assert!(stalled);
+    assert!(!session.stalled());
     assert_eq!(session.state(), SessionState::Active, "the session itself is well");
     let renewals: Vec<_> = server.lines().into_iter().filter(|line| line.contains("/renew")).collect();
     let after: Vec<_> =

@@ -223,7 +223,8 @@ async fn changed_names_resume_after_a_gap() {
     assert!(matches!(updates[1], ChangesUpdate::Gap { from: 50, to: 9, .. }), "{updates:?}");
     assert!(matches!(&updates[3], ChangesUpdate::Changed { changes, .. } if changes[0].names == ["deploy"]));
     let lines = server.lines();
-    assert!(lines[0].ends_with("after=50") && lines[1].ends_with("after=9"), "{lines:?}");
+    assert!(lines[0].ends_with("after=50"), "{lines:?}");
+    assert!(lines[1].ends_with("after=9"), "{lines:?}");
 }
 
 #[tokio::test]

@@ -88,7 +88,8 @@ async fn receive_polls_until_a_message_arrives() {
     assert_eq!(server.lines(), vec!["POST /v1/queues/mail/receive?max=10&wait=20s"; 4]);
     let keys = keys(&server);
     assert_eq!(keys[1], keys[2], "asked elsewhere, it is the same request");
-    assert!(keys[0] != keys[1] && keys[2] != keys[3], "after an answer it is another");
+    assert_ne!(keys[0], keys[1], "after an answer it is another");
+    assert_ne!(keys[2], keys[3], "after an answer it is another");
 }
 
 #[tokio::test]

@@ -143,7 +143,8 @@ mod tests {
     fn only_the_consecutive_end_of_the_range_is_accepted() {
         let range = RevisionRange { after: Revision(2), upto: Revision(5) };
         let accepts = |revisions: &[u64]| is_end_of(range, revisions.iter().copied().map(Revision));
-        assert!(accepts(&[5]) && accepts(&[3, 4, 5]));
+        assert!(accepts(&[5]));
+        assert!(accepts(&[3, 4, 5]));
         for wrong in [&[][..], &[3, 4], &[3, 5], &[5, 4], &[2, 3, 4, 5], &[5, 6]] {
             assert!(!accepts(wrong), "{wrong:?}");
         }

@@ -256,10 +256,8 @@ mod tests {
     fn single_voter_and_learner_checkpoint_by_size() {
         for (voters, rank) in [(1, Some(0)), (3, None)] {
             let log = |unsaved| UnsavedLog { unsaved, entries: 1_000, index: 1_000, voters, rank };
-            assert!(
-                !log(BYTES - 1).is_checkpoint_due(BYTES) && log(BYTES).is_checkpoint_due(BYTES),
-                "{voters} {rank:?}"
-            );
+            assert!(!log(BYTES - 1).is_checkpoint_due(BYTES), "{voters} {rank:?}");
+            assert!(log(BYTES).is_checkpoint_due(BYTES), "{voters} {rank:?}");
         }
     }
 

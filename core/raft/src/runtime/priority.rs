@@ -101,6 +101,7 @@ mod tests {
             (at_once, rested())
         })
         .unwrap();
-        assert!(!at_once && later);
+        assert!(!at_once);
+        assert!(later);
     }
 }

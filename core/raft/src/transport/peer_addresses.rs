@@ -157,12 +157,10 @@ mod tests {
                 .map(|peer_address| peer_address.address.to_string())
                 .collect::<Vec<_>>()
         };
-        assert!(
-            !member.add_alternative("a:1")
-                && member.add_alternative("b:1")
-                && member.add_alternative("c:1")
-                && !member.add_alternative("b:1")
-        );
+        assert!(!member.add_alternative("a:1"));
+        assert!(member.add_alternative("b:1"));
+        assert!(member.add_alternative("c:1"));
+        assert!(!member.add_alternative("b:1"));
         assert_eq!(list(), ["a:1", "b:1", "c:1"]);
         for known_index in ["d:1", "e:1", "f:1"] {
             assert!(member.add_alternative(known_index));
@@ -171,11 +169,10 @@ mod tests {
         member.mark_reached(&member.candidates()[2], [127, 0, 0, 1].into());
         assert_eq!(list()[0], "e:1");
         let before = member.candidates();
-        assert!(member.set_primary("e:1") && !member.set_primary("e:1"));
+        assert!(member.set_primary("e:1"));
+        assert!(!member.set_primary("e:1"));
         assert_eq!(list(), ["e:1", "f:1", "d:1", "b:1"]);
-        assert!(
-            member.contains(&before[0]) && !member.contains(&before[1]),
-            "the address at which it was reached is now the membership's"
-        );
+        assert!(member.contains(&before[0]), "the address at which it was reached is now the membership's");
+        assert!(!member.contains(&before[1]), "the address at which it was reached is now the membership's");
     }
 }

@@ -428,7 +428,8 @@ async fn panicking_entry_can_be_skipped_without_losing_other_data() {
     for n in 0..3 {
         cluster.node(n).read_barrier(soon()).await.unwrap();
         hashes.push(cluster.node(n).read(|store| {
-            assert!(store.get(&key("a")).is_some() && store.get(&key("b")).is_some());
+            assert!(store.get(&key("a")).is_some());
+            assert!(store.get(&key("b")).is_some());
             store.hash()
         }));
     }

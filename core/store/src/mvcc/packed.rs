@@ -260,7 +260,8 @@ mod tests {
             assert!(leaf.iter().all(|(key, _)| previous < Some(key) && key <= bound));
             previous = Some(bound);
         }
-        assert!(map.last.len() <= MAX_LEAF && map.last.iter().all(|(key, _)| previous < Some(key)));
+        assert!(map.last.len() <= MAX_LEAF);
+        assert!(map.last.iter().all(|(key, _)| previous < Some(key)));
     }
 
     #[test]

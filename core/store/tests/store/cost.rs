@@ -91,5 +91,6 @@ fn historical_reads_count_created_and_deleted_keys_toward_the_scan_limit() {
     let read = EtcdOp::Range(RangeQuery { at: Some(before), ..RangeQuery::all(all) });
     let reads = |count| etcd::EtcdTxn { then: vec![read.clone(); count], ..etcd::EtcdTxn::default() };
     let most = 1 + TRANSACTION_SCAN_KEYS / 2_000;
-    assert!(store.check_scans(&reads(most)).is_ok() && store.check_scans(&reads(most + 1)).is_err());
+    assert!(store.check_scans(&reads(most)).is_ok());
+    assert!(store.check_scans(&reads(most + 1)).is_err());
 }

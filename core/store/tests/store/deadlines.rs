@@ -168,7 +168,8 @@ fn a_deadline_is_part_of_the_state_hash() {
         node.put(put("a", "1", expires_in)).unwrap();
         node.store.hash()
     });
-    assert!(hashes[0] != hashes[1] && hashes[1] != hashes[2]);
+    assert_ne!(hashes[0], hashes[1]);
+    assert_ne!(hashes[1], hashes[2]);
 }
 
 #[test]
@@ -177,7 +178,8 @@ fn a_time_is_converted_with_the_corrected_clocks_and_must_be_in_the_future() {
     node.apply(Action::CorrectClocks(60_000)).unwrap();
     let at = |time| Put { deadline: Some(Deadline::At(Timestamp(time))), ..put("a", "1", None) };
     assert_eq!(node.put(at(61_000)), Err(Rejection::DeadlineOutOfRange(Timestamp(61_000))));
-    assert!(node.put(at(u64::MAX)).is_err() && node.put(put("a", "1", Some(999))).is_err());
+    assert!(node.put(at(u64::MAX)).is_err());
+    assert!(node.put(put("a", "1", Some(999))).is_err());
     node.put(at(66_000)).unwrap();
     assert_eq!(node.deadline("a"), Some(6_000));
 
@@ -250,7 +252,8 @@ fn a_burst_of_expiries_has_bounded_entries_and_delays_no_later_key() {
         let before = taken().rows;
         node.apply(Action::Advance).unwrap();
         let rows = taken().rows - before;
-        assert!(node.store.get(&key("later")).is_none() && node.store.key_count() > 0);
+        assert!(node.store.get(&key("later")).is_none());
+        assert!(node.store.key_count() > 0);
         node.wait(0);
         assert_eq!(node.store.key_count(), 0);
         rows

@@ -170,10 +170,12 @@ fn nothing_is_proven_before_level_7_a_revision_bump_or_a_compaction_by_a_client(
     let at_seven = put(&mut store, "other");
     let later = put(&mut store, "other");
     compact_all(&mut store);
-    assert!(!is_unchanged(&store, &quiet, at_six) && is_unchanged(&store, &quiet, at_seven));
+    assert!(!is_unchanged(&store, &quiet, at_six));
+    assert!(is_unchanged(&store, &quiet, at_seven));
 
     apply(&mut store, Action::Etcd(EtcdCommand::Compact(later)));
-    assert!(!is_unchanged(&store, &quiet, at_seven) && is_unchanged(&store, &quiet, later));
+    assert!(!is_unchanged(&store, &quiet, at_seven));
+    assert!(is_unchanged(&store, &quiet, later));
 
     apply(&mut store, Action::Etcd(EtcdCommand::BumpRevision(Revision(1_000))));
     assert!(!is_unchanged(&store, &quiet, later));

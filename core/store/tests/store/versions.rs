@@ -104,7 +104,8 @@ fn large_removals_are_spread_over_entries() {
         counts.push(count);
         from = next;
     }
-    assert!(counts.len() > 1 && counts.iter().sum::<u64>() == 3_000, "{counts:?}");
+    assert!(counts.len() > 1, "{counts:?}");
+    assert_eq!(counts.iter().sum::<u64>(), 3_000, "{counts:?}");
 
     apply(&mut store, Action::One(Operation::DeleteRange(DeleteRange { start: kv(""), end: None }))).unwrap();
     assert!(advance(&mut store, Timestamp(KEEP_DELETED.0)) > 1);

@@ -141,11 +141,13 @@ fn rejection_is_not_stored_and_a_replay_is_not_rejected() {
     let mut store = cluster(FeatureLevel::NEWEST);
     assert!(send(&mut store, 0, "ann", Some("1"), put("a", 3000)).result.is_ok());
     let replay = send(&mut store, 0, "ann", Some("1"), put("a", 3000));
-    assert!(replay.replayed && replay.result.is_ok());
+    assert!(replay.replayed);
+    assert!(replay.result.is_ok());
     let rejected = send(&mut store, 0, "ann", Some("2"), put("b", 200));
     assert_eq!(rejected.result.map(drop), exceeded("slow", 1000, 2001));
     let retried = send(&mut store, 2001, "ann", Some("2"), put("b", 200));
-    assert!(!retried.replayed && retried.result.is_ok());
+    assert!(!retried.replayed);
+    assert!(retried.result.is_ok());
 }
 
 #[test]

@@ -323,10 +323,8 @@ impl Run {
         }
         let rest: Vec<_> = messages.collect();
         for more in &rest {
-            prop_assert!(
-                !self.model.in_turn()
-                    && more.generation_info.as_ref().unwrap().role == BarrierMessageRole::Finalizer
-            );
+            prop_assert!(!self.model.in_turn());
+            prop_assert_eq!(more.generation_info.as_ref().unwrap().role, BarrierMessageRole::Finalizer);
             // Put it back as if it had not been asked for.
             let receipts = Receipts {
                 queue: QUEUE.into(),

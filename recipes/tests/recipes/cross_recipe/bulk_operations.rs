@@ -56,10 +56,8 @@ fn thousands_of_readers_are_granted_step_by_step() {
     let before = driver.store.revision();
     driver.expire(&[1]);
     let first = lock::read(driver.store.view(), "db", 9).unwrap();
-    assert!(
-        !first.holders.is_empty() && first.waiting > 0,
-        "the first of them by the entry that ends the hold"
-    );
+    assert!(!first.holders.is_empty(), "the first of them by the entry that ends the hold");
+    assert!(first.waiting > 0, "the first of them by the entry that ends the hold");
     assert!(settle(&mut driver, before) < EVENTS);
     let line = lock::read(driver.store.view(), "db", 9).unwrap();
     assert_eq!((line.holders.len(), line.more_holders, line.waiting), (lock::MAX_LISTED_HOLDERS, true, 0));
@@ -83,7 +81,8 @@ fn breaking_thousands_of_holds_takes_effect_immediately() {
     };
     assert!(broken.len() < held.len());
     // One of them comes again, and somebody else, before anything is cleared away.
-    assert!(!driver.holds("db", held[0]) && lock::read(driver.store.view(), "db", 9).is_none());
+    assert!(!driver.holds("db", held[0]));
+    assert!(lock::read(driver.store.view(), "db", 9).is_none());
     let claim = |id| LockClaimRef { lock: "db".into(), session: SessionId(id), token: None };
     driver.run(&Operation::Lock(lock::Operation::Release(claim(3)))).unwrap_err();
     driver.open(9_001);
@@ -247,7 +246,8 @@ fn thousands_of_parties_enter_and_leave_a_double_barrier_together() {
         let parties = barrier::parties(driver.store.view(), "b", usize::MAX);
         let mut indexes: Vec<_> = parties.iter().filter_map(|party| party.inside).collect();
         indexes.sort_unstable();
-        assert!(indexes.is_sorted_by(|one, next| one < next) && indexes.len() as u64 >= MANY - 2);
+        assert!(indexes.is_sorted_by(|one, next| one < next));
+        assert!(indexes.len() as u64 >= MANY - 2);
         let before = driver.store.revision();
         for id in (1..=MANY - 3).chain([MANY]).chain((!exact).then_some(MANY + 1)) {
             let barrier = "b".into();
@@ -288,9 +288,8 @@ fn deleted_object_with_thousands_of_keys_can_be_recreated_immediately() {
     let before = driver.store.revision();
     run(&mut driver, latch::Operation::Delete("l".into()));
     delete(&mut driver);
-    assert!(
-        latch::read(driver.store.view(), "l").is_none() && barrier::read(driver.store.view(), "b").is_none()
-    );
+    assert!(latch::read(driver.store.view(), "l").is_none());
+    assert!(barrier::read(driver.store.view(), "b").is_none());
     run(&mut driver, create());
     meeting(&mut driver, barrier::Kind::Cyclic, false);
     let counted = run(&mut driver, down(MANY / 2));

@@ -136,7 +136,8 @@ fn message_has_one_receiver_or_is_settled_in_every_ordering() {
         for (name, fill) in [("queue", queues as fn(&mut Driver) -> Receive), ("subscription", subscriptions)]
         {
             let mut driver = Driver::new();
-            assert!(driver.open(1) && driver.open(2));
+            assert!(driver.open(1));
+            assert!(driver.open(2));
             let receive = fill(&mut driver);
             let ours = receive(&mut driver, Attach::Session(SessionId(1))).expect("a message");
             let mut with = With::Us;

@@ -334,7 +334,8 @@ fn duplicate_is_detected_after_a_purge_and_a_restart() {
     driver.wait(1);
     driver.restart();
     let second = send(&mut driver, message(Some("once"))).unwrap();
-    assert!(!second.duplicate && second.id != first.id, "the window is over");
+    assert!(!second.duplicate, "the window is over");
+    assert_ne!(second.id, first.id, "the window is over");
 }
 
 /// After a queue is deleted, a send to the same name is never a duplicate of an earlier one.
@@ -351,7 +352,8 @@ fn deleting_a_queue_clears_its_dedup_ids() {
     driver.run(&Operation::Queue(queue::Operation::Delete("q".into()))).unwrap();
     driver.restart();
     let second = send(&mut driver, message(Some("once"))).unwrap();
-    assert!(!second.duplicate && second.id != first.id, "it was deleted with its queue");
+    assert!(!second.duplicate, "it was deleted with its queue");
+    assert_ne!(second.id, first.id, "it was deleted with its queue");
     assert!(send(&mut driver, message(Some("once"))).unwrap().duplicate, "this one was not");
     assert_eq!(receive(&mut driver, 9, Attach::None).len(), 1);
 

@@ -49,7 +49,8 @@ fn step(driver: &mut Driver, step: ClaimStep, claim: ClaimId, locks: &[&str], op
 /// Returns whether the session ends up with a lock that no request wants.
 fn leaves_unwanted_lock(level: FeatureLevel, events: &[Event]) -> bool {
     let mut driver = Driver::at(level);
-    assert!(driver.open(OURS.0) && driver.open(AHEAD.0));
+    assert!(driver.open(OURS.0));
+    assert!(driver.open(AHEAD.0));
     driver.run(&acquire(AHEAD).into()).unwrap();
     for claim in [RELEASING, TIMING_OUT] {
         step(&mut driver, ClaimStep::Request, claim, &LOCKS, acquire(OURS));

@@ -87,7 +87,8 @@ fn two_bursts_share_the_entries_and_each_keeps_its_order() {
     let events = driver.store.changes_after(sent).unwrap().flat_map(|change| &change.events);
     let of_large = events.filter(|it| it.key.as_bytes().starts_with(b"qlarge\0\x01r")).map(|it| &it.key);
     let of_large: Vec<_> = of_large.collect();
-    assert!(of_large.len() >= 500 && of_large.is_sorted());
+    assert!(of_large.len() >= 500);
+    assert!(of_large.is_sorted());
 }
 
 #[test]

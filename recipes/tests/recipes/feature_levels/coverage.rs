@@ -68,7 +68,8 @@ fn check_level_8(entries: &[Entry], level: FeatureLevel) {
         }
     }
     println!("{counts:?} throttled={throttled}");
-    assert!(throttled >= 5 && counts.values().all(|count| *count >= 5));
+    assert!(throttled >= 5);
+    assert!(counts.values().all(|count| *count >= 5));
 }
 
 fn check_level_9(entries: &[Entry], level: FeatureLevel) {

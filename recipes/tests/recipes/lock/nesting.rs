@@ -108,7 +108,8 @@ proptest! {
 #[test]
 fn a_lock_inside_its_own_block_is_a_deadlock() {
     let mut driver = Driver::new();
-    assert!(driver.open(1) && driver.open(2));
+    assert!(driver.open(1));
+    assert!(driver.open(2));
     assert_eq!(acquire(&mut driver, 1, &exclusive("a"), &[]), Verdict::Granted);
     assert_eq!(acquire(&mut driver, 2, &exclusive("a"), &[1]), Verdict::Deadlock);
     assert_eq!(index_keys(&driver), 0);

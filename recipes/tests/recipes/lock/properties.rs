@@ -183,7 +183,8 @@ fn run(driver: &mut Driver, step: &Step) -> Result<Option<lock::Outcome>, Option
 
 fn assert_line(name: &str, line: &LockModel, store: &Store) {
     let Some(actual) = lock::read(store.view(), name, 100) else {
-        assert!(line.is_idle() && line.closed.is_none(), "{name} is not idle");
+        assert!(line.is_idle(), "{name} is not idle");
+        assert!(line.closed.is_none(), "{name} is not idle");
         assert_eq!(line.config, Config::default(), "{name} is configured");
         return;
     };
@@ -251,7 +252,8 @@ fn assert_turns(model: &Model, store: &Store) {
         for (name, line) in LOCKS.iter().zip(&model.lines) {
             match lock::poll(store.view(), name, SessionId(session)) {
                 LockClaimState::Granted(hold) => {
-                    assert!(line.hold(session).is_some() && hold.session.0 == session);
+                    assert!(line.hold(session).is_some());
+                    assert_eq!(hold.session.0, session);
                 }
                 LockClaimState::Waiting(place) => {
                     let position = usize::try_from(place.position).unwrap() - 1;

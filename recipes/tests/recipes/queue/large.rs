@@ -175,7 +175,8 @@ fn a_large_queue_is_deleted_at_once() {
     let mut driver = Driver::new();
     let deleted = |driver: &mut Driver| run(driver, Operation::Delete(QUEUE.into()));
     let there = |driver: &Driver| queue::read(driver.store.view(), QUEUE).is_some();
-    assert!(driver.open(1) && driver.open(2));
+    assert!(driver.open(1));
+    assert!(driver.open(2));
     send(&mut driver, 5_000);
     take(&mut driver, 1, 300);
     let ttl = Some(coracle_store::Millis(3_600_000));
@@ -245,7 +246,8 @@ fn many_receivers_are_served_in_their_order() {
     let waits = |driver: &Driver, ticket| {
         queue::receiver_state(driver.store.view(), QUEUE, ticket) == queue::ReceiverState::Waiting
     };
-    assert!(!waits(&driver, tickets[0]) && waits(&driver, tickets[399]), "not all in one entry");
+    assert!(!waits(&driver, tickets[0]), "not all in one entry");
+    assert!(waits(&driver, tickets[399]), "not all in one entry");
     assert_eq!(receive(&mut driver), None, "it belongs to those in line");
     entries(&mut driver);
     assert!(tickets.iter().all(|ticket| !waits(&driver, *ticket)));

@@ -353,7 +353,8 @@ impl Run {
                 self.delivered(&delivered.messages, &ids)?;
             }
             Outcome::Waiting { ticket, session: owner, .. } => {
-                prop_assert!(ids.is_empty() && wait);
+                prop_assert!(ids.is_empty());
+                prop_assert!(wait);
                 prop_assert_eq!(owner.0, session.unwrap_or(private));
                 if session.is_none() {
                     self.model.sessions.insert(private, true);
@@ -405,7 +406,8 @@ impl Run {
             let queue::Totals { since, sent, acked, failed, dead } = seen.totals.unwrap();
             prop_assert_eq!(&Totals { since: since.0, sent, acked, failed, dead }, &self.model.totals);
         } else {
-            prop_assert!(self.model.messages.is_empty() && self.model.line.is_empty());
+            prop_assert!(self.model.messages.is_empty());
+            prop_assert!(self.model.line.is_empty());
         }
         let dead = queue::messages(view, "q.dead", &wanted);
         let dead: Vec<_> = dead.iter().map(|item| item.death.as_ref().unwrap().id).collect();

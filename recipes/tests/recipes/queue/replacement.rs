@@ -38,14 +38,17 @@ fn a_ready_delayed_or_blocked_message_is_replaced_and_canceled_after_its_window(
             driver.wait(3_600_000);
             let second = send(&mut driver, job.clone(), true);
             let exists = |driver: &Driver, id| queue::find(driver.store.view(), "q", id).is_some();
-            assert!(!second.duplicate && !exists(&driver, first.id) && exists(&driver, second.id));
+            assert!(!second.duplicate);
+            assert!(!exists(&driver, first.id));
+            assert!(exists(&driver, second.id));
             assert!(send(&mut driver, job.clone(), false).duplicate);
 
             driver.wait(3_600_000);
             let cancel = Operation::Cancel("q".into(), "u".into());
             assert_eq!(run(&mut driver, cancel.clone()), Outcome::Moved(1, false));
             assert_eq!(run(&mut driver, cancel), Outcome::Moved(0, false));
-            assert!(!exists(&driver, second.id) && !send(&mut driver, job.clone(), false).duplicate);
+            assert!(!exists(&driver, second.id));
+            assert!(!send(&mut driver, job.clone(), false).duplicate);
 
             run(&mut driver, Operation::Delete("q".into()));
             // The marker that invalidates the old IDs outlasts them by one window.

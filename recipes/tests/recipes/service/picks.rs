@@ -135,7 +135,9 @@ fn new_instance_gets_less_traffic_during_slow_start() {
         let mut share =
             |now| tally(&mut pool, &pick_request(strategy), 2_000, now).get("new").copied().unwrap_or(0);
         let shares = [share(50_000), share(55_000), share(60_000)];
-        assert!(shares[0] < 300 && shares[0] < shares[1] && shares[1] < shares[2], "{strategy:?} {shares:?}");
+        assert!(shares[0] < 300, "{strategy:?} {shares:?}");
+        assert!(shares[0] < shares[1], "{strategy:?} {shares:?}");
+        assert!(shares[1] < shares[2], "{strategy:?} {shares:?}");
         assert!((900..1_100).contains(&shares[2]), "{strategy:?} {shares:?}");
     }
     // Alone it gets everything.
@@ -159,7 +161,8 @@ fn sticky_keys_are_spread_by_weight_and_keep_their_instance() {
         let fair = KEYS / (count + 1);
         for (id, keys) in &tally {
             let fair = if *id == "i0" { 2 * fair } else { fair };
-            assert!(*keys * 10 > fair * 6 && *keys * 10 < fair * 14, "of {count}: {id} {keys} not {fair}");
+            assert!(*keys * 10 > fair * 6, "of {count}: {id} {keys} not {fair}");
+            assert!(*keys * 10 < fair * 14, "of {count}: {id} {keys} not {fair}");
         }
         // One goes: only its keys move.
         pool.remove("i1");

@@ -103,13 +103,15 @@ fn subscription_lag_is_counted_in_short_scans() {
     for (lag, ahead) in lags(&driver, "log", &subscriptions).iter().zip(ahead) {
         // An odd number of messages has one more of the even ones, or of the odd ones.
         let counted = lag.messages as u64;
-        assert!(counted.abs_diff(ahead) <= 1 && !lag.more, "{lag:?} {ahead}");
+        assert!(counted.abs_diff(ahead) <= 1, "{lag:?} {ahead}");
+        assert!(!lag.more, "{lag:?} {ahead}");
         assert_eq!(lag.oldest.is_some(), counted > 0);
     }
     let pattern = name(">", "all");
     subscribe(&mut driver, &pattern, Settings::default(), Start::First);
     let [lag] = lags(&driver, ">", std::slice::from_ref(&pattern))[..] else { panic!("one") };
-    assert!(lag.messages == 10_000 && lag.more);
+    assert_eq!(lag.messages, 10_000);
+    assert!(lag.more);
 }
 
 /// Thousands of discarded deliveries disappear for readers at once, and are deleted in batches.
@@ -141,10 +143,8 @@ fn old_deliveries_are_deleted_in_batches() {
     // Before anything is cleared away, the new deliveries are not the old ones.
     let new = receive(&mut driver, &name, Attach::None).deliveries;
     assert_eq!((new.len(), new[0].deliveries, new[0].receipt.position.seq), (100, 1, 1));
-    assert!(
-        !settle(&mut driver, old[0].receipt, Settle::Ack)
-            && !settle(&mut driver, old[2_000].receipt, Settle::Ack)
-    );
+    assert!(!settle(&mut driver, old[0].receipt, Settle::Ack));
+    assert!(!settle(&mut driver, old[2_000].receipt, Settle::Ack));
     assert!(settle(&mut driver, new[0].receipt, Settle::Ack));
     assert!(settle(&mut driver, new[1].receipt, Settle::Nack(Nack::default())));
     wait(&mut driver, 1_000);
@@ -240,5 +240,6 @@ fn tombstones_of_deleted_topics_are_bounded() {
         )
     };
     // Wherever it begins: nobody has published, and then somebody has.
-    assert!(expecting(Some(0)).is_ok() && expecting(Some(0)).is_err());
+    assert!(expecting(Some(0)).is_ok());
+    assert!(expecting(Some(0)).is_err());
 }

@@ -377,7 +377,8 @@ mod tests {
     fn jitter_is_up_to_a_sixteenth() {
         for _ in 0..1000 {
             let wait = jittered(Duration::from_secs(16));
-            assert!(wait >= Duration::from_secs(16) && wait <= Duration::from_secs(17), "{wait:?}");
+            assert!(wait >= Duration::from_secs(16), "{wait:?}");
+            assert!(wait <= Duration::from_secs(17), "{wait:?}");
         }
     }
 }

@@ -57,7 +57,8 @@ mod tests {
         let other = lines.wait_for_front("b".into()).await;
         let mut second = Box::pin(lines.wait_for_front("a".into()));
         let mut third = Box::pin(lines.wait_for_front("a".into()));
-        assert!((&mut second).now_or_never().is_none() && (&mut third).now_or_never().is_none());
+        assert!((&mut second).now_or_never().is_none());
+        assert!((&mut third).now_or_never().is_none());
         drop(second);
         drop(first);
         drop(third.await);

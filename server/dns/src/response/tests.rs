@@ -47,7 +47,8 @@ fn truncated_srv_answers_keep_the_first_records_with_their_addresses() {
         let (message, size) = decoded(&zone, &query, &Answer::Records(all.clone()), limit);
         // Beyond the reach of pointers, room is reserved for whole names, although some can be compressed.
         let slack = if limit <= 4096 { 150 } else { usize::from(limit) / 10 };
-        assert!(message.truncation && usize::from(limit) - size < slack, "{size} of {limit} bytes");
+        assert!(message.truncation, "{size} of {limit} bytes");
+        assert!(usize::from(limit) - size < slack, "{size} of {limit} bytes");
         let mut addresses = BTreeSet::new();
         for (record, target) in message.answers.iter().zip(&all.targets) {
             let RData::SRV(srv) = &record.data else { panic!("{record}") };
@@ -211,5 +212,6 @@ fn mutated_queries_are_dropped_or_get_a_valid_response() {
         assert_eq!((response.id, &response.queries[..]), (request.metadata.id, &[request.question][..]));
         answered += 1;
     }
-    assert!(dropped > 1000 && answered > 1000, "{dropped} dropped, {answered} answered");
+    assert!(dropped > 1000, "{dropped} dropped, {answered} answered");
+    assert!(answered > 1000, "{dropped} dropped, {answered} answered");
 }

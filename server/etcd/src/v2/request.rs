@@ -125,6 +125,7 @@ mod tests {
                 Err(_) => refused += 1,
             }
         }
-        assert!(understood > 2_000 && refused > 2_000, "{understood} {refused}");
+        assert!(understood > 2_000, "{understood} {refused}");
+        assert!(refused > 2_000, "{understood} {refused}");
     }
 }

@@ -118,7 +118,8 @@ mod tests {
         assert!(!format!("{config:?} {:?}", config.values()).contains("hidden"));
         for wrong in ["hidden", "authorization: Basic hidden==", "a=hidden%0A", "=hidden", "a=hidden%FF"] {
             let message = load("otlp_headers", wrong).unwrap_err();
-            assert!(message.contains("otlp_headers") && !message.contains("hidden"), "{message}");
+            assert!(message.contains("otlp_headers"), "{message}");
+            assert!(!message.contains("hidden"), "{message}");
         }
     }
 }

@@ -190,7 +190,8 @@ fn misleading_spellings_are_rejected_with_advice() {
         ("log_level", "info,openraft=loud", "debug"),
     ] {
         let error = load(&[(name, text)], &[], None).expect_err(text).to_string();
-        assert!(error.starts_with(&format!("bad value for {name}")) && error.contains(advice), "{error}");
+        assert!(error.starts_with(&format!("bad value for {name}")), "{error}");
+        assert!(error.contains(advice), "{error}");
     }
 }
 

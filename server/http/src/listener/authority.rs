@@ -213,7 +213,8 @@ mod tests {
             }
             for sound in [string(b"etcd:2379", 0), string(&coded("[::1]:2379"), 0x80)] {
                 let (out, rewriter) = through(&connection(&sound, &sound), rng);
-                assert!(out == connection(&sound, &sound) && rewriter.is_done());
+                assert_eq!(out, connection(&sound, &sound));
+                assert!(rewriter.is_done());
             }
         }
     }

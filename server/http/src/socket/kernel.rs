@@ -132,10 +132,9 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(50)).await;
             let end = other_end(&tcp).unwrap();
             let likely = Duration::from_millis(20)..Duration::from_mins(1);
-            assert!(
-                likely.contains(&end.silence) && !end.is_overdue && !end.is_zero_window,
-                "{listen}: {end:?}"
-            );
+            assert!(likely.contains(&end.silence), "{listen}: {end:?}");
+            assert!(!end.is_overdue, "{listen}: {end:?}");
+            assert!(!end.is_zero_window, "{listen}: {end:?}");
         }
     }
 }

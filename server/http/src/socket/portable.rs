@@ -52,7 +52,8 @@ mod tests {
             set_user_timeout(&socket, Some(Duration::from_secs(30))).unwrap();
             assert_eq!(socket.tcp_keepalive_retries().unwrap(), 30);
             client.write_all(unread.as_bytes()).await.unwrap();
-            assert!(!is_closed(&tcp) && other_end(&tcp).is_err());
+            assert!(!is_closed(&tcp));
+            assert!(other_end(&tcp).is_err());
             drop(client);
             let closed = async {
                 while !is_closed(&tcp) {

@@ -45,7 +45,8 @@ async fn json_files_are_unchanged_beside_large_escaped_values() {
     let legacy = client.call("GET", "/v1/kv?prefix=", FORMER, b"").await.json();
     assert!(legacy["items"][0]["value"] == text);
     let exact = &current["items"][1]["exact_base64"];
-    assert!(exact.is_string() && legacy["items"][1]["value_base64"] == *exact);
+    assert!(exact.is_string());
+    assert_eq!(legacy["items"][1]["value_base64"], *exact);
 }
 
 #[tokio::test]

@@ -31,7 +31,8 @@ async fn ports_and_directories_in_use_are_named() {
         *(if port == "peers" { &mut taken.peer_listen } else { &mut taken.listen }) = running.address;
         let error = refused(taken).await;
         let expected = format!("cannot listen for {port} on {}", running.address);
-        assert!(error.contains(&expected) && error.contains("in use"), "{error}");
+        assert!(error.contains(&expected), "{error}");
+        assert!(error.contains("in use"), "{error}");
     }
 
     let first = Server::start(config(directory.path())).await.unwrap();
@@ -129,7 +130,8 @@ async fn a_file_that_cannot_be_read_is_named_with_the_reason() {
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
         let error = refused(config(directory.path())).await;
-        assert!(error.contains(file) && error.contains("Is a directory"), "{error}");
+        assert!(error.contains(file), "{error}");
+        assert!(error.contains("Is a directory"), "{error}");
     }
 }
 
@@ -198,7 +200,8 @@ async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it
     let incarnation = own.strip_prefix(&format!("{id}; epoch=0; incarnation=")).unwrap();
     let metrics = running.expect(200, "GET", "/metrics", "").await;
     let info = format!("coracle_cluster_info{{cluster_id=\"{id}\",incarnation=\"{incarnation}\"}} 1\n");
-    assert!(metrics.text().contains(&info) && metrics.text().contains("\ncoracle_epoch 0\n"));
+    assert!(metrics.text().contains(&info));
+    assert!(metrics.text().contains("\ncoracle_epoch 0\n"));
 
     let other_id = "0".repeat(32);
     let other_incarnation = format!("{id}; incarnation=0");

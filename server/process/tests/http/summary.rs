@@ -161,7 +161,9 @@ async fn samples_record_activity() {
     let total = |field: &str| -> f64 {
         summary["samples"].as_array().unwrap().iter().map(|it| it[field].as_f64().unwrap()).sum()
     };
-    assert!(total("writes") > 0.0 && total("requests") > 0.0 && total("used_bytes") > 0.0, "{summary:#}");
+    assert!(total("writes") > 0.0, "{summary:#}");
+    assert!(total("requests") > 0.0, "{summary:#}");
+    assert!(total("used_bytes") > 0.0, "{summary:#}");
 }
 
 #[tokio::test]

@@ -36,7 +36,8 @@ fn exited_node_reports_its_log_and_leaves_no_process() {
     let failure = format!("{:#}", started.err().expect("a cluster that cannot start"));
     assert!(failure.contains("exit status: 3"), "{failure}");
     assert!(failure.contains("asked: serve --data"), "{failure}");
-    assert!(failure.contains("--initial-cluster n1=127.0.0.1:") && failure.contains("--more"), "{failure}");
+    assert!(failure.contains("--initial-cluster n1=127.0.0.1:"), "{failure}");
+    assert!(failure.contains("--more"), "{failure}");
     // Those that got so far as to write their number down; the sleeping ones are gone too.
     for pid in fs::read_to_string(pids).unwrap().lines() {
         assert!(process_cpu(pid.parse().unwrap()).is_err(), "process {pid} is still there");
@@ -71,7 +72,8 @@ fn threads_are_accounted_by_name() {
     let costs = watched.thread_costs(&before, &after, 10);
     let busy = costs.iter().find(|cost| cost.name == "busy").expect("the thread");
     // 60 ms in 10 operations, and a little for the beginning and the end.
-    assert!(busy.total_us() >= 6000.0 && busy.total_us() < 9000.0, "{busy:?}");
+    assert!(busy.total_us() >= 6000.0, "{busy:?}");
+    assert!(busy.total_us() < 9000.0, "{busy:?}");
     assert!(after.generator >= before.generator);
     assert!(watched.peak_rss_mib().unwrap()[0] > 0);
 }

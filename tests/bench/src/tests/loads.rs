@@ -145,9 +145,11 @@ fn producers_and_consumers_stay_balanced() {
     let [ready, received, acknowledged] = state.queue;
     // The last of each worker is acknowledged when it leaves; what was there before has been thrown away.
     assert_eq!(received, acknowledged);
-    assert!(acknowledged >= tally.latencies.len() && tally.latencies.len() > 10, "{acknowledged}");
+    assert!(acknowledged >= tally.latencies.len(), "{acknowledged}");
+    assert!(tally.latencies.len() > 10, "{acknowledged}");
     let backlog = Workload::QueuePairs.backlog().unwrap() as u64;
-    assert!(ready <= backlog && state.longest <= backlog, "{ready} left, {} at most", state.longest);
+    assert!(ready <= backlog, "{ready} left, {} at most", state.longest);
+    assert!(state.longest <= backlog, "{ready} left, {} at most", state.longest);
     assert_eq!((state.senders, state.receivers), (2, 2));
 }
 
@@ -158,7 +160,8 @@ fn watch_latency_counts_from_scheduled_write_time() {
     assert_eq!(tally.errors, [].into());
     // There are four streams. Events outside the window are not counted.
     let reported = state.borrow().told.len() as u64 * 4;
-    assert!(!tally.latencies.is_empty() && tally.latencies.len() <= reported, "{reported} told");
+    assert!(!tally.latencies.is_empty(), "{reported} told");
+    assert!(tally.latencies.len() <= reported, "{reported} told");
 
     // A slow server delivers events late, which counts as latency.
     let state = Shared::default();
@@ -202,7 +205,8 @@ fn many_sessions_are_renewed_round_robin() {
 fn a_tenth_of_the_mixed_load_writes() {
     let (tally, state) = clean(Workload::Mixed);
     let writes = state.borrow().revision - 50;
-    assert!(writes > 0 && writes < tally.latencies.len() / 4, "{writes} of {}", tally.latencies.len());
+    assert!(writes > 0, "{writes} of {}", tally.latencies.len());
+    assert!(writes < tally.latencies.len() / 4, "{writes} of {}", tally.latencies.len());
 }
 
 #[test]

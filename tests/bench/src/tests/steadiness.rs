@@ -46,5 +46,6 @@ fn growing_node_is_reported_with_its_rate() {
 fn three_samples_are_too_few() {
     let mut short = curve(|_| [1, 1]);
     short.samples.truncate(3);
-    assert!(short.changes().is_err() && short.report().is_err());
+    assert!(short.changes().is_err());
+    assert!(short.report().is_err());
 }

@@ -154,6 +154,7 @@ async fn best_effort_fails_at_a_rejected_role_if_the_access_does_not_fit_into_on
     std::fs::write(fixture.path("d/g"), format!("[roles.admin]\n{}", roles.concat())).unwrap();
     let before = revision(&fixture);
     let output = run(&fixture, "fails admin apply -f d/g --best-effort");
-    assert!(output.contains("one at a time") && output.contains("roles.admin: stopped here"), "{output}");
+    assert!(output.contains("one at a time"), "{output}");
+    assert!(output.contains("roles.admin: stopped here"), "{output}");
     assert_eq!(revision(&fixture), before);
 }

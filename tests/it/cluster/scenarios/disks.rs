@@ -75,8 +75,9 @@ pub async fn clone_a_machine(operator: &mut Operator) {
     copy.name.clone_from(&operator.members[index].name);
     operator.serve(&mut copy);
     let ended = copy.wait_for_exit(TIMEOUT).await;
+    assert!(!ended.success(), "{}", copy.log_since_start());
     assert!(
-        !ended.success() && copy.log_since_start().contains("another process runs as this member"),
+        copy.log_since_start().contains("another process runs as this member"),
         "{}",
         copy.log_since_start()
     );

@@ -127,5 +127,6 @@ async fn v2_hides_directories_above_a_rule() {
     node.admin.delete("/v2/keys/top?recursive=true").expect(200).await;
     let received = frame(&mut wait).await;
     assert_eq!((&received["action"], &received["node"]["key"]), (&json!("delete"), &json!("/top/team")));
-    assert!(received["prevNode"].is_null() && !is_planted(&received.to_string()), "{received}");
+    assert!(received["prevNode"].is_null(), "{received}");
+    assert!(!is_planted(&received.to_string()), "{received}");
 }

@@ -87,10 +87,8 @@ async fn denied_request_frees_nothing_and_is_not_proposed() {
     });
     let replies =
         futures::future::try_join_all(calls.map(coracle_tests::http::TestRequest::send)).await.unwrap();
-    assert!(
-        replies.iter().any(|it| it.status == 429) && replies.iter().all(|it| it.status > 400),
-        "{replies:?}"
-    );
+    assert!(replies.iter().any(|it| it.status == 429), "{replies:?}");
+    assert!(replies.iter().all(|it| it.status > 400), "{replies:?}");
     assert_eq!(proposals().await, before);
 }
 

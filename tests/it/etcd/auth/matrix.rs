@@ -153,10 +153,8 @@ async fn every_json_method_enforces_its_permission() {
                 assert_eq!(refused, refusal(who, needs, place), "{method} by {who} at {place}: {output}");
                 assert!(*who == "admin" || !is_planted(&output), "{method} by {who} at {place}: {output}");
                 if ["nobody", "unknown"].contains(who) {
-                    assert!(
-                        !output.contains("\"revision\"") && !output.contains("peerURLs"),
-                        "{method}: {output}"
-                    );
+                    assert!(!output.contains("\"revision\""), "{method}: {output}");
+                    assert!(!output.contains("peerURLs"), "{method}: {output}");
                 }
                 answers.push(output);
             }
@@ -225,17 +223,16 @@ async fn v2_enforces_the_same_permissions() {
                 let reply =
                     http.call(verb.clone(), &format!("/v2/keys/{place}{query}")).send().await.unwrap();
                 if place == "in/k" && (*who == "writer" || (*who == "reader" && verb.is_safe())) {
-                    assert!(reply.status < 300 && !is_planted(&reply.text()), "{reply:?}");
+                    assert!(reply.status < 300, "{reply:?}");
+                    assert!(!is_planted(&reply.text()), "{reply:?}");
                 } else {
                     assert_eq!(reply.status, 401, "by {who}: {reply:?}");
                     rejections.push(reply.text());
                 }
             }
             rejections.dedup();
-            assert!(
-                rejections.len() == 1
-                    && (verb == Method::HEAD || rejections[0].contains("\"errorCode\":110"))
-            );
+            assert_eq!(rejections.len(), 1);
+            assert!(verb == Method::HEAD || rejections[0].contains("\"errorCode\":110"));
         }
     }
     for (path, needs) in [
@@ -264,10 +261,9 @@ async fn counts_and_alarms_are_for_operators() {
     let little = status("reader").await;
     let all = status("operator").await;
     assert_eq!((&little["dbSize"], &little["raftIndex"]), (&json!("1"), &Value::Null));
-    assert!(
-        all["dbSize"] != "1" && all["raftIndex"].is_string() && all["leader"] == little["leader"],
-        "{all}"
-    );
+    assert_ne!(all["dbSize"], "1", "{all}");
+    assert!(all["raftIndex"].is_string(), "{all}");
+    assert_eq!(all["leader"], little["leader"], "{all}");
     let disarm = json!({"action": "DEACTIVATE"});
     assert!(said(&node.by("operator"), "/v3/maintenance/alarm", &disarm, true).await.contains(DENIED));
     v3(&node.admin, "maintenance/alarm", disarm).await;

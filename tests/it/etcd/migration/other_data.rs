@@ -16,10 +16,9 @@ async fn put_v2(http: &HttpClient, path: &str, form: &'static str) {
 /// The kinds of data that were left behind, with their names.
 async fn left_behind(url: &str, source: &str, options: &[&str]) -> Value {
     let (code, summary, output) = import(url, source, options).await;
-    assert!(
-        code == 0 && summary["complete"] == false && output.contains("the import is incomplete"),
-        "{summary} {output}"
-    );
+    assert_eq!(code, 0, "{summary} {output}");
+    assert_eq!(summary["complete"], false, "{summary} {output}");
+    assert!(output.contains("the import is incomplete"), "{summary} {output}");
     let omissions = summary["left_behind"].as_array().unwrap().iter().filter(|it| it["certain"] == true);
     omissions.map(|it| (it["what"].as_str().unwrap(), it["names"].clone())).collect()
 }
@@ -54,7 +53,8 @@ async fn users_roles_and_v2_keys_are_named_or_imported() {
     assert_eq!(ask(new, "/v3/auth/user/get", json!({"name": "ann"})).await["roles"], json!(["team"]));
     assert_eq!(ask(new, "/v3/auth/role/get", json!({"role": "team"})).await["perm"], json!([permission]));
     let directory = &new.get("/v2/keys/d").expect(200).await.json()["node"];
-    assert!(directory["ttl"].is_u64() && directory["nodes"][0]["value"] == "a&b=+", "{directory}");
+    assert!(directory["ttl"].is_u64(), "{directory}");
+    assert_eq!(directory["nodes"][0]["value"], "a&b=+", "{directory}");
     assert_eq!(directory["nodes"][0]["key"], "/d/é? %");
 
     let narrower = json!({"permType": "READ", "key": "L2Ev", "range_end": "L2Ew"});

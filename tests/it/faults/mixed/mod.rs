@@ -108,7 +108,8 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
     check::assert_enough_work(&keys, 5);
     for node in &mut victims.cluster.nodes {
         let output = node.log();
-        assert!(node.is_running() && !output.contains("panicked"), "{output}");
+        assert!(node.is_running(), "{output}");
+        assert!(!output.contains("panicked"), "{output}");
         count("snapshots", output.matches("snapshot installed").count());
     }
     count("revisions", log.changes.len());

@@ -92,7 +92,8 @@ async fn large_ranges_have_bounded_cost() {
     let range = [field(1, b"k"), field(2, b"l")].concat();
     let reply = measured(nodes, "Range", grpc(h2, "/etcdserverpb.KV/Range", &range)).await;
     let length = u32::from_be_bytes(reply.body[1..5].try_into().unwrap()) as usize;
-    assert!(length > VALUES * MIB && length == reply.body.len() - 5);
+    assert!(length > VALUES * MIB);
+    assert_eq!(length, reply.body.len() - 5);
     let reply = measured(nodes, "RangeStream", grpc(h2, "/etcdserverpb.KV/RangeStream", &range)).await;
     assert!(reply.body.len() > VALUES * MIB);
 

@@ -103,7 +103,8 @@ async fn json_body_with_every_list_and_map_filled_has_bounded_cost() {
         for items in if is_map { &maps[..] } else { &lists[..] } {
             let what = format!("{line} {template} {items:.20}");
             let reply = measured(nodes, &what, request(http, &line, template.replace('@', items))).await;
-            assert!(reply.status < 500 && reply.body.len() < 16 * 1024, "{what}: {:.300}", reply.text());
+            assert!(reply.status < 500, "{what}: {:.300}", reply.text());
+            assert!(reply.body.len() < 16 * 1024, "{what}: {:.300}", reply.text());
             assert!(reply.status >= 400 || items.len() < 2 * MIB, "{what} was accepted");
         }
     }

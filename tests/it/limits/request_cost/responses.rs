@@ -23,7 +23,8 @@ async fn get(nodes: &[Node], line: &str) -> TestResponse {
 /// Checks that a response has at least `count` escaped control characters, and that it was unpacked.
 pub fn assert_escaped(reply: &TestResponse, count: usize) {
     assert_eq!(reply.status, 200, "{:.300}", reply.text());
-    assert!(reply.body.len() > 6 * count && !reply.body.contains(&1), "{} bytes", reply.body.len());
+    assert!(reply.body.len() > 6 * count, "{} bytes", reply.body.len());
+    assert!(!reply.body.contains(&1), "{} bytes", reply.body.len());
     assert!(reply.body.trim_ascii_end().ends_with(b"}") || reply.body.ends_with(b"]"));
 }
 
@@ -123,7 +124,8 @@ async fn key_responses_have_bounded_cost() {
         prepare(http, "POST /v3/kv/put", json!({"key": key}).to_string()).await;
     }
     let page = get(nodes, &format!("GET /v1/kv?prefix=long/&delimiter={delimiter}")).await.json();
-    assert!(page["prefixes"].as_array().unwrap().len() < 10 && page["next_cursor"].is_string());
+    assert!(page["prefixes"].as_array().unwrap().len() < 10);
+    assert!(page["next_cursor"].is_string());
 }
 
 #[tokio::test(flavor = "multi_thread")]

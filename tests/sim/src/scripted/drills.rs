@@ -19,7 +19,8 @@ fn run_all(members: usize, round_trip: Duration) {
             drill.run(&cluster).await
         });
         let trace = result.trace(true);
-        assert!(trace.contains(&format!("{drill:?} begins")) && result.violation().is_none(), "{trace}");
+        assert!(trace.contains(&format!("{drill:?} begins")), "{trace}");
+        assert!(result.violation().is_none(), "{trace}");
     };
     let failed: Vec<_> =
         Drill::all().into_iter().filter(|drill| catch_unwind(|| fails(*drill)).is_err()).collect();

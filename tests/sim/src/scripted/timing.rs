@@ -124,11 +124,8 @@ fn killed_leader_is_replaced_in_one_election_without_a_timeout() {
             leader.hold_down();
             until(|| cluster.leader().is_some()).await;
             let next = cluster.leader().unwrap();
-            assert!(
-                serves(&next).await && killed.elapsed() < Duration::from_millis(150),
-                "{:?}",
-                killed.elapsed()
-            );
+            assert!(serves(&next).await, "{:?}", killed.elapsed());
+            assert!(killed.elapsed() < Duration::from_millis(150), "{:?}", killed.elapsed());
             assert_eq!(next.status().unwrap().term, term + 1);
             leader.allow_start();
         }
@@ -144,11 +141,8 @@ fn concurrent_reads_renewals_and_writes_take_one_round_trip() {
         let timed = async |client: u32| {
             sleep(ROUND_TRIP / 12 * client).await;
             let began = Instant::now();
-            assert!(
-                request().await && began.elapsed() < ROUND_TRIP * 13 / 10,
-                "{what}: {:?}",
-                began.elapsed()
-            );
+            assert!(request().await, "{what}: {:?}", began.elapsed());
+            assert!(began.elapsed() < ROUND_TRIP * 13 / 10, "{what}: {:?}", began.elapsed());
         };
         futures::future::join_all((0..12).map(timed)).await;
     }
@@ -214,7 +208,8 @@ fn nodes_that_are_too_distant_for_their_timing_log_the_round_trip() {
         assert_eq!(warnings.len(), 6, "one for each node and peer: {warnings:#?}");
         assert!(warnings.iter().all(|line| line.contains("round_trip=60")), "{warnings:#?}");
         let why = cluster.machine_at(0).inspect(Node::why_no_leader).flatten().unwrap();
-        assert!(why.contains("takes 60") && why.contains("--election-timeout"), "{why}");
+        assert!(why.contains("takes 60"), "{why}");
+        assert!(why.contains("--election-timeout"), "{why}");
     });
 }
 

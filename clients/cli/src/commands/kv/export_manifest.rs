@@ -286,7 +286,8 @@ mod tests {
         let mut manifest = Manifest::open(&root, b"p/").unwrap();
         assert_eq!(manifest.delete_stale(&NeededPaths::default(), |_| true).unwrap(), 1);
         assert!(!root.join(odd).exists());
-        assert!(root.join("link/file").exists() && root.join("link/empty").exists());
+        assert!(root.join("link/file").exists());
+        assert!(root.join("link/empty").exists());
     }
 
     #[test]

@@ -184,5 +184,6 @@ fn concurrent_renewal_clears_suspicion() {
     table.arm(&open(1, true), t0 + TTL * 4 / 5);
     assert_eq!(table.due(t0 + TTL * 4 / 5, 10).renewed, [SessionId(1)]);
     table.remove(SessionId(1));
-    assert!(table.queue.is_empty() && table.renewed.is_empty());
+    assert!(table.queue.is_empty());
+    assert!(table.renewed.is_empty());
 }

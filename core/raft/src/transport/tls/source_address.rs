@@ -48,12 +48,17 @@ mod tests {
         // An IP address stands in for the host name, because it resolves everywhere.
         let is_named =
             |member: &str| names_address(&["*.0.1".into()], &[member.into()], [127, 0, 0, 1].into());
-        assert!(is_named("127.0.0.1:2380") && !is_named("127.1.0.1:2380"));
+        assert!(is_named("127.0.0.1:2380"));
+        assert!(!is_named("127.1.0.1:2380"));
     }
 
     #[test]
     fn a_wildcard_covers_only_subdomains() {
-        assert!(covers("*.etcd.svc", "a.etcd.svc") && covers("*.svc", "a.etcd.svc") && covers("a", "a"));
-        assert!(!covers("*.etcd.svc", "aetcd.svc") && !covers("*", "a") && !covers("svc", "a.svc"));
+        assert!(covers("*.etcd.svc", "a.etcd.svc"));
+        assert!(covers("*.svc", "a.etcd.svc"));
+        assert!(covers("a", "a"));
+        assert!(!covers("*.etcd.svc", "aetcd.svc"));
+        assert!(!covers("*", "a"));
+        assert!(!covers("svc", "a.svc"));
     }
 }

@@ -26,7 +26,8 @@ async fn an_event_of_a_transaction_is_read_without_most_of_the_others() {
 async fn batches_of_many_blocks_are_read_like_any_others() {
     let mut fixture = Fixture::new(1, 128 << 10, History::new(1, 0));
     fixture.evict_to(1000);
-    assert!(fixture.checkpoint() && fixture.archive.stats().sealed_segments > 0);
+    assert!(fixture.checkpoint());
+    assert!(fixture.archive.stats().sealed_segments > 0);
     fixture.assert_complete().await;
 }
 

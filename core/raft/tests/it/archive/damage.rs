@@ -169,7 +169,8 @@ async fn times_stay_exact_when_a_replaced_block_becomes_readable_again() {
     let intact = fixture.disk.image();
     let second_frame = intact[1].1.windows(4).skip(1).position(|bytes| bytes == b"CHA1").unwrap() + 1;
     fixture.disk.flip_bit(&path(1, "seg"), second_frame * 8);
-    assert!(read_small(&fixture).await > 0 && fixture.settle());
+    assert!(read_small(&fixture).await > 0);
+    assert!(fixture.settle());
     assert_eq!(fixture.holes(), [(2, 3)]);
     fixture.fill_holes();
     for (file, bytes) in intact {

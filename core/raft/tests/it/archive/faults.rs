@@ -45,10 +45,12 @@ async fn a_full_disk_keeps_changes_readable_and_a_compaction_frees_it() {
     let mut fixture = Fixture::with_changes(200);
     fixture.disk.set_capacity(Some(fixture.disk.used()));
     fixture.evict_to(260);
-    assert!(!fixture.checkpoint() && fixture.archive.is_full());
+    assert!(!fixture.checkpoint());
+    assert!(fixture.archive.is_full());
     fixture.assert_complete().await;
     fixture.compact(180);
-    assert!(fixture.checkpoint() && !fixture.archive.is_full());
+    assert!(fixture.checkpoint());
+    assert!(!fixture.archive.is_full());
     fixture.restart(DataLoss::All);
     fixture.assert_complete().await;
 }
@@ -59,7 +61,8 @@ async fn an_archive_opens_on_a_full_disk() {
     fixture.disk.force_remove(&path(1, "idx"));
     fixture.disk.set_capacity(Some(fixture.disk.used()));
     fixture.restart(DataLoss::All);
-    assert!(!fixture.settle() && fixture.archive.is_full());
+    assert!(!fixture.settle());
+    assert!(fixture.archive.is_full());
     fixture.assert_complete().await;
 }
 
@@ -68,7 +71,9 @@ async fn a_failed_sync_is_never_retried() {
     let mut fixture = Fixture::small();
     fixture.evict_to(5);
     fixture.disk.fail(Operation::Sync, 0, ErrorKind::Other);
-    assert!(!fixture.checkpoint() && !fixture.settle() && !fixture.checkpoint());
+    assert!(!fixture.checkpoint());
+    assert!(!fixture.settle());
+    assert!(!fixture.checkpoint());
     let reason = fixture.archive.failed().now_or_never().unwrap();
     assert!(reason.contains("cannot sync /data/history/0000000000000002.seg"), "{reason}");
 }
@@ -195,7 +200,8 @@ async fn an_oversized_change_is_read_in_bounded_parts() {
     let mut fixture = Fixture::new(0, 16 << 20, history);
     fixture.install_snapshot(1);
     fixture.evict_to(2);
-    assert!(fixture.checkpoint() && fixture.settle());
+    assert!(fixture.checkpoint());
+    assert!(fixture.settle());
     let archive = &fixture.archive;
     let after = Revision(1);
     let upto = Revision(2);

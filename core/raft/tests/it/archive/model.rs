@@ -128,7 +128,8 @@ impl Run {
         fixture.disk.cancel_faults();
         fixture.disk.set_capacity(None);
         fixture.fill_holes();
-        assert!(fixture.checkpoint() && fixture.settle());
+        assert!(fixture.checkpoint());
+        assert!(fixture.settle());
         fixture.assert_complete().await;
         fixture.restart(DataLoss::All);
         fixture.assert_complete().await;

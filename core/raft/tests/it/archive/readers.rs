@@ -119,7 +119,8 @@ impl Reads<'_> {
         let Fixture { archive, history, .. } = self.fixture;
         let mut changes = archive.whole_changes(Revision(self.after), Revision(self.upto), max_bytes).await?;
         let count = changes.len() as u64;
-        assert!(count <= self.upto - self.after && (count > 0 || self.after == self.upto));
+        assert!(count <= self.upto - self.after);
+        assert!(count > 0 || self.after == self.upto);
         changes.reverse();
         assert_eq!(changes, history.range(self.upto - count, self.upto));
         Ok(())

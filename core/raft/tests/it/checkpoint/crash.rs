@@ -145,7 +145,8 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
         }
         operations += step;
     }
-    assert!(operations > operations_min && outcomes[0] > 0, "{operations} {outcomes:?}");
+    assert!(operations > operations_min, "{operations} {outcomes:?}");
+    assert!(outcomes[0] > 0, "{operations} {outcomes:?}");
 }
 
 /// redb ignores the errors of some writes, and Linux reports a lost page only once. 17 of these 68 cases once went

@@ -21,10 +21,8 @@ fn missing_pointer_or_file_is_never_opened_as_an_empty_node() {
     let pointer = copy(dir.path());
     fs::remove_file(pointer.path().join("CURRENT")).unwrap();
     let message = error(open(pointer.path())).to_string();
-    assert!(
-        message.contains("checkpoint damaged; stop this node") && message.contains("CURRENT"),
-        "{message}"
-    );
+    assert!(message.contains("checkpoint damaged; stop this node"), "{message}");
+    assert!(message.contains("CURRENT"), "{message}");
     assert_eq!(names(pointer.path()), ["state-1.redb"], "nothing is deleted");
 
     let file = copy(dir.path());
@@ -67,7 +65,8 @@ fn corrupt_row_is_named_in_the_error() {
     tamper(dir.path(), "keys", b"key/000009", |value| value[3] ^= 1);
     let (checkpoint, _) = open(dir.path()).unwrap();
     let message = error(load(&checkpoint)).to_string();
-    assert!(message.contains("state-1.redb") && message.contains("place=keys"), "{message}");
+    assert!(message.contains("state-1.redb"), "{message}");
+    assert!(message.contains("place=keys"), "{message}");
     let spool = TempDir::new().unwrap();
     let built = SnapshotDir::open(spool.path()).unwrap().build(&checkpoint, None);
     assert!(matches!(built, Err(Error::Damaged { .. })), "damage does not spread by snapshot");

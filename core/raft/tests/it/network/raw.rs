@@ -109,7 +109,8 @@ async fn oversize_and_malformed_frames_close_only_their_connection() {
     for bytes in [&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"]
     {
         let received = String::from_utf8(conversation(pair.server.address(), bytes).await).unwrap();
-        assert!(received.starts_with("HTTP/1.1 400") && received.contains("peer port"), "{received}");
+        assert!(received.starts_with("HTTP/1.1 400"), "{received}");
+        assert!(received.contains("peer port"), "{received}");
     }
     assert_eq!(pair.ask("after").await.unwrap(), "after");
     assert_eq!(*pair.node.requests.lock().unwrap(), ["before", "after"]);

@@ -84,9 +84,11 @@ fn revoking_a_ca_revokes_its_certificates() {
     let [bad, good] = [("bad", 2), ("good", 3)].map(|(name, serial)| authority(name, serial, Some(&root)));
     let der = list(&[2], &root);
     let parsed = read(der.der(), &[&root]).unwrap();
-    assert!(parsed.any([&leaf(5, &bad), bad.der()]) && !parsed.any([&leaf(5, &good), good.der()]));
+    assert!(parsed.any([&leaf(5, &bad), bad.der()]));
+    assert!(!parsed.any([&leaf(5, &good), good.der()]));
     let listed = read(der.der(), &[&root, &bad, &good]).unwrap();
-    assert!(listed.any([&leaf(5, &bad)]) && !listed.any([&leaf(5, &good)]));
+    assert!(listed.any([&leaf(5, &bad)]));
+    assert!(!listed.any([&leaf(5, &good)]));
 }
 
 #[test]

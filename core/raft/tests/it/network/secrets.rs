@@ -130,7 +130,8 @@ async fn rejected_peer_gets_the_reason() {
 async fn secret_handshake_reveals_nothing_and_cannot_be_replayed() {
     let (pair, secret) = closed().await;
     let sent = recorded(&pair).await;
-    assert!(!has(&sent, &secret) && !has(&sent, "planted words"));
+    assert!(!has(&sent, &secret));
+    assert!(!has(&sent, "planted words"));
     send(&mut TcpStream::connect(pair.server.address()).await.unwrap(), &sent).await;
     assert_eq!(pair.node.requests.lock().unwrap().len(), 1);
 }
@@ -226,15 +227,10 @@ fn weak_secrets_are_rejected_and_not_printed() {
         ("# nothing yet\n".to_owned(), "holds no secret"),
     ] {
         let error_text = Secret::read(file(&text).path()).err().expect(&text).to_string();
-        assert!(
-            error_text.contains(why) && error_text.contains("`coracle cert secret FILE`"),
-            "{error_text}"
-        );
-        assert!(
-            text.lines().all(|line| line.is_empty() || !error_text.contains(line))
-                && !error_text.contains(&good),
-            "{error_text}"
-        );
+        assert!(error_text.contains(why), "{error_text}");
+        assert!(error_text.contains("`coracle cert secret FILE`"), "{error_text}");
+        assert!(text.lines().all(|line| line.is_empty() || !error_text.contains(line)), "{error_text}");
+        assert!(!error_text.contains(&good), "{error_text}");
     }
     assert!(Secret::read(file([&*good; 5].join("\n")).path()).err().unwrap().0.contains("more than 4"));
     assert!(!Secret::read(good.as_ref()).err().unwrap().0.contains(&good));

@@ -245,7 +245,8 @@ fn unusable_files_are_named() {
     fs::write(&empty, "").unwrap();
     let received = |tls: &PeerTls, names: &Path, why: &str| {
         let received = TlsCredentials::for_peers(Some(tls), None, false).err().unwrap().to_string();
-        assert!(received.contains(&names.display().to_string()) && received.contains(why), "{received}");
+        assert!(received.contains(&names.display().to_string()), "{received}");
+        assert!(received.contains(why), "{received}");
     };
     received(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
     received(&PeerTls { key: missing.clone(), ..one.clone() }, &missing, "No such file");

@@ -135,7 +135,8 @@ impl Pair {
         let streamed: Vec<_> = self.wal.entries_stream(from..from + count).await.collect().await;
         assert_eq!(streamed.into_iter().collect::<io::Result<Vec<_>>>()?, expected);
         let limited = self.wal.limited_get_log_entries(from, from + count).await?;
-        assert!(expected.starts_with(&limited) && limited.is_empty() == expected.is_empty());
+        assert!(expected.starts_with(&limited));
+        assert_eq!(limited.is_empty(), expected.is_empty());
         Ok(())
     }
 

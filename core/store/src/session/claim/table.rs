@@ -134,11 +134,13 @@ mod tests {
     fn claim_rows_and_reply_rows_are_disjoint() {
         for session in [None, Some(SessionId(7))] {
             let key = ClaimedResource::key(session, Key::new(ResourceType::KV, b"a")).row_key();
-            assert!(is_claim_row(&key) && !is_reply_row(&key));
+            assert!(is_claim_row(&key));
+            assert!(!is_reply_row(&key));
         }
         for kind in [0, 1] {
             let key = [0xff, 0xff, kind, 0, 0, 0, 0, 0, 0, 0, 7];
-            assert!(is_reply_row(&key) && !is_claim_row(&key));
+            assert!(is_reply_row(&key));
+            assert!(!is_claim_row(&key));
         }
     }
 }

@@ -63,9 +63,8 @@ fn kubeadms_flags_enable_mutual_tls_on_every_port() {
         tls_client_auth=required tls_client_cn=true peer_tls_ca=ca.crt advertise_peer=10.0.0.1:2380
         initial_cluster=cp1=10.0.0.1:2380,cp2=10.0.0.2:2380 cluster_token=etcd-cluster etcd_progress_interval=5s",
     );
-    assert!(
-        warns(&config, "--snapshot-count is ignored") && warns(&config, "--initial-corrupt-check is ignored")
-    );
+    assert!(warns(&config, "--snapshot-count is ignored"));
+    assert!(warns(&config, "--initial-corrupt-check is ignored"));
     let joining = load(&format!("{line} --initial-cluster-state=existing"), &[]).unwrap();
     assert_sets(&joining, "join_peer=10.0.0.2:2380 initial_cluster=");
 }
@@ -156,7 +155,8 @@ fn flags_override_variables_and_coracle_variables_fill_the_gaps() {
     assert_sets(&config, "name=b data=/none/a hold_level=true");
     let expected =
         ["strips quotes", "ETCD_NAEM is not a setting", "--name differs from the variable ETCD_NAME"];
-    assert!(expected.iter().all(|text| warns(&config, text)) && !warns(&config, "secret"));
+    assert!(expected.iter().all(|text| warns(&config, text)));
+    assert!(!warns(&config, "secret"));
     assert_eq!(config.warnings().len(), expected.len());
 }
 
@@ -169,7 +169,9 @@ fn a_restart_ignores_the_name_and_the_initial_cluster() {
         data.path().display()
     );
     let config = load(&line, &[]).unwrap();
-    assert!(!config.joins() && !config.is_given("name") && !config.is_given("initial_cluster"));
+    assert!(!config.joins());
+    assert!(!config.is_given("name"));
+    assert!(!config.is_given("initial_cluster"));
 }
 
 #[test]
@@ -186,7 +188,8 @@ fn the_file_replaces_the_flags_in_any_encoding() {
             &config,
             "name=é data=é.etcd tls_client_cn=true history_age=1h etcd_progress_interval=5s",
         );
-        assert!(warns(&config, "--name is ignored, because") && warns(&config, "key=\"colour\""));
+        assert!(warns(&config, "--name is ignored, because"));
+        assert!(warns(&config, "key=\"colour\""));
     }
     assert_sets(
         &load_file(br#"{"name": "a", "quota-backend-bytes": 1048576}"#).unwrap(),

@@ -14,13 +14,9 @@ use super::{TestPrincipal, eventually, start_with_auth_config};
 pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
     eventually("the lines are written", async || read().matches('\n').count() >= count).await;
-    assert!(
-        !read().contains("SECRET")
-            && !read().contains("cor_0")
-            && !read().contains(|it: char| it != '\n' && it.is_control()),
-        "{}",
-        read()
-    );
+    assert!(!read().contains("SECRET"), "{}", read());
+    assert!(!read().contains("cor_0"), "{}", read());
+    assert!(!read().contains(|it: char| it != '\n' && it.is_control()), "{}", read());
     read().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 

@@ -54,7 +54,8 @@ async fn a_login_uses_no_cookie_and_is_not_shared_with_other_origins() {
     let preflight = anonymous.send("OPTIONS /v1/auth/me", &foreign, "").await.response(false).await;
     let read = admin.call_with("GET /v1/auth/me", &foreign[..2], "").await;
     for (name, _) in [login, preflight, read].iter().flat_map(|response| &response.headers) {
-        assert!(name != "set-cookie" && !name.starts_with("access-control-"), "{name}");
+        assert_ne!(name, "set-cookie", "{name}");
+        assert!(!name.starts_with("access-control-"), "{name}");
     }
 }
 

@@ -109,5 +109,6 @@ async fn password_length_and_login_lifetime_are_settings_and_logins_are_listed()
     let me = admin.with_bearer(login["token"].as_str().unwrap()).expect_ok("GET /v1/auth/me", "").await;
     let logins = admin.expect_ok("GET /v1/auth/users/ann/logins", "").await["items"].take();
     assert_eq!(logins.as_array().unwrap().len(), 1);
-    assert!(me["expires"].is_string() && logins[0]["expires"] == me["expires"], "{logins} {me}");
+    assert!(me["expires"].is_string(), "{logins} {me}");
+    assert_eq!(logins[0]["expires"], me["expires"], "{logins} {me}");
 }

@@ -114,7 +114,8 @@ async fn a_watch_needs_read_permission_for_as_long_as_it_lasts() {
 
     let mut allowed = watch("a.x").await;
     let frame = allowed.frame().await;
-    assert!(frame["result"]["created"] == true && !is_denied(&frame), "{frame}");
+    assert_eq!(frame["result"]["created"], true, "{frame}");
+    assert!(!is_denied(&frame), "{frame}");
     admin.allow("team", &["read kv/c.*"]).await;
     admin.expect_ok("PUT /v1/kv/a.x", "secret").await;
     let frame = allowed.frame().await;

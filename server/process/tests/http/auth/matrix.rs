@@ -210,7 +210,8 @@ async fn denials_do_not_reveal_whether_an_object_exists() {
     assert_eq!(admin.expect_ok("GET /v1/maintenance/hash", "").await, before);
     let scraper = admin.token_with_rules("scraper", &["read cluster", "read queues/b.x"]).await;
     let metrics = scraper.call("GET /metrics", "").await.text();
-    assert!(metrics.contains(r#"queue="b.x""#) && !metrics.contains(PLANTED), "{metrics}");
+    assert!(metrics.contains(r#"queue="b.x""#), "{metrics}");
+    assert!(!metrics.contains(PLANTED), "{metrics}");
     assert!(metrics.contains(&format!("coracle_access_denied_total {refused}\n")), "{metrics}");
 }
 
@@ -355,7 +356,8 @@ async fn unfiltered_streams_and_list_waits_reveal_no_other_objects() {
         while !seen.contains(&own) {
             seen += &stream.line().await.unwrap();
         }
-        assert!(!seen.contains(PLANTED) && seen.matches(r#""type":"change""#).count() == 1, "{seen}");
+        assert!(!seen.contains(PLANTED), "{seen}");
+        assert_eq!(seen.matches(r#""type":"change""#).count(), 1, "{seen}");
     }
     team.expect_denied("read locks/b.*", "GET /v1/events?family=locks&prefix=b.", "").await;
     team.expect_denied("read sessions/*", "GET /v1/sessions?wait=1s", "").await;

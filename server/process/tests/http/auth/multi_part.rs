@@ -186,10 +186,8 @@ async fn a_deadlock_names_only_the_locks_that_one_may_read() {
     let problem = team
         .expect_error("would_deadlock", &format!("POST /v1/locks/a.2/acquire?keep=true&session={own}"), "")
         .await;
-    assert!(
-        problem["cycle"].as_array().unwrap().len() == 2 && !problem.to_string().contains("PLANTED"),
-        "{problem}"
-    );
+    assert_eq!(problem["cycle"].as_array().unwrap().len(), 2, "{problem}");
+    assert!(!problem.to_string().contains("PLANTED"), "{problem}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,10 +213,10 @@ async fn a_cursor_cannot_escape_its_list() {
             .expect_ok(&format!("{line}&cursor={}", URL_SAFE_NO_PAD.encode(cursor)), "")
             .await
             .to_string();
-        assert!(
-            page.contains("m/1") && !page.contains("PLANTED") && !page.contains("a/") && !page.contains("z/"),
-            "{page}"
-        );
+        assert!(page.contains("m/1"), "{page}");
+        assert!(!page.contains("PLANTED"), "{page}");
+        assert!(!page.contains("a/"), "{page}");
+        assert!(!page.contains("z/"), "{page}");
     }
 }
 
@@ -271,6 +269,7 @@ async fn a_write_only_response_is_independent_of_previous_state() {
         admin.expect_ok(line, "v").await;
         assert!(admin.expect_error(code, line, "v").await[count].is_u64());
         let problem = blind.expect_error(code, line, "v").await;
-        assert!(problem[count].is_null() && !problem["detail"].to_string().contains('='), "{problem}");
+        assert!(problem[count].is_null(), "{problem}");
+        assert!(!problem["detail"].to_string().contains('='), "{problem}");
     }
 }

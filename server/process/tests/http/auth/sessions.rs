@@ -69,7 +69,8 @@ async fn a_session_rule_does_not_extend_other_permissions() {
     bob.expect_error("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;
     bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
     let released = bob.expect_ok(&format!("DELETE /v1/sessions/{id}"), "").await["released"].to_string();
-    assert!(released.contains("a.x") && !released.contains("PLANTED"), "{released}");
+    assert!(released.contains("a.x"), "{released}");
+    assert!(!released.contains("PLANTED"), "{released}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -112,7 +112,8 @@ async fn expiry_and_last_use_are_visible() {
     assert!(!metrics().await.contains("\ncoracle_token_expiry_timestamp_seconds "));
     let created = admin.expect_ok("PUT /v1/auth/tokens/ci", r#"{"roles":["admin"],"ttl":"1h"}"#).await;
     let line = format!("\ncoracle_token_expiry_timestamp_seconds {}\n", unix_ms(&created["expires"]) / 1000);
-    assert!(metrics().await.contains(&line) && metrics().await.contains("\ncoracle_tokens_expiring 0\n"));
+    assert!(metrics().await.contains(&line));
+    assert!(metrics().await.contains("\ncoracle_tokens_expiring 0\n"));
 
     assert_eq!(admin.expect_ok("GET /v1/auth/tokens/ci", "").await["last_used"], Value::Null);
     let me = holder(&admin, &created).call(ME, "").await;

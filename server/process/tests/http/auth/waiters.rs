@@ -53,7 +53,8 @@ async fn is_passed_over(
         ["locks/a.lock", "locks/a.free", "locks/a.set", "semaphores/a.permits", "elections/a.leader"]
     {
         let state_json = admin.expect_ok(&format!("GET /v1/{object}"), "").await.to_string();
-        assert!(state_json.contains(&next) && !state_json.contains(&revoked), "{object}: {state_json}");
+        assert!(state_json.contains(&next), "{object}: {state_json}");
+        assert!(!state_json.contains(&revoked), "{object}: {state_json}");
     }
     keep(&admin, "POST /v1/barriers/a.meeting/enter?id=third&ttl=1h", "").await;
     assert_eq!(admin.expect_ok("GET /v1/locks/a.kept", "").await["holders"][0]["session"], *revoked);

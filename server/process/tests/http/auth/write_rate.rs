@@ -48,7 +48,8 @@ async fn write_rate_rejects_new_data_but_not_releases() {
         let fields = ["limit", "role", "max", "retry", "effect"].map(|name| &problem[name]);
         assert_eq!(json!(fields), json!(["write_rate", "r", 10, "same_request", "none"]));
         let seconds: u64 = answer.header("retry-after").unwrap().parse().unwrap();
-        assert!(problem["retry_after"] == seconds && (2..10_020).contains(&seconds), "{problem}");
+        assert_eq!(problem["retry_after"], seconds, "{problem}");
+        assert!((2..10_020).contains(&seconds), "{problem}");
     }
     let metrics = admin.call("GET /metrics", "").await.text();
     assert!(metrics.contains("\ncoracle_access_write_rate_limited_total 4\n"), "{metrics}");

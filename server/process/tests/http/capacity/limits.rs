@@ -176,7 +176,8 @@ async fn queue_limits_are_enforced() {
         assert_eq!(client.post("/v1/queues/large/messages", &large).await.status, 201);
     }
     let received = client.post("/v1/queues/large/receive?max=3", b"").await.json();
-    assert!(2 * large.len() > of("receive_bytes_max") && large.len() < of("receive_bytes_max"));
+    assert!(2 * large.len() > of("receive_bytes_max"));
+    assert!(large.len() < of("receive_bytes_max"));
     assert_eq!(received["items"].as_array().unwrap().len(), 2);
 
     let headers = |count: usize| {
@@ -372,7 +373,8 @@ async fn metrics_are_valid_prometheus_text() {
         } else if !line.starts_with('#') {
             let (name, value) = line.rsplit_once(' ').unwrap();
             let has_prefix = ["coracle_", "etcd_", "grpc_", "process_"].iter().any(|it| name.starts_with(it));
-            assert!(has_prefix && value.parse::<f64>().is_ok(), "{line}");
+            assert!(has_prefix, "{line}");
+            assert!(value.parse::<f64>().is_ok(), "{line}");
         }
     }
     for line in [

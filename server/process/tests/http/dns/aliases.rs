@@ -47,5 +47,6 @@ async fn recursors_add_the_addresses() {
     }
     dns.register("db/a", json!({"address": "db.invalid"})).await;
     let failed = dns.query(NAME, A).await;
-    assert!(failed.response_code == ServFail && reason(&failed).contains("host=db.invalid"), "{failed}");
+    assert_eq!(failed.response_code, ServFail, "{failed}");
+    assert!(reason(&failed).contains("host=db.invalid"), "{failed}");
 }

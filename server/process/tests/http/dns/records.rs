@@ -152,7 +152,8 @@ async fn the_zone_has_an_apex_and_negative_answers() {
     }
     let outside = dns.query("web.service.coracle", A).await;
     assert_eq!(outside.response_code, ResponseCode::Refused);
-    assert!(!outside.authoritative && !outside.recursion_available);
+    assert!(!outside.authoritative);
+    assert!(!outside.recursion_available);
     assert!(reason(&outside).contains("--dns-domain"));
     assert!(dns.has_metric("responses_total{rcode=\"NXDOMAIN\"} 2").await);
     assert!(dns.has_metric("responses_total{rcode=\"REFUSED\"} 1").await);

@@ -119,9 +119,8 @@ async fn tcp_connections_are_limited_and_carry_several_queries() {
     let is_served =
         async || tcp(&mut TcpStream::connect(dns.address).await.unwrap(), &requests[0]).await.is_some();
     assert!(!is_served().await);
-    assert!(
-        dns.has_metric("connections_refused_total 1").await && dns.has_metric("open_connections 1").await
-    );
+    assert!(dns.has_metric("connections_refused_total 1").await);
+    assert!(dns.has_metric("open_connections 1").await);
     drop(first);
     eventually("the slot is free", is_served).await;
 }

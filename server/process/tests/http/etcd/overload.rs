@@ -69,10 +69,8 @@ async fn a_full_node_gives_a_final_error_only_to_writes() {
     ] {
         let error = running.expect(503, "POST", path, body).await.json();
         // The Go client goes by the text if it is one of etcd's.
-        assert!(
-            error["code"] == 14 && error["message"].as_str().unwrap().starts_with("coracle: "),
-            "{error}"
-        );
+        assert_eq!(error["code"], 14, "{error}");
+        assert!(error["message"].as_str().unwrap().starts_with("coracle: "), "{error}");
     }
     let error = running.expect(429, "POST", "/v3/kv/put", KEY).await.json();
     assert_eq!(error["message"], "etcdserver: too many requests");

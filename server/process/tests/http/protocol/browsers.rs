@@ -11,7 +11,8 @@ async fn the_home_page_shows_status_and_working_links() {
     let running = start(|config| config.name = "<i>n".to_owned()).await;
     let mut client = Client::connect(running.address).await;
     let text = client.get("/").await.text();
-    assert!(text.contains(env!("CARGO_PKG_VERSION")) && text.contains("The leader is <i>n."), "{text}");
+    assert!(text.contains(env!("CARGO_PKG_VERSION")), "{text}");
+    assert!(text.contains("The leader is <i>n."), "{text}");
     let links: Vec<_> =
         text.split_once("More:").unwrap().1.split_whitespace().filter(|it| it.starts_with('/')).collect();
     assert!(links.contains(&"/docs/quickstart"), "{text}");
@@ -35,7 +36,8 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
         ("/docs/recipes/locks", "../../"),
     ] {
         let page = client.call("GET", path, &[HTML], b"").await.text();
-        assert!(!page.contains("href=\"/") && !page.contains("action=\"/"), "{path}");
+        assert!(!page.contains("href=\"/"), "{path}");
+        assert!(!page.contains("action=\"/"), "{path}");
         assert!(page.contains(&format!("href=\"./{up}docs/quickstart\"")), "{path}");
         assert!(page.contains(&format!("href=\"./{up}\">Console<")), "{path}");
     }

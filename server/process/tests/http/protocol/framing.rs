@@ -38,7 +38,8 @@ async fn all_are_rejected(running: &TestServer, requests: &[String], allowed: im
         futures::future::join_all(requests.iter().map(|bad| statuses(running, bad.as_bytes()))).await;
     for (bad, statuses) in requests.iter().zip(results) {
         let excerpt = &bad[..bad.len().min(200)];
-        assert!(statuses.len() <= 1 && statuses.iter().all(|s| allowed(*s)), "{excerpt:?} {statuses:?}");
+        assert!(statuses.len() <= 1, "{excerpt:?} {statuses:?}");
+        assert!(statuses.iter().all(|s| allowed(*s)), "{excerpt:?} {statuses:?}");
     }
     assert_eq!(running.state(), state, "a rejected request changed the state");
 }

@@ -14,7 +14,8 @@ async fn a_put_of_a_lock_warns_that_it_acquires_nothing() {
     assert_eq!(guess.json()["holders"].as_array().unwrap().len(), 1);
     for (status, settings) in [(200, "{}"), (201, r#"{"min_hold":"1s"}"#)] {
         let meant = running.expect(status, "PUT", "/v1/locks/x", settings).await;
-        assert!(meant.header("coracle-warning").is_none() && meant.json().get("warning").is_none());
+        assert!(meant.header("coracle-warning").is_none());
+        assert!(meant.json().get("warning").is_none());
     }
     let rejected = running.expect(400, "PUT", "/v1/locks/x", "").await;
     assert_eq!(rejected.json()["hint"], warning);

@@ -23,7 +23,8 @@ async fn route_labels_contain_no_client_chosen_names() {
             let line =
                 format!("{{route=\"{route}\",method=\"{method}\",status=\"{status}\"}} {}\n", paths.len());
             let metrics = client.get("/metrics").await.text();
-            assert!(metrics.contains(&line) && !metrics.contains("/chosen"), "{line}{metrics}");
+            assert!(metrics.contains(&line), "{line}{metrics}");
+            assert!(!metrics.contains("/chosen"), "{line}{metrics}");
         }
     }
 }

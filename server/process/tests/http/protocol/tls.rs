@@ -169,9 +169,11 @@ async fn certificates_are_optional_and_name_the_principal() {
     // Idempotency keys belong to who sends them: the same key of another principal is another call.
     assert!(put(&nobody, b"2").await.starts_with("HTTP/1.1 200"));
     let other = put(&bob, b"bob").await;
-    assert!(other.starts_with("HTTP/1.1 200") && !other.contains("idempotency-replayed"), "{other}");
+    assert!(other.starts_with("HTTP/1.1 200"), "{other}");
+    assert!(!other.contains("idempotency-replayed"), "{other}");
     let again = put(&ann, b"1").await;
-    assert!(again.starts_with("HTTP/1.1 201") && again.contains("idempotency-replayed: true"), "{again}");
+    assert!(again.starts_with("HTTP/1.1 201"), "{again}");
+    assert!(again.contains("idempotency-replayed: true"), "{again}");
     assert!(put(&ann, b"3").await.starts_with("HTTP/1.1 422"));
     assert!(ask(running.address, &ann, "GET", "/v1/kv/k", b"").await.ends_with("\r\n\r\nbob"));
 }

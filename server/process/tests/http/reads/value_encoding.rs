@@ -26,7 +26,8 @@ async fn store(running: &TestServer, method: &str, path: &str, body: &str) {
 fn assert_base64(what: &str, json: &str) {
     let expected = format!(r#""value_base64":"{}","content_type":"application/json""#, BASE64.encode(STORED));
     assert!(json.contains(&expected), "{what}: {json}");
-    assert!(!json.contains(r#""value":"#) && !json.contains("exact_base64"), "{what}: {json}");
+    assert!(!json.contains(r#""value":"#), "{what}: {json}");
+    assert!(!json.contains("exact_base64"), "{what}: {json}");
 }
 
 /// Reads a stream up to its first frame with a value.
@@ -221,7 +222,8 @@ async fn streams_escape_unicode_line_separators() {
             ("POST", &format!("/v1/queues/q{revision}/receive?hold=true")),
         ] {
             let line = first_value(&mut Frames::open(running.address, method, path, &[]).await).await;
-            assert!(!line.contains(SEPARATORS) && line.contains(r"\u0085\u2028\u2029"), "{path}");
+            assert!(!line.contains(SEPARATORS), "{path}");
+            assert!(line.contains(r"\u0085\u2028\u2029"), "{path}");
             let received =
                 match serde_json::from_str::<Frame<Entry>>(&line).ok().filter(|_| path.starts_with(key)) {
                     Some(Frame::Snapshot { mut items, .. }) => items.remove(0).value,

@@ -46,7 +46,8 @@ async fn break_one_lock_of_two(lifetime: &str, status: u16) {
     let break_twice = async {
         running.until_parked(1).await;
         let (first, second) = tokio::join!(break_once(), break_once());
-        assert!(first.unwrap().result.is_ok() && second.unwrap().result.is_ok());
+        assert!(first.unwrap().result.is_ok());
+        assert!(second.unwrap().result.is_ok());
     };
     tokio::join!(waiting, break_twice);
     running.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;

@@ -28,7 +28,8 @@ async fn instance_id_and_drain_time_have_defaults() {
         assert_eq!(made.status, 201);
         ids.push(made.json()["id"].as_str().unwrap().to_owned());
     }
-    assert!(!ids[0].is_empty() && ids[0] != ids[1], "{ids:?}");
+    assert!(!ids[0].is_empty(), "{ids:?}");
+    assert_ne!(ids[0], ids[1], "{ids:?}");
 
     let before = client.get(&format!("/v1/services/web/instances/{}", ids[0])).await.json();
     let drained = client.post(&format!("/v1/services/web/instances/{}/drain", ids[0]), b"").await.json();
@@ -92,7 +93,8 @@ async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
     running.expect(200, "POST", &format!("{path}/renew?status=warning&note=slow"), "").await;
     let instance = running.expect(200, "GET", path, "").await;
     let instance = String::from_utf8_lossy(&instance.body);
-    assert!(instance.contains(r#""status":"warning""#) && !instance.contains("slow"), "{instance}");
+    assert!(instance.contains(r#""status":"warning""#), "{instance}");
+    assert!(!instance.contains("slow"), "{instance}");
 }
 
 #[tokio::test]

@@ -52,7 +52,8 @@ async fn waiting_take_keeps_its_position_and_is_redirected_when_the_node_stops()
     running.expect(200, "GET", "/v1/rates/r?wait=30s&after=1", "").await;
     let denied = running.expect(200, "POST", TAKE, "").await.json();
     let retry_after: Span = denied["retry_after"].as_str().unwrap().parse().unwrap();
-    assert!(denied["allowed"] == false && retry_after > "5m".parse().unwrap(), "{denied}");
+    assert_eq!(denied["allowed"], false, "{denied}");
+    assert!(retry_after > "5m".parse().unwrap(), "{denied}");
     running.server.stop().await;
     let error = waiter.await.unwrap();
     assert_eq!((&error["code"], &error["effect"]), (&"shutting_down".into(), &"unknown".into()));

@@ -54,7 +54,8 @@ async fn the_fault_tolerance_follows_the_members() {
         for member in summary["members"].as_array().unwrap() {
             assert_eq!(member["version"], env!("CARGO_PKG_VERSION"));
             assert!(member["disk_total_bytes"].as_u64() > member["disk_free_bytes"].as_u64(), "{member}");
-            assert!(member["fsync"].is_string() && member["problem"].is_null(), "{member}");
+            assert!(member["fsync"].is_string(), "{member}");
+            assert!(member["problem"].is_null(), "{member}");
         }
     }
 

@@ -116,7 +116,8 @@ async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
     sleep(PATIENCE * 2).await;
     let expected = ["full full", "no_consumer unread", "paused paused", "backlog slow"];
     let problems = expect_problems(&running, "queues", &expected).await;
-    assert!(problems[0]["severity"] == "critical" && problems[1]["since"].is_string(), "{problems:#}");
+    assert_eq!(problems[0]["severity"], "critical", "{problems:#}");
+    assert!(problems[1]["since"].is_string(), "{problems:#}");
     let metrics = Client::connect(running.address).await.get("/metrics").await.text();
     assert!(metrics.contains(r#"coracle_named_queue_problem{queue="unread",kind="no_consumer"} 1"#));
 
@@ -240,6 +241,7 @@ async fn rejected_requests_are_reported_with_their_code_and_count() {
     let summary = read(running.address).await;
     let item = find(&summary["attention"], "kind", "rejected_requests");
     let message = item["message"].as_str().unwrap();
-    assert!(message.contains("`no_healthy_instance`") && message.contains("2 requests"), "{message}");
+    assert!(message.contains("`no_healthy_instance`"), "{message}");
+    assert!(message.contains("2 requests"), "{message}");
     assert_eq!(item["severity"], "critical");
 }

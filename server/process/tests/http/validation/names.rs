@@ -51,7 +51,8 @@ async fn objects_stored_under_other_spellings_stay_reachable() {
     };
     let while_there =
         || vec![Condition::Exists { resource_type: "counters".into(), name: " old".into() }.encode()];
-    assert!(add_unfolded(Vec::new()).await && add_unfolded(while_there()).await);
+    assert!(add_unfolded(Vec::new()).await);
+    assert!(add_unfolded(while_there()).await);
     assert_eq!(client.post("/v1/counters/old/add", b"").await.json()["value"], 1);
     assert_eq!(client.post("/v1/counters/%20old/add", b"").await.json()["value"], 15);
     assert_eq!(client.call("DELETE", "/v1/counters?prefix=%20o", &[], b"").await.json()["deleted"], 1);

@@ -133,9 +133,8 @@ fn limits_are_honored_or_named() {
     assert!(!warns(&config, "--max-"));
     let config = load("--max-request-bytes=33554432 --max-txn-ops=many", &[]).unwrap();
     assert_sets(&config, "etcd_max_request=10MiB etcd_max_txn_ops=128");
-    assert!(
-        warns(&config, "--max-request-bytes cannot be honored") && warns(&config, "--max-txn-ops is ignored")
-    );
+    assert!(warns(&config, "--max-request-bytes cannot be honored"));
+    assert!(warns(&config, "--max-txn-ops is ignored"));
 }
 
 #[test]

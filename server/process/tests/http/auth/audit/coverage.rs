@@ -134,14 +134,16 @@ async fn every_etcd_method_is_audited_unless_it_is_a_read_or_an_ordinary_write()
     tokio::spawn(connection);
     for row in methods {
         let (_, lines) = node.call(&format!("POST {}", row[2]), "{}").await;
-        assert!(lines.len() == 1 && lines[0]["what"] == row[2], "{row:?}: {lines:?}");
+        assert_eq!(lines.len(), 1, "{row:?}: {lines:?}");
+        assert_eq!(lines[0]["what"], row[2], "{row:?}: {lines:?}");
         if row[1] != "none" {
             let request = http::Request::post(format!("http://{}{}", node.running.address, row[1]));
             let request = request.header("content-type", "application/grpc").header("token", ADMIN);
             let empty_message = http_body_util::Full::new(&[0_u8; 5][..]);
             grpc.send_request(request.body(empty_message).unwrap()).await.unwrap();
             let lines = node.take_lines().await;
-            assert!(lines.len() == 1 && lines[0]["what"] == row[1], "{row:?}: {lines:?}");
+            assert_eq!(lines.len(), 1, "{row:?}: {lines:?}");
+            assert_eq!(lines[0]["what"], row[1], "{row:?}: {lines:?}");
         }
     }
 }
@@ -177,13 +179,13 @@ async fn a_request_is_audited_by_what_it_does() {
     ] {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (status, lines) = node.call(line, &body).await;
-        assert!(
-            status < 300 && lines.len() == usize::from(words.is_some()),
-            "{line} {body}: {status} {lines:?}"
-        );
+        assert!(status < 300, "{line} {body}: {status} {lines:?}");
+        assert_eq!(lines.len(), usize::from(words.is_some()), "{line} {body}: {status} {lines:?}");
         for (it, words) in lines.iter().zip(words) {
             let text = ["what", "detail"].map(|field| it[field].as_str().unwrap_or_default()).concat();
-            assert!(text.contains(words) && it["who"] == "token:admin" && it["outcome"] == "done", "{it}");
+            assert!(text.contains(words), "{it}");
+            assert_eq!(it["who"], "token:admin", "{it}");
+            assert_eq!(it["outcome"], "done", "{it}");
         }
     }
     other.expect_error("permission_denied", "POST /v1/txn", &json!({"then": native}).to_string()).await;
