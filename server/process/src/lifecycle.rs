@@ -89,8 +89,8 @@ pub(crate) async fn run_with(
         reason = node.stopped() => {
             systemd.ended(&reason);
             tracing::error!(%reason, "the node stopped by itself");
-            let rejoins = server.edge.config.auto_replace;
-            let data = server.edge.config.data.clone();
+            let rejoins = server.http_state.config.auto_replace;
+            let data = server.http_state.config.data.clone();
             server.drain_after_stop().await;
             let is_removed = node.rejection() == Some(RejectionKind::Removed);
             let is_replaced = rejoins && node.rejection() == Some(RejectionKind::Outdated);
@@ -135,7 +135,7 @@ fn disable_huge_pages() {
 /// A running server.
 pub struct Server {
     node: Node,
-    edge: HttpState,
+    http_state: HttpState,
     address: SocketAddr,
     listening: ClientListener,
     export: Option<SpanExporter>,
@@ -213,29 +213,30 @@ impl Server {
         tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
         log_how_to_add_members(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
-        let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
+        let http_state = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd, ASSETS);
         if let Some(file) = audit {
-            edge.auth.audit.write_to(file);
+            http_state.auth.audit.write_to(file);
         }
         let mut tasks = JoinSet::new();
-        let reload = CredentialReloader::start(&edge, [clients, peers], &mut tasks);
-        auth::start(&edge.app, &node, &mut tasks);
-        issuer.inspect(|issuer| issuer.start(&edge.app, &mut tasks));
-        let sampled = edge.clone();
-        tasks
-            .spawn(samples::record_periodically(edge.app.clone(), move || sampled.metrics.response_totals()));
-        tasks.spawn(schedule::fire_due_schedules(edge.app.clone()));
-        tokio::spawn(edge.app.clone().discover_own_address());
-        crate::backup::start(&edge.app);
-        let listening = coracle_http::listen(listeners, edge.clone());
+        let reload = CredentialReloader::start(&http_state, [clients, peers], &mut tasks);
+        auth::start(&http_state.app, &node, &mut tasks);
+        issuer.inspect(|issuer| issuer.start(&http_state.app, &mut tasks));
+        let sampled = http_state.clone();
+        tasks.spawn(samples::record_periodically(http_state.app.clone(), move || {
+            sampled.metrics.response_totals()
+        }));
+        tasks.spawn(schedule::fire_due_schedules(http_state.app.clone()));
+        tokio::spawn(http_state.app.clone().discover_own_address());
+        crate::backup::start(&http_state.app);
+        let listening = coracle_http::listen(listeners, http_state.clone());
         for probes in &probes {
-            probes.attach(edge.clone());
+            probes.attach(http_state.clone());
         }
         if let Some(dns) = &mut dns {
-            dns.attach(&edge.app);
+            dns.attach(&http_state.app);
         }
-        let export = collector.map(|collector| collector.export(&edge));
-        Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes, dns })
+        let export = collector.map(|collector| collector.export(&http_state));
+        Ok(Self { node, http_state, address, listening, export, reload, tasks, _probes: probes, dns })
     }
 
     /// Handles SIGHUP by reloading the credential files.
@@ -271,22 +272,22 @@ impl Server {
     }
 
     async fn stop_or_abort(mut self, hurry: impl Future<Output = ()>) {
-        let delay = self.edge.config.shutdown_delay.as_duration();
-        let grace = self.edge.config.shutdown_grace.as_duration();
+        let delay = self.http_state.config.shutdown_delay.as_duration();
+        let grace = self.http_state.config.shutdown_grace.as_duration();
         let end = Instant::now() + delay + grace - (grace / 10).min(PROCESS_EXIT_RESERVE);
         tracing::info!("stopping");
         let in_order = async {
             if !delay.is_zero() {
-                self.edge.mark_unready();
+                self.http_state.mark_unready();
                 tokio::time::sleep(delay).await;
             }
-            self.edge.drain();
+            self.http_state.drain();
             hand_over(&self.node, self.node.timing().handover_timeout().min(grace / 2)).await;
             let requests = end - (grace / 10).min(NODE_CLOSE_RESERVE);
             self.listening.close(requests.saturating_duration_since(Instant::now())).await;
             let _ = timeout_at(
                 requests.min(Instant::now() + WITHDRAWAL_TIMEOUT),
-                self.edge.undo_tasks_finished(),
+                self.http_state.undo_tasks_finished(),
             )
             .await;
         };
@@ -294,7 +295,7 @@ impl Server {
             () = in_order => end,
             () = hurry => {
                 tracing::warn!("stopping at once: running requests are aborted");
-                self.edge.drain();
+                self.http_state.drain();
                 end.min(Instant::now() + NODE_CLOSE_RESERVE)
             }
         };
@@ -302,7 +303,7 @@ impl Server {
         if let Some(dns) = self.dns {
             dns.close().await;
         }
-        let app = self.edge.app.clone();
+        let app = self.http_state.app.clone();
         let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.auth.audit.flush())).await;
         let (closed, ()) =
             tokio::join!(timeout_at(end, self.node.shutdown()), SpanExporter::finish(self.export, end));
@@ -317,7 +318,7 @@ impl Server {
     /// Drains clients and flushes spans after the node has already stopped.
     async fn drain_after_stop(self) {
         drop(self.dns);
-        self.edge.drain();
+        self.http_state.drain();
         self.listening.close(Duration::from_secs(1)).await;
         SpanExporter::finish(self.export, Instant::now() + Duration::from_secs(1)).await;
     }

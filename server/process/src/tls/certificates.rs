@@ -157,13 +157,13 @@ impl CertificateStatus {
         ))
     }
 
-    pub fn update_metrics(&self, edge: &HttpState) {
+    pub fn update_metrics(&self, http_state: &HttpState) {
         for term in self.validity_periods() {
-            edge.metrics.certificate_expires(term.setting, *term.valid.end());
-            health::set_certificate_expiry(&edge.app, term.setting, *term.valid.end());
+            http_state.metrics.certificate_expires(term.setting, *term.valid.end());
+            health::set_certificate_expiry(&http_state.app, term.setting, *term.valid.end());
         }
         if let Some((setting, next)) = self.crl {
-            edge.metrics.crl_next_update(setting, next);
+            http_state.metrics.crl_next_update(setting, next);
         }
     }
 

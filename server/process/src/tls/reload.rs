@@ -63,20 +63,20 @@ impl CredentialFiles {
     }
 
     /// Polls the files once, and reloads them if necessary. This function blocks.
-    fn poll_files(&mut self, edge: &HttpState, is_forced: bool) {
+    fn poll_files(&mut self, http_state: &HttpState, is_forced: bool) {
         let before = std::mem::replace(&mut self.seen, stamps(&self.files));
         self.loaded.take_if(|_| is_forced);
         if is_forced || (self.seen == before && self.loaded.as_ref() != Some(&self.seen)) {
-            self.reload(edge, is_forced);
+            self.reload(http_state, is_forced);
         }
     }
 
     /// Rejected files are retried on every poll, because a certificate may become valid or a disk may recover.
-    fn reload(&mut self, edge: &HttpState, is_forced: bool) {
+    fn reload(&mut self, http_state: &HttpState, is_forced: bool) {
         let port = self.port.name();
         let read = match self.first_irregular_file() {
             Some(file) => Err(TlsError(format!("not a regular file file={}", file.display()))),
-            None => self.port.read(&edge.config),
+            None => self.port.read(&http_state.config),
         };
         if stamps(&self.files) != self.seen {
             return;
@@ -95,12 +95,12 @@ impl CredentialFiles {
                 self.status = status;
                 self.loaded = Some(self.seen.clone());
                 self.error_throttle = KeyedLogThrottle::default();
-                self.update_metrics(edge);
+                self.update_metrics(http_state);
                 tracing::info!("the credentials for {port} were reloaded");
             }
             Err(error) => {
                 self.loaded = None;
-                edge.metrics.credentials_refused(port);
+                http_state.metrics.credentials_refused(port);
                 if self.error_throttle.should_log(error.to_string()) || is_forced {
                     tracing::error!(
                         "cannot reload the credentials for {port}; the old ones stay in use: {error}"
@@ -115,12 +115,12 @@ impl CredentialFiles {
         self.files.iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file()))
     }
 
-    fn update_metrics(&self, edge: &HttpState) {
-        self.status.update_metrics(edge);
-        edge.metrics.credentials_read(self.port.name(), UnixTime::now().as_secs());
+    fn update_metrics(&self, http_state: &HttpState) {
+        self.status.update_metrics(http_state);
+        http_state.metrics.credentials_read(self.port.name(), UnixTime::now().as_secs());
     }
 
-    async fn watch(mut self, edge: HttpState, trigger: Arc<Notify>) {
+    async fn watch(mut self, http_state: HttpState, trigger: Arc<Notify>) {
         let is_fixed = self.first_irregular_file().inspect(|file| {
             tracing::info!(file = %file.display(), "the credentials for {} will not be reloaded, because this is not a regular file", self.port.name());
         });
@@ -131,9 +131,9 @@ impl CredentialFiles {
             if is_fixed {
                 continue;
             }
-            let edge = edge.clone();
+            let http_state = http_state.clone();
             let reloaded = tokio::task::spawn_blocking(move || {
-                self.poll_files(&edge, is_forced);
+                self.poll_files(&http_state, is_forced);
                 self
             });
             let Ok(source) = reloaded.await else { return };
@@ -146,11 +146,11 @@ impl CredentialFiles {
 pub struct CredentialReloader(Vec<Arc<Notify>>);
 
 impl CredentialReloader {
-    pub fn start(edge: &HttpState, sources: [CredentialFiles; 2], tasks: &mut JoinSet<()>) -> Self {
+    pub fn start(http_state: &HttpState, sources: [CredentialFiles; 2], tasks: &mut JoinSet<()>) -> Self {
         let keep = |source: CredentialFiles| {
-            source.update_metrics(edge);
+            source.update_metrics(http_state);
             let trigger = Arc::new(Notify::new());
-            tasks.spawn(source.watch(edge.clone(), trigger.clone()));
+            tasks.spawn(source.watch(http_state.clone(), trigger.clone()));
             trigger
         };
         Self(sources.into_iter().filter(|source| !source.files.is_empty()).map(keep).collect())
