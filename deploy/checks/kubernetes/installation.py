@@ -24,9 +24,10 @@ INVALID = "invalid-on-purpose"
 
 
 def blocks(heading: str, language: str) -> list[str]:
-    """Return the code blocks in that language from a section of the Kubernetes pages."""
-    pages = "".join(it.read_text() for it in ROOT.glob("docs/operations/kubernetes*.md"))
-    section = pages.split(f"\n## {heading}\n")[1].split("\n#")[0]
+    """Return the code blocks in that language from a section of the Kubernetes pages or the changelog."""
+    files = [*ROOT.glob("docs/operations/kubernetes*.md"), ROOT / "CHANGELOG.md"]
+    pages = "".join(it.read_text() for it in files)
+    section = pages.split(f"## {heading}\n")[1].split("\n#")[0]
     found = [it.split("\n", 1) for it in section.split("```")[1::2]]
     return [text.rstrip() for tag, text in found if tag == language]
 
