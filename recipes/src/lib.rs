@@ -304,7 +304,7 @@ impl PositionScanner {
         let most = *rows;
         for other in others.take_while(|other| *other < key).take(most) {
             last = Some(other);
-            *rows = *rows - 1;
+            *rows -= 1;
         }
         self.ahead += (most - *rows) as u64;
         self.last_key = last.cloned().or(passed);

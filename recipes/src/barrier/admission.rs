@@ -24,7 +24,7 @@ impl BarrierHandle {
         let Some(last) = places.last().and_then(|(place, _)| self.arrival_of(place)) else { return };
         state.entering = Some(PendingAdmission { last, next: 0 });
         state.inside = most;
-        state.waiting = state.waiting - most;
+        state.waiting -= most;
         state.entered = txn.level().counts_entered_parties().then_some(most);
         if let Some(id) = comer.filter(|_| most > incremental::batch_size(txn) as u64) {
             self.admit_party(txn, id, most - 1);

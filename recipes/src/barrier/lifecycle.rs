@@ -282,7 +282,7 @@ impl BarrierHandle {
         txn.delete(&self.member_key(id), Cause::Command);
         txn.put(self.exit_key(id), encoded(party), ContentType::Binary, session);
         state.inside = others;
-        state.leaving = state.leaving + 1;
+        state.leaving += 1;
         self.finish_if_empty(txn, config, &mut state);
         self.write_state(txn, &state);
         Outcome::Left { generation, inside: others }
@@ -374,7 +374,7 @@ impl BarrierHandle {
             if !incremental::delete_part(txn, &self.object_prefix(), OUT, Cause::Command) {
                 state.exits_deleted_upto = Some(txn.revision());
             }
-            state.generation = state.generation + 1;
+            state.generation += 1;
             state.leaving = 0;
             state.entered = None;
             state.entering = None;
@@ -396,7 +396,7 @@ impl BarrierHandle {
         if !incremental::delete_part(txn, &self.object_prefix(), WAIT_QUEUE, Cause::Command) || !members {
             state.members_deleted_upto = Some(txn.revision());
         }
-        state.generation = state.generation + 1;
+        state.generation += 1;
         state.waiting = 0;
     }
 

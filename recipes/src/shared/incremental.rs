@@ -108,8 +108,8 @@ pub(crate) fn delete_by_prefix(
             return Ok(DeletedBatch { count, last });
         }
         if let Some(had) = forget(txn, &name) {
-            count = count + 1;
-            keys = keys + had;
+            count += 1;
+            keys += had;
         }
         last = Some(name.into());
     }

@@ -55,8 +55,8 @@ impl DeadLetters {
         if self.letters == 0 || bytes > self.bytes {
             return false;
         }
-        self.letters = self.letters - 1;
-        self.bytes = self.bytes - bytes;
+        self.letters -= 1;
+        self.bytes -= bytes;
         true
     }
 }

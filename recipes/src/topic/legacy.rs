@@ -45,7 +45,7 @@ pub(super) fn report_gap(
     }
     let from = from.max(subscription.gap_reported_upto);
     subscription.gap_reported_upto = to;
-    subscription.gaps = subscription.gaps + 1;
+    subscription.gaps += 1;
     Some((from, to))
 }
 

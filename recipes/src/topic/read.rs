@@ -201,13 +201,13 @@ impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Opti
         }
         let head: MessageMetadata<'_> = decoded(&record.value);
         let position = MessagePosition { revision: record.mod_revision, number: head.number, seq };
-        self.progress.scanned = self.progress.scanned + 1;
+        self.progress.scanned += 1;
         self.progress.upto = position;
         if head.expires.is_none_or(|at| at > self.now)
             && let Some(bytes) = (self.take)(topic, position, record, &head)
         {
-            self.taken = self.taken + 1;
-            self.bytes = self.bytes + bytes;
+            self.taken += 1;
+            self.bytes += bytes;
         }
         true
     }
@@ -216,7 +216,7 @@ impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Opti
         if !self.is_within_limits(end.revision) {
             return false;
         }
-        self.progress.scanned = self.progress.scanned + 1;
+        self.progress.scanned += 1;
         self.progress.upto = end;
         true
     }

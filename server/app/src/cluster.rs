@@ -121,7 +121,7 @@ pub async fn compact(
             return Ok(done);
         }
         reached = done.outcome;
-        part = part + 1;
+        part += 1;
     }
 }
 

@@ -94,7 +94,7 @@ async fn fetch_batch(node: &NodeInner, peer: NodeId, mut hole: RevisionRange) ->
     while hole.after < hole.upto && bytes < max_bytes && !node.shared.stopping() {
         let Some(changes) = fetch(node, peer, hole).await else { break };
         let size: u64 = changes.iter().map(|change| change.bytes() as u64).sum();
-        bytes = bytes + size;
+        bytes += size;
         hole.upto = Revision(hole.upto.0 - changes.len() as u64);
         batch.extend(changes.into_iter().rev().map(Arc::new));
         sleep(Duration::from_micros(size * 1_000_000 / BYTES_PER_SECOND)).await;

@@ -107,8 +107,8 @@ impl State {
         let mut events = 0;
         while self.history.start() < target && changes.max(events) < COMPACT_BATCH {
             let Some(change) = self.pop_change() else { break };
-            changes = changes + 1;
-            events = events + change.events.len();
+            changes += 1;
+            events += change.events.len();
         }
         self.compacted = self.compacted.max(target.min(self.history.start()));
         let compacted = self.evicted.partition_point(|change| change.revision <= self.compacted);

@@ -46,7 +46,7 @@ fn advance_until(driver: &mut Driver, is_done: impl Fn(&Driver) -> bool) -> (u64
         driver.action(crate::driver::put("unrelated", 1)).unwrap();
         let before = taken().rows;
         driver.action(Action::Advance).unwrap();
-        entries = entries + 1;
+        entries += 1;
         most_rows = most_rows.max(taken().rows - before);
     }
     (entries, most_rows)

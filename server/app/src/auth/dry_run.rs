@@ -305,7 +305,7 @@ impl FindingsTable {
         }
         let entry = self.entries.entry(client.clone()).or_default();
         entry.request = request;
-        entry.count = entry.count + 1;
+        entry.count += 1;
         entry.last_seen = now;
         let is_new =
             |need: &RequiredPermission| entry.missing.len() < MISSING && !entry.missing.contains(need);

@@ -115,7 +115,7 @@ impl Parents {
                 return Self { reversed, rights, watch, reuse_until: Instant::now() + reuse };
             }
             after = names.pop();
-            reuse = reuse + REUSE_PER_SLICE;
+            reuse += REUSE_PER_SLICE;
             tokio::task::yield_now().await;
         }
     }

@@ -77,7 +77,7 @@ impl BodyBudget {
         let end = bytes.len();
         let same = |body: &StoredResponse| body.bytes.as_ptr() == bytes.as_ptr() && body.bytes.len() == end;
         let id = if let Some((id, body)) = held.bodies.iter_mut().find(|(_, body)| same(body)) {
-            body.readers = body.readers + 1;
+            body.readers += 1;
             body.last_read = taken;
             *id
         } else {

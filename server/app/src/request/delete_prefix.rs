@@ -34,8 +34,8 @@ impl App {
             if batch.last.is_none() {
                 return Ok(AppReply { revision: done.revision, replayed, outcome: deleted });
             }
-            part = part + 1;
-            after = batch.last.clone();
+            part += 1;
+            after.clone_from(&batch.last);
         }
     }
 }

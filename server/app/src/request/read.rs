@@ -319,7 +319,7 @@ async fn search_for_change(node: &Node, selection: &Selection, mut after: Revisi
                 match Box::pin(node.changes_after(after, upto, std::slice::from_ref(selection), 1)).await {
                     Ok(run) if run.changes.is_empty() => {
                         after = run.scanned_to;
-                        reads_left = reads_left - 1;
+                        reads_left -= 1;
                     }
                     _ => return true,
                 }

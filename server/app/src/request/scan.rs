@@ -97,7 +97,7 @@ impl ObjectScan<'_> {
                 reader.read(|view| self.read_slice(view, rules.as_ref(), after.as_deref())).await?;
             slice.judge_sessions(app).await;
             found.revision = slice.revision;
-            slices = slices + 1;
+            slices += 1;
             for Examined { name, verdict } in slice.objects {
                 let is_spent = found.scanned == MAX_SCANNED || (slices > MAX_SLICES && found.scanned > 0);
                 if is_spent || found.names.len() == self.limit {

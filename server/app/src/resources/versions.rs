@@ -70,9 +70,9 @@ pub async fn purge(app: &App, caller: Caller, scope: Scope) -> Result<AppReply<u
         let VersionOutcome::Purged(removed, next) = done.outcome else {
             return Err(ApiError::unexpected_outcome(&done.outcome));
         };
-        count = count + removed;
-        part = part + 1;
-        replayed = replayed | done.replayed;
+        count += removed;
+        part += 1;
+        replayed |= done.replayed;
         from = next;
         if from.is_none() {
             return Ok(AppReply { revision: done.revision, replayed, outcome: count });

@@ -104,9 +104,9 @@ impl DenialThrottle {
         } else if let Some(last) =
             source.folded.last_mut().filter(|_| counts == MAX_COUNTS_PER_SOURCE || !has_spare)
         {
-            last.what = VARIOUS.to_owned();
+            VARIOUS.clone_into(&mut last.what);
             last.detail = String::new();
-            last.count = last.count + 1;
+            last.count += 1;
         } else {
             self.shared_lines += u32::from(counts > 0);
             let AuditEntry { time, who, from, detail, outcome, revision, .. } = *entry;

@@ -181,7 +181,7 @@ impl Reads<'_> {
                 break;
             }
             expected = change.revision.0;
-            bytes = bytes + change.bytes() as u64;
+            bytes += change.bytes() as u64;
         }
         assert_eq!(self.fixture.archive.cut(Revision(self.after), excess).await.0, expected, "{excess:?}");
     }

@@ -107,7 +107,7 @@ impl Counts {
     pub(super) fn add_to(&self, summary: &mut Summary, app: &App, filter: &ReadFilter) {
         let row = |family: &str, total, attention| {
             let mut row = api::FamilyCount::default();
-            row.family = family.to_owned();
+            family.clone_into(&mut row.family);
             row.total = total;
             row.attention = attention;
             row

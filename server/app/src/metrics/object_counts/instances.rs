@@ -49,7 +49,7 @@ impl InstanceTotals {
             for row in service::instances(view, &at.service, at.instance.as_deref()).take(budget) {
                 let (id, instance) = row.read();
                 self.add(instance.status());
-                counted = counted + 1;
+                counted += 1;
                 last = Some(id);
             }
             at.instance = last.filter(|_| counted == budget);

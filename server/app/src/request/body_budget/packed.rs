@@ -100,8 +100,8 @@ pub fn pack(json: &mut Vec<u8>, from: usize) -> usize {
     while read < tail.len() {
         let (byte, length) = control(&tail[read..]).map_or((tail[read], 1), |byte| (byte, ESCAPE_BYTES));
         tail[written] = byte;
-        read = read + length;
-        written = written + 1;
+        read += length;
+        written += 1;
     }
     json.truncate(json.len() - (read - written));
     read - written

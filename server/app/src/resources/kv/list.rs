@@ -121,7 +121,7 @@ fn count_batch(view: View<'_>, start: &Key, end: Option<&Key>) -> (usize, Option
     let mut last = None;
     let read = Miss::catch(|| {
         for (key, _) in view.span(start, end).take(COUNT_BATCH) {
-            found = found + 1;
+            found += 1;
             last = Some(key);
         }
     });

@@ -90,7 +90,7 @@ pub async fn list(
                     }
                 }
                 resume = Some((key.extended(&[&[0]]), newest));
-                work = work + 1;
+                work += 1;
                 if work >= SLICE {
                     break;
                 }
@@ -139,7 +139,7 @@ pub async fn diff(
                 work += 1 + 2 * weight(old.as_ref().and_then(|it| it.record.as_ref()));
                 page.differences.extend(versions.difference_within(scope, &key, [from, to])?);
                 page.next = versions.next_key(scope, &key.extended(&[&[0]]));
-                examined = examined + 1;
+                examined += 1;
             }
             Ok(())
         })?;

@@ -90,7 +90,7 @@ fn write(frames: &mut FrameBuffer, frame: ChangesFrame) -> Revision {
 
 fn changed_names((family, names): (&str, Option<Vec<String>>)) -> ChangedNames {
     let mut changed = ChangedNames::default();
-    changed.family = family.to_owned();
+    family.clone_into(&mut changed.family);
     changed.many = names.is_none();
     changed.names = names.unwrap_or_default();
     changed

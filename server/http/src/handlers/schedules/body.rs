@@ -8,7 +8,7 @@ use super::config;
 
 pub fn schedule(name: &str, Schedule { definition, state, .. }: Schedule) -> api::Schedule {
     let mut body = api::Schedule::default();
-    body.name = name.to_owned();
+    name.clone_into(&mut body.name);
     body.config = config::to_json(definition);
     body.paused = state.paused;
     body.next = state.upcoming.iter().map(|time| Instant::from_unix_ms(time.0)).collect();

@@ -117,7 +117,7 @@ async fn a_full_window_of_keep_alives_is_answered() {
     let mut answered = 0;
     while let [0, 0, 0, 0, length, tail @ ..] = rest {
         rest = &tail[usize::from(*length)..];
-        answered = answered + 1;
+        answered += 1;
     }
     assert_eq!(answered, count);
 }

@@ -166,7 +166,7 @@ impl Model {
     }
 
     fn begin_next(&mut self) {
-        self.number = self.number + 1;
+        self.number += 1;
         self.is_signalled = false;
         self.since = None;
     }

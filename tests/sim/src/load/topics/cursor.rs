@@ -174,8 +174,8 @@ impl Cursor<'_> {
                     "the subscription skipped the dropped message {body:?} without reporting a gap"
                 );
             } else if it.state == State::Due && room > 0 {
-                room = room - 1;
-                it.deliveries = it.deliveries + 1;
+                room -= 1;
+                it.deliveries += 1;
                 let delivery = deliveries.next();
                 let reported = delivery.map(|it| (&it.message.body, it.deliveries));
                 ensure!(
