@@ -3,7 +3,7 @@ module coracle.invalid/client/adapters/grpc
 go 1.25.0
 
 require (
-	coracle.invalid/client v0.1.5
+	coracle.invalid/client v0.1.6
 	google.golang.org/grpc v1.83.2
 )
 
