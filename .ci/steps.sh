@@ -68,7 +68,7 @@ step_generated() {
 
 # The fast tier has these tests too. They use only the standard library, so they need not wait for its build.
 step_tidy() {
-	CARGO_MANIFEST_DIR=$PWD/tests rustc --edition 2024 --test tests/tests/tidy/main.rs -o target/tidy
+	CARGO_MANIFEST_DIR=$PWD/tests rustc --edition 2024 --test tests/tidy/main.rs -o target/tidy
 	target/tidy
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{lose, restore, result, save};
 
-/// One of each, in a life of a cluster.
+/// One identifier of each kind that a cluster has issued to its clients.
 #[derive(Debug)]
 struct Given {
     session: String,

@@ -46,7 +46,7 @@ struct ConversationRunner {
 }
 
 fn run_file(name: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
     let text = std::fs::read_to_string(&path).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let actual = runtime.block_on(async {
@@ -308,7 +308,7 @@ macro_rules! conversations {
 
         #[test]
         fn every_conversation_is_run() {
-            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata");
+            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
             let mut found: Vec<_> = std::fs::read_dir(directory)
                 .unwrap()
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())

@@ -22,7 +22,7 @@ const BEGIN: u64 = 10;
 
 #[tokio::test]
 async fn responses_match_those_recorded_from_etcd() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata/v2");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v2");
     let files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     assert!(!files.is_empty());
     for file in files {

@@ -54,7 +54,7 @@ fn without_git_the_same_files_are_checked() {
     let walked = walk("");
     let missed: Vec<String> = tracked(|_| true).into_iter().filter(|path| !walked.contains(path)).collect();
     assert!(missed.is_empty(), "{missed:?}");
-    assert!(walked.iter().any(|path| path == "tests/tests/tidy/tree.rs"));
+    assert!(walked.iter().any(|path| path == "tests/tidy/tree.rs"));
     assert!(!walked.iter().any(|path| path.starts_with("target/")));
 }
 

@@ -250,7 +250,7 @@ fn rust_snippets_in_the_docs_come_from_compiled_code() {
 #[test]
 fn every_guarantee_cites_existing_tests() {
     let page = "docs/internals/guarantee-tests.md";
-    let folders = ["recipes/testdata", "core/store/testdata", "server/testdata"];
+    let folders = ["recipes/testdata", "core/store/testdata", "server/process/testdata"];
     let sources: Vec<(String, String)> =
         tracked(|path| path.ends_with(".rs")).into_iter().map(|path| (path.clone(), read(&path))).collect();
     let is_test = |module: &str, name: &str| {
