@@ -7,6 +7,5 @@ mod program;
 
 pub use backends::run_with_backends;
 pub use cluster::Cluster;
-pub use coracle_tests::ports;
 pub use peer::{Process, get, installed, serve};
 pub use program::{Signal, check_arguments, coracle_binary, flag, option, options, signal};

@@ -1,11 +1,9 @@
 //! Runs the short form of every example, as its README describes.
 
-#[path = "../../tests/src/skip.rs"]
-mod skip;
-
 use std::process::Command;
 
 use coracle_examples::{coracle_binary, installed};
+use coracle_test_support::skip;
 
 fn passes(program: &str, arguments: &[&str]) {
     let coracle = coracle_binary().expect("the program under test is built");

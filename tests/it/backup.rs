@@ -14,8 +14,9 @@ use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{program, wait};
+use coracle_tests::program;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -149,7 +150,7 @@ async fn backup_under_load_has_all_acknowledged_writes_and_no_partial_ones() {
     let save = async {
         let mut last = 0;
         for _ in 0..4 {
-            let before = wait::until("more writes", wait::TIMEOUT, || async {
+            let before = wait::until("more writes", || async {
                 let now = acknowledged.load(Ordering::Relaxed);
                 ensure!(now > last + 10, "{now}");
                 Ok(now)

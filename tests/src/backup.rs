@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use coracle_test_support::wait;
 use futures::{StreamExt, TryStreamExt};
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
@@ -13,7 +14,7 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::http::HttpClient;
 use crate::node::Node;
-use crate::{program, wait};
+use crate::program;
 
 /// The maximum bytes and keys of one transaction.
 const TXN_LIMITS: (usize, usize) = (1 << 20, 128);
@@ -144,7 +145,7 @@ impl BackupBenchmark {
 /// Waits until the data is in a checkpoint, because writing one would distort the baseline latency.
 async fn wait_for_checkpoint(http: &HttpClient) -> Result<()> {
     let loaded = http.get("/v1/cluster").send().await?.number("applied_index");
-    wait::until("a checkpoint of the load", 5 * wait::TIMEOUT, || async {
+    wait::within("a checkpoint of the load", 5 * wait::TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let index =
             metrics.lines().find_map(|line| line.strip_prefix("coracle_checkpoint_index ")?.parse().ok());

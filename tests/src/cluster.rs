@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{anyhow, ensure};
+use coracle_test_support::wait;
 use tempfile::TempDir;
 
 use crate::event_log::EventLog;
 use crate::http::HttpClient;
 use crate::node::{Node, START_TIMEOUT};
-use crate::wait;
 
 /// `serve` arguments with which a stall of a second or two causes no election. A failover takes about six seconds.
 pub const STABLE_TIMEOUTS: &[&str] = &["--election-timeout", "2s", "--request-timeout", "10s"];
@@ -81,7 +81,7 @@ impl Cluster {
 
     /// Waits until a node other than `old`, which is paused or down, reports that it leads.
     pub async fn leader_replaced(&self, old: usize) {
-        wait::until("another node leads", wait::TIMEOUT, || async {
+        wait::until("another node leads", || async {
             for (_, node) in self.nodes.iter().enumerate().filter(|(index, _)| *index != old) {
                 let status = node.status().await?;
                 if status["leader"] == status["member_id"] {
@@ -128,7 +128,7 @@ impl Cluster {
         let running: Vec<usize> =
             (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
         let nodes = &self.nodes;
-        wait::until("all nodes have the same state", wait::TIMEOUT, || async {
+        wait::until("all nodes have the same state", || async {
             let mut states = BTreeSet::new();
             for &index in &running {
                 states.insert(nodes[index].state().await?);
@@ -158,7 +158,7 @@ pub fn initial_members(count: usize, folder: &Path) -> Vec<Node> {
 pub async fn leader_of(nodes: &mut [Node]) -> usize {
     let running: Vec<usize> = (0..nodes.len()).filter(|&index| nodes[index].is_running()).collect();
     let nodes = &*nodes;
-    wait::until("all agree on a leader", START_TIMEOUT, || async {
+    wait::within("all agree on a leader", START_TIMEOUT, || async {
         let mut leaders = BTreeSet::new();
         let mut found = None;
         for &index in &running {

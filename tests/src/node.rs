@@ -8,12 +8,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use coracle_test_support::{ports, wait};
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use crate::http::{HttpClient, TestResponse};
-use crate::{ports, program, wait};
+use crate::program;
 
 /// The time within which a node must start.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -196,21 +197,17 @@ impl Node {
     /// # Panics
     /// If the process exits, or is not ready in time.
     pub async fn ready_within(&mut self, timeout: Duration) {
-        let end = Instant::now() + timeout;
-        loop {
+        wait::within(&format!("{} is ready", self.name), timeout, async || {
             if let Some(status) = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
             {
                 panic!("{} exited with {status}:\n{}", self.name, last_lines(&self.log(), 40));
             }
-            let answer = self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await;
-            match answer {
-                Ok(reply) if reply.status == 200 => return,
-                other => {
-                    assert!(Instant::now() < end, "{} not ready within {timeout:?}: {other:?}", self.name);
-                }
+            match self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await {
+                Ok(reply) if reply.status == 200 => Ok(()),
+                other => Err(format!("{other:?}")),
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        })
+        .await;
     }
 
     /// Starts the node and waits until it is ready.
@@ -224,16 +221,13 @@ impl Node {
     /// # Panics
     /// If the process is not running, or does not exit in time.
     pub async fn wait_for_exit(&mut self, timeout: Duration) -> ExitStatus {
-        let end = Instant::now() + timeout;
         let process = self.process.as_mut().expect("the process was started");
-        loop {
-            if let Some(status) = process.try_wait().expect("the process can be polled") {
-                self.process = None;
-                return status;
-            }
-            assert!(Instant::now() < end, "{} is still running after {timeout:?}", self.name);
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let what = format!("{} exits", self.name);
+        let status =
+            wait::within(&what, timeout, async || process.try_wait().expect("the process can be polled"))
+                .await;
+        self.process = None;
+        status
     }
 
     /// Starts the node, expects it to fail, and returns its output.
@@ -350,7 +344,7 @@ impl Node {
 
     /// Waits until the node reports a leader, and returns the leader's ID.
     pub async fn wait_for_leader(&self) -> String {
-        wait::until(&format!("{} sees a leader", self.name), START_TIMEOUT, || async {
+        wait::within(&format!("{} sees a leader", self.name), START_TIMEOUT, || async {
             let status = self.status().await?;
             status["leader"].as_str().map(str::to_owned).ok_or_else(|| anyhow::anyhow!("{status}"))
         })

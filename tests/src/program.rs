@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use coracle_test_support::skip;
+
 static SELECTED: OnceLock<PathBuf> = OnceLock::new();
 
 /// Makes [`path`] return `program`, for a tool that takes it as an option. Only the first call has an effect.
@@ -53,7 +55,7 @@ impl Release {
     #[must_use]
     pub fn binary(self) -> Option<PathBuf> {
         let Some(directory) = std::env::var_os("CORACLE_OLD_BINS").filter(|path| !path.is_empty()) else {
-            crate::skip::missing("the released binaries: export CORACLE_OLD_BINS=$(tests/old-binary/build)");
+            skip::missing("the released binaries: export CORACLE_OLD_BINS=$(tests/old-binary/build)");
             return None;
         };
         let binary = Path::new(&directory).join(format!("coracle-{}", self.version));
@@ -69,7 +71,7 @@ pub fn installed(program: &str) -> Option<PathBuf> {
     let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
     let found = folders.map(|folder| folder.join(program)).find(|file| file.is_file());
     if found.is_none() {
-        crate::skip::missing(program);
+        skip::missing(program);
     }
     found
 }

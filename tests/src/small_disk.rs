@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::skip;
+use coracle_test_support::skip;
 
 /// A small file system, which is unmounted on drop.
 pub struct SmallDisk(PathBuf);

@@ -2,13 +2,13 @@
 
 #[path = "../build/commit.rs"]
 mod commit;
-#[path = "../../rust/tests/it/document.rs"]
-mod document;
 #[path = "program/fixture.rs"]
 mod fixture;
 
 use std::process::{Command, Output};
 use std::sync::LazyLock;
+
+use coracle_test_support::openapi;
 
 /// The discard port on loopback, where nothing listens.
 const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
@@ -241,7 +241,7 @@ fn every_command_prints_its_curl_or_reports_that_it_has_none() {
             }
             if printed {
                 let (method, target) = method_and_target(&out);
-                assert_eq!(document::fault(method, target), None, "{example:?}: {out}");
+                assert_eq!(openapi::mismatch(method, target), None, "{example:?}: {out}");
             }
             tried += 1;
         }

@@ -1,23 +1,17 @@
 //! Runs a cluster in the test's process, for unit tests that need the inside of a running node.
 
-#[path = "../../../tests/src/clock.rs"]
-mod clock;
-#[path = "../../../tests/src/ports.rs"]
-mod ports;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_store::program::NoProgram;
+use coracle_test_support::{clock, ports, wait};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use crate::state::inner::NodeInner;
 use crate::types::Member;
 use crate::{Node, Options, StartMode};
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Running nodes on the stepped clock.
 pub struct Cluster {
@@ -42,11 +36,10 @@ impl Cluster {
             nodes.push(Node::start(options, || Box::new(NoProgram)).await.unwrap().0);
         }
         for node in &nodes {
-            let deadline = Instant::now() + TIMEOUT;
-            while let Err(error) = node.read_barrier(deadline).await {
-                assert!(Instant::now() < deadline, "{error}");
-                sleep(Duration::from_millis(10)).await;
-            }
+            wait::until("the node serves reads", async || {
+                node.read_barrier(Instant::now() + wait::TIMEOUT).await
+            })
+            .await;
         }
         nodes.sort_by_key(|node| !node.is_leader());
         Self { nodes, _data: data }
@@ -64,12 +57,4 @@ impl Cluster {
 /// Returns a loopback address that no other test uses.
 pub fn reserve_address() -> SocketAddr {
     ([127, 0, 0, 1], ports::reserve()).into()
-}
-
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
 }

@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_examples::coracle_binary;
+use coracle_test_support::wait;
 
 use crate::page::{Block, Expectation, PageCommand, blocks};
-use crate::terminal::{RunningCommand, Terminal, eventually};
+use crate::terminal::{RunningCommand, Terminal};
 
-/// The timeout for a whole page.
-const PATIENCE: Duration = Duration::from_mins(1);
 /// The time given to a command that runs until it is interrupted, or that waits in another terminal.
 const MOMENT: Duration = Duration::from_secs(2);
 /// The timeout for a cluster to start, and for output that the page shows to appear.
@@ -70,9 +69,9 @@ fn ports() -> u16 {
         .expect("free ports")
 }
 
-/// Whether the command prints something or finishes in time.
-fn started(running: &RunningCommand, time_limit: Duration) -> bool {
-    eventually(time_limit, || running.ended().is_some() || !running.said().0.is_empty())
+/// Waits at most `time_limit` for the command to print something or to finish.
+fn allow_to_start(running: &RunningCommand, time_limit: Duration) {
+    _ = wait::try_blocking(time_limit, || running.ended().is_some() || !running.said().0.is_empty());
 }
 
 impl PageRunner<'_> {
@@ -112,7 +111,7 @@ impl PageRunner<'_> {
     }
 
     fn work(&mut self, blocks: &[Block]) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + wait::TIMEOUT;
         let mut here = self.terminal();
         let mut elsewhere = Vec::new();
         for block in blocks {
@@ -120,7 +119,10 @@ impl PageRunner<'_> {
                 let mut terminal = self.terminal();
                 for typed in &block.commands {
                     let running = terminal.enter(&self.as_here(&typed.text));
-                    started(&running, if typed.text.starts_with("coracle dev") { START } else { MOMENT });
+                    allow_to_start(
+                        &running,
+                        if typed.text.starts_with("coracle dev") { START } else { MOMENT },
+                    );
                     elsewhere.push((typed, running));
                 }
                 self.open.push(terminal);
@@ -130,7 +132,7 @@ impl PageRunner<'_> {
         }
         for (typed, running) in &elsewhere {
             // What it waited for may just have happened.
-            eventually(START, || running.begun() && wrong(&typed.note, running).is_none());
+            _ = wait::try_blocking(START, || running.begun() && wrong(&typed.note, running).is_none());
             self.judge(typed, running, &typed.note)?;
             if !running.begun() {
                 return Err(self.report(typed, running, "what is before it does not end"));
@@ -144,16 +146,16 @@ impl PageRunner<'_> {
         let running = here.enter(&self.as_here(&typed.text));
         let mut note = typed.note.clone();
         if note.endless {
-            started(&running, MOMENT);
+            allow_to_start(&running, MOMENT);
             // What it tells may come in more than one piece.
-            eventually(START, || wrong(&note, &running).is_none());
+            _ = wait::try_blocking(START, || wrong(&note, &running).is_none());
             if running.ended().is_none() {
                 here.interrupt();
-                eventually(START, || running.ended().is_some());
+                _ = wait::try_blocking(START, || running.ended().is_some());
                 note.exit = running.ended();
             }
         }
-        eventually(end.saturating_duration_since(Instant::now()), || running.ended().is_some());
+        _ = wait::try_blocking(end.saturating_duration_since(Instant::now()), || running.ended().is_some());
         self.judge(typed, &running, &note)?;
         if running.ended().is_none() {
             return Err(self.report(typed, &running, "it does not end"));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 pub struct Terminal {
@@ -21,20 +22,6 @@ pub struct Terminal {
 pub struct RunningCommand {
     prints: PathBuf,
     number: usize,
-}
-
-/// Polls until the condition holds, and returns whether it did so in time.
-pub fn eventually(time_limit: Duration, mut so: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + time_limit;
-    loop {
-        if so() {
-            return true;
-        }
-        if Instant::now() > end {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 impl Terminal {
@@ -87,7 +74,7 @@ impl Drop for Terminal {
         self.keys = None;
         self.interrupt();
         // A cluster that is stopped hands over and drains.
-        eventually(Duration::from_secs(15), || !matches!(self.shell.try_wait(), Ok(None)));
+        _ = wait::try_blocking(Duration::from_secs(15), || !matches!(self.shell.try_wait(), Ok(None)));
         self.signal(Signal::KILL);
         let _ = self.shell.wait();
     }

@@ -7,6 +7,7 @@ use coracle_recipes::etcd_v2::{
 };
 use coracle_recipes::{Operation, Outcome, Rejection};
 use coracle_store::{FeatureLevel, Millis, Rejection as StoreRejection, Settings, Value};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -118,7 +119,7 @@ fn verb() -> impl Strategy<Value = TreeOperation> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(60))]
+    #![proptest_config(property::runs(60))]
 
     #[test]
     fn v2_tree_agrees_with_the_model(

@@ -15,8 +15,6 @@ mod latch;
 mod lock;
 mod queue;
 mod rate;
-#[path = "../../../core/store/tests/store/runs.rs"]
-mod runs;
 mod schedule;
 mod semaphore;
 mod service;

@@ -199,14 +199,11 @@ impl EtcdMethod {
 }
 
 #[cfg(test)]
-#[path = "../../process/tests/http/reference/page.rs"]
-mod page;
-
-#[cfg(test)]
 mod tests {
     use std::fmt::Write as _;
 
     use coracle_app::auth::rules::permission_text;
+    use coracle_test_support::reference;
 
     use super::*;
 
@@ -224,10 +221,10 @@ mod tests {
         let code = |path: &str| if path.is_empty() { "none".to_owned() } else { format!("`{path}`") };
         let mut text = "| gRPC method | JSON path | Permission |\n|---|---|---|\n".to_owned();
         for method in METHODS {
-            let permission = page::inline(&permission(method.access));
+            let permission = reference::inline(&permission(method.access));
             writeln!(text, "| {} | {} | {permission} |", code(method.grpc), code(method.json)).unwrap();
         }
-        page::assert_section("permissions.md", "etcd", &text);
+        reference::assert_section("permissions.md", "etcd", &text);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Renders records as Markdown, for the terminal and for docs/reference/performance.md.
+//! Renders records as Markdown, for the terminal and for tests/bench/results/etcd.md.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

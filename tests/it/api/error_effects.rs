@@ -1,8 +1,8 @@
 //! Tests the `effect` field of errors: `none` means that nothing was changed, and a possible change is `unknown`.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestResponse};
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 
 async fn session(http: &HttpClient) -> String {
@@ -37,7 +37,7 @@ async fn stopping_node_leaves_no_claim_after_reporting_no_effect() {
         let call = here.post(&format!("/v1/locks/l/acquire?wait=5m&{with}"), "").timeout(TIMEOUT);
         let call = if key.is_empty() { call } else { call.header("idempotency-key", key) };
         calls.push(tokio::spawn(call.send()));
-        wait::until("the request is waiting", TIMEOUT, || async {
+        wait::until("the request is waiting", || async {
             let found = waiting(&there, "l").await;
             anyhow::ensure!(found.len() == n, "{found:?}");
             anyhow::Ok(())
@@ -77,7 +77,7 @@ async fn stopping_node_does_not_report_no_effect_for_applied_requests() {
     let mut answers = Vec::new();
     for (path, queue, effect) in calls {
         answers.push((tokio::spawn(here.post(&path, "").timeout(TIMEOUT).send()), effect));
-        wait::until("the request is waiting", TIMEOUT, || async {
+        wait::until("the request is waiting", || async {
             let seen = there.get(&format!("/v1/queues/{queue}")).send().await?.json();
             anyhow::ensure!(seen["waiting"] == 1 || seen["filling"]["items"] == 1, "{seen}");
             anyhow::Ok(())

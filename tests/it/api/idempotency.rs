@@ -1,7 +1,7 @@
 //! Tests that a request retried with its `Idempotency-Key` is applied once, across nodes, leader changes and restarts.
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,7 +18,7 @@ async fn a_retry_through_another_node_after_a_kill_has_one_effect() {
         .await;
     cluster.nodes[leader].kill9();
     let other = cluster.nodes[(leader + 1) % 3].http().clone();
-    let again = wait::until("a retry is answered", wait::TIMEOUT, || async {
+    let again = wait::until("a retry is answered", || async {
         let reply = other.put("/v1/kv/a", "1").header("idempotency-key", "k1").send().await?;
         anyhow::ensure!(reply.status < 500, "{reply:?}");
         anyhow::Ok(reply)

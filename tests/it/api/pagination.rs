@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_show_one_revision_during_concurrent_writes() {
@@ -60,7 +60,7 @@ async fn pages_show_one_revision_during_concurrent_writes() {
     http.put("/v1/kv/page/x", "y").expect(201).await;
     http.post("/v1/maintenance/compact?keep=0", "").expect(200).await;
     // This node may not have applied the compaction yet, and then still serves the page.
-    wait::until("the cursor expires", Duration::from_secs(20), || async {
+    wait::within("the cursor expires", Duration::from_secs(20), || async {
         let reply = http.get(&format!("/v1/kv?prefix=page/&limit=7&cursor={cursor}")).send().await?;
         anyhow::ensure!(reply.status == 410 && reply.code() == "cursor_expired", "{reply:?}");
         anyhow::Ok(())

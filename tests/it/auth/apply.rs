@@ -2,8 +2,10 @@
 
 mod access;
 
+use coracle_test_support::wait;
+
 use super::{closed, prints, run};
-use crate::supervisor::fixture::{Scene, eventually};
+use crate::supervisor::fixture::Scene;
 
 /// Settings that the server stores in another form than they are written in.
 const UNNORMALIZED: &str = r#"
@@ -287,5 +289,5 @@ async fn a_star_in_a_users_name_and_a_token_near_its_expiry_cause_warnings() {
     assert_eq!([errors(&fixture, token), errors(&fixture, token)], ["", ""]);
     let warns =
         || run(&fixture, "sleep 1; fails admin apply -f d/g --dry-run").contains("the token expires at");
-    eventually("the token nears its expiry", warns).await;
+    wait::until("the token nears its expiry", async || warns()).await;
 }

@@ -7,11 +7,10 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use coracle_client::draw_token;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::{program, wait};
-
-use crate::supervisor::fixture::eventually;
+use coracle_tests::program;
 
 /// Prepares initial members, each with its own token file, without starting them.
 fn founders(count: usize) -> Cluster {
@@ -40,11 +39,11 @@ async fn write(node: &Node, file: Option<&Path>) -> u16 {
 
 async fn is_closed_by(node: &Node, file: &Path) {
     assert_eq!((write(node, None).await, write(node, Some(file)).await), (401, 200), "{}", node.log());
-    eventually("its request is done", || !node.data().join("ADMIN").exists()).await;
+    wait::until("its request is done", async || !node.data().join("ADMIN").exists()).await;
 }
 
 async fn wait_for_log(node: &Node, text: &str) {
-    eventually(&format!("{} says {text:?}", node.name), || node.log().contains(text)).await;
+    wait::until(&format!("{} says {text:?}", node.name), async || node.log().contains(text)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,7 +189,7 @@ async fn joining_node_needs_the_token() {
     let address = listener.local_addr().unwrap();
     let absent = format!(r#"{{"name":"n3","peer":"{address}","client_url":"http://{address}"}}"#);
     let joiner = format!("Bearer {}", fs::read_to_string(&join).unwrap());
-    wait::until("the URL of n2 is listed", wait::TIMEOUT, || async {
+    wait::until("the URL of n2 is listed", || async {
         let members = http.get("/v1/members").header("authorization", &joiner).expect(200).await.json();
         let n2 = &members["items"][1];
         (n2["client_url"] == newcomer.url() && n2["role"] == "voter").then_some(()).ok_or(n2.to_string())
@@ -229,7 +228,7 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     is_closed_by(node, &second).await;
     assert_eq!(write(node, Some(&file(node))).await, 401);
     let audited = || fs::read_to_string(&audit).unwrap_or_default();
-    eventually("the request is written to disk", || {
+    wait::until("the request is written to disk", async || {
         audited().contains(r#""who":"node:n1","from":null,"what":"token rescue""#)
     })
     .await;
@@ -248,7 +247,7 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     } else {
         node.restart().await;
     }
-    eventually("the request is processed", || !request.exists()).await;
+    wait::until("the request is processed", async || !request.exists()).await;
     is_closed_by(node, &third).await;
 }
 

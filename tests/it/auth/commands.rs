@@ -1,5 +1,7 @@
 //! Tests the authentication commands, and that every other command needs only the expected permission.
 
+use coracle_test_support::wait;
+
 use super::{allow, closed, prints, run};
 use crate::supervisor::fixture::Scene;
 
@@ -234,8 +236,7 @@ async fn each_command_works_with_minimal_permissions() {
     assert_eq!(log.lines().find(|line| line.contains("permission_denied")), None);
     prints(&fixture, &[("fails c --token-file r0 lock ls", "6\n…use a prefix…")]);
     let log = || fixture.cluster.nodes[0].log();
-    crate::supervisor::fixture::eventually("a refusal would show", || log().contains("permission_denied"))
-        .await;
+    wait::until("a refusal would show", async || log().contains("permission_denied")).await;
 }
 
 #[tokio::test]

@@ -3,17 +3,17 @@
 mod issuer;
 mod rotation;
 
+use coracle_test_support::{ports, wait};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::http::TestRequest;
 use coracle_tests::node::Node;
-use coracle_tests::wait;
 use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use self::issuer::{ISSUER, Issuer, Key, State, USER, now};
 use super::{closed, prints, run};
-use crate::supervisor::fixture::{Scene, eventually};
+use crate::supervisor::fixture::Scene;
 
 async fn start() -> (Scene, Issuer, Key) {
     let mut fixture = closed().await;
@@ -43,12 +43,12 @@ fn me(fixture: &Scene, token: &str) -> TestRequest {
 }
 
 async fn logs(fixture: &Scene, text: &str) {
-    eventually(text, || fixture.cluster.nodes[0].log_since_start().contains(text)).await;
+    wait::until(text, async || fixture.cluster.nodes[0].log_since_start().contains(text)).await;
 }
 
 /// Returns the first response that is not 503, as a client would.
 async fn settled(fixture: &Scene, token: &str) -> String {
-    wait::until("the node has the keys", wait::TIMEOUT, || async {
+    wait::until("the node has the keys", || async {
         let response = me(fixture, token).send().await.unwrap().text();
         if response.contains("not_ready") { Err(response) } else { Ok(response) }
     })
@@ -91,7 +91,7 @@ async fn each_rejection_has_its_reason_in_the_response_and_the_log() {
             assert!(response.contains(reason), "{reason}: {response}");
         }
         // The audit log merges a client's rejections above ten a second, so repeat the request until it has a line.
-        wait::until(reason, wait::TIMEOUT, || async {
+        wait::until(reason, || async {
             settled(&fixture, &token).await;
             fixture.cluster.nodes[0].log().contains(reason).then_some(()).ok_or("not logged")
         })
@@ -140,7 +140,7 @@ async fn locks_waits_and_streams_outlast_their_token_and_the_issuer() {
     for line in ["t lock a --ttl 1m --note first 2>waiter", "admin.token lock a --ttl 1m --note second"] {
         waiters.push(start(line));
         let claims = || run(&fixture, "admin lock show a").matches("\"session\"").count();
-        eventually("it waits", || claims() > waiters.len()).await;
+        wait::until("it waits", async || claims() > waiters.len()).await;
     }
     run(&fixture, &format!("echo {} >new; mv new t", key.token()));
     assert_eq!(fixed.code().await, Some(6), "a stream ends when its token expires");
@@ -212,7 +212,7 @@ async fn unusable_settings_stop_the_start() {
     let folder = tempfile::tempdir().unwrap();
     let [file, missing] = ["discovery", "missing"].map(|it| folder.path().join(it).display().to_string());
     std::fs::write(&file, r#"{"jwks_uri":"/keys"}"#).unwrap();
-    let url = |start: &str| format!("{start}:{}", coracle_tests::ports::reserve());
+    let url = |start: &str| format!("{start}:{}", ports::reserve());
     for (flags, reason) in [
         (&[][..], "must be set together"),
         (&["--jwt-keys", &file], "use its jwks_uri"),

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestRequest};
-use coracle_tests::wait::{TIMEOUT, until};
 use serde_json::json;
 
 const ADMIN: &str = "cor_PLANTEDPLANTEDPLANTEDPLANTEDPLANTEDPLANTED1";
@@ -18,7 +18,7 @@ fn by(token: &str, call: TestRequest) -> TestRequest {
 /// Sets the role's rules, and returns the revision at which they take effect.
 async fn allow(http: &HttpClient, rules: &[&str]) -> u64 {
     let body = json!({ "allow": rules, "limits": { "bytes": "1GiB" } }).to_string();
-    until("the role is set", TIMEOUT, || async {
+    wait::until("the role is set", || async {
         let reply = by(ADMIN, http.put("/v1/auth/roles/team", body.clone())).send().await?;
         ensure!(reply.status < 300, "{}", reply.text());
         Ok(reply.number("revision"))
@@ -75,7 +75,7 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
     for revision in written {
         assert!(allowed.iter().any(|while_so| while_so.contains(revision)), "{revision} {allowed:?}");
     }
-    until("all nodes have the same hash and counts", TIMEOUT, || async {
+    wait::until("all nodes have the same hash and counts", || async {
         let mut states = Vec::new();
         for http in &https {
             let hash = by(ADMIN, http.get("/v1/maintenance/hash")).send().await?.json();
@@ -171,7 +171,7 @@ async fn write_rate_holds_on_every_node_and_across_restarts() {
         node.restart().await;
     }
     for http in &https {
-        let reply = until("the cluster decides on the write", TIMEOUT, || async {
+        let reply = wait::until("the cluster decides on the write", || async {
             let reply = by(TEAM, http.put("/v1/kv/team/small", "v")).send().await?;
             ensure!(reply.status < 500, "{}", reply.text());
             Ok(reply)

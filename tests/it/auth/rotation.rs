@@ -1,9 +1,9 @@
 //! Long-running commands while their credentials are replaced, in the worst order: the old ones are revoked first.
 
-use coracle_tests::wait;
+use coracle_test_support::{ports, wait};
 
 use super::{allow, closed, run};
-use crate::supervisor::fixture::{Process, Scene, eventually, gone, is_gone};
+use crate::supervisor::fixture::{Process, Scene, gone, is_gone};
 
 const REJECTED: &str = "authentication failed";
 
@@ -39,7 +39,8 @@ impl Commands {
             fixture.has(file, text).await;
         }
         let line = format!("{admin} election show a -o json");
-        eventually("the candidate waits", || run(fixture, &line).matches("\"session\"").count() > 1).await;
+        wait::until("the candidate waits", async || run(fixture, &line).matches("\"session\"").count() > 1)
+            .await;
         Self { processes, holder, blocker }
     }
 
@@ -50,10 +51,12 @@ impl Commands {
         for (file, text) in [("watch", "after"), ("worker", "after"), ("candidate", "held")] {
             fixture.has(file, text).await;
         }
-        eventually("it is registered again", || fixture.read("service").ends_with("coracle: registered\n"))
-            .await;
+        wait::until("it is registered again", async || {
+            fixture.read("service").ends_with("coracle: registered\n")
+        })
+        .await;
         let line = format!("{admin} group show a -o raw || true");
-        eventually("it is a member", || run(fixture, &line) == "1\n").await;
+        wait::until("it is a member", async || run(fixture, &line) == "1\n").await;
         for process in &mut self.processes {
             assert_eq!(process.0.try_wait().unwrap(), None);
         }
@@ -67,7 +70,7 @@ async fn all_were_rejected(fixture: &Scene) {
                 Some(fixture.read(file)).filter(|it| !it.contains(REJECTED)).map_or(Ok(()), Err),
             )
         };
-        wait::until(&format!("{file} is rejected"), wait::TIMEOUT, output).await;
+        wait::until(&format!("{file} is rejected"), output).await;
     }
 }
 
@@ -111,7 +114,7 @@ async fn commands_reload_their_certificate_and_key() {
     let fixture = Scene::new().await;
     run(&fixture, "c cert authority --dir .; c cert node n1 127.0.0.1 --dir .; c cert client ann --dir .; c cert client root --dir .
         cp ann.pem my.pem; cp ann.key my.key; c cert client ann --force --dir .");
-    let [port, peer_port] = [(); 2].map(|()| coracle_tests::ports::reserve());
+    let [port, peer_port] = [(); 2].map(|()| ports::reserve());
     let _node = fixture.start(&format!(
         "coracle serve --data tls --listen {port} --peer-listen {peer_port} --tls-cert n1.pem --tls-key n1.key \
          --tls-client-auth required --tls-client-ca clients-ca.pem --tls-client-crl clients-ca.crl 2>node"
@@ -140,8 +143,10 @@ async fn a_registered_command_outlives_a_rejection_only_if_its_token_can_be_repl
     run(&fixture, "admin token revoke t");
     assert_eq!(fixed.code().await, Some(6));
     gone(stopped).await;
-    eventually("the instance expires", || !run(&fixture, "fails admin service pick a").is_empty()).await;
+    wait::until("the instance expires", async || !run(&fixture, "fails admin service pick a").is_empty())
+        .await;
     run(&fixture, "admin token new later --role t >t");
-    eventually("it is registered again", || run(&fixture, "fails admin service pick a").is_empty()).await;
+    wait::until("it is registered again", async || run(&fixture, "fails admin service pick a").is_empty())
+        .await;
     assert!(!is_gone(kept));
 }

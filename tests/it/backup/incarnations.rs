@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use coracle_client::Coracle;
 use coracle_client::api::ClusterIdentity;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{fails, json, names, printed, run};
 
@@ -78,7 +78,7 @@ async fn an_upgraded_cluster_rotates_the_backups_of_the_previous_release() {
     cluster.nodes[0].terminate().await;
     cluster.nodes[0].program = None;
     start(&mut cluster).await;
-    wait::until("an incarnation", TIMEOUT, || async {
+    wait::until("an incarnation", || async {
         ensure!(json(cluster.folder(), &url, "snapshot save probe.snap").await["incarnation"].is_string());
         Ok(())
     })
@@ -109,7 +109,7 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
     let mut old = Vec::new();
     for is_first in [true, false] {
         start(&mut cluster).await;
-        wait::until("four backups", TIMEOUT, || async {
+        wait::until("four backups", || async {
             write(&cluster, "x").await;
             ensure!(backup_count(&cluster) >= 4);
             Ok(())
@@ -167,7 +167,7 @@ async fn replace_without_a_leader_suggests_recover() {
     let mut cluster = Cluster::start(2).await;
     cluster.nodes[1].kill9();
     let http = cluster.nodes[0].http();
-    wait::until("advice", TIMEOUT, || async {
+    wait::until("advice", || async {
         ensure!(http.get("/readyz?verbose").send().await?.text().contains("`coracle recover`"));
         Ok(())
     })

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::backup::BackupBenchmark;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -84,7 +84,7 @@ async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
     let hanging = serving(UNTIL_CLOSED, &good[..good.len() / 2], false).await;
     for (signal, left) in [(Signal::TERM, 1), (Signal::KILL, 2)] {
         let mut saving = command(folder, &hanging, "snapshot save never.snap --timeout 10m").spawn().unwrap();
-        wait::until("a non-empty temporary file", wait::TIMEOUT, || async {
+        wait::until("a non-empty temporary file", || async {
             let draft = names(folder).into_iter().find(|name| name.ends_with(".partial"));
             ensure!(draft.is_some_and(|draft| fs::metadata(folder.join(draft)).is_ok_and(|it| it.len() > 0)));
             Ok(())

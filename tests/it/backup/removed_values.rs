@@ -5,9 +5,9 @@ use std::fs::File;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coracle_raft::storage::snapshot::verify_and_summarize;
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::json;
 

@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::backup::BackupBenchmark;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -32,7 +32,7 @@ async fn stalled(node: &Node) -> TcpStream {
 }
 
 async fn wait_for_abort(node: &Node, times: usize, why: &str) {
-    wait::until(why, wait::TIMEOUT, || async {
+    wait::until(why, || async {
         let output = node.log_since_start();
         ensure!(
             output.lines().filter(|line| line.contains("backup aborted") && line.contains(why)).count()

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -26,10 +26,8 @@ async fn metric(node: &Node, name: &str) -> Option<f64> {
 }
 
 async fn above(node: &Node, name: &str, least: f64) -> f64 {
-    wait::until(name, wait::TIMEOUT, || async {
-        metric(node, name).await.filter(|value| *value > least).ok_or("not yet")
-    })
-    .await
+    wait::until(name, || async { metric(node, name).await.filter(|value| *value > least).ok_or("not yet") })
+        .await
 }
 
 const SUCCESS: &str = "coracle_backup_last_success_timestamp_seconds";
@@ -84,7 +82,7 @@ async fn periodic_save_survives_an_outage() {
     while !output.next_line().await.unwrap().unwrap().contains("no node responded") {}
     cluster.nodes[0].restart().await;
     cluster.nodes[0].http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer backups", wait::TIMEOUT, || async {
+    wait::until("two newer backups", || async {
         ensure!(revisions(&folder.join("shelf")) == [1, 1], "{:?}", names(&folder.join("shelf")));
         Ok(())
     })
@@ -114,7 +112,7 @@ async fn server_rotates_backups_and_reports_their_status() {
     let first = above(node, SUCCESS, 1e9).await;
     assert!(node.log_since_start().contains("backup failed"));
     node.http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer backups", wait::TIMEOUT, || async {
+    wait::until("two newer backups", || async {
         ensure!(revisions(&shelf) == [1, 1], "{:?}", names(&shelf));
         Ok(())
     })

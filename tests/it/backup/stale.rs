@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{command, fails, json, live_with_every_family, printed, verified};

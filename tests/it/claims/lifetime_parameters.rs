@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::Value;
 
@@ -188,7 +188,7 @@ fn families() -> Vec<Family> {
 
 async fn until_there(http: &HttpClient, family: &Family, wanted: bool, time_limit: Duration) {
     let what = format!("{}: the claim is {}", family.name, if wanted { "there" } else { "gone" });
-    wait::until(&what, time_limit, || async {
+    wait::within(&what, time_limit, || async {
         let seen = http.get(family.look).send().await?;
         anyhow::ensure!((family.there)(seen.status, &seen.json()) == wanted, "{seen:?}");
         anyhow::Ok(())

@@ -7,9 +7,9 @@ mod resume;
 mod retries;
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::http::{HttpClient, TestResponse};
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -45,7 +45,7 @@ fn stay(node: &Node, path: &str) -> JoinHandle<TestResponse> {
 
 /// Waits until `count` requests are waiting on a node.
 async fn waiting(node: &Node, count: usize) {
-    wait::until("the expected number of requests are waiting", TIMEOUT, || async {
+    wait::until("the expected number of requests are waiting", || async {
         let metrics = node.http().get("/metrics").send().await?.text();
         let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests "));
         ensure!(line == Some(&format!("coracle_parked_requests {count}")), "{line:?}");
@@ -61,7 +61,7 @@ async fn taken_back(node: &Node) {
     let session = open(node.http()).await;
     let lock = format!("/v1/locks/{session}");
     let in_line = async |count: usize| {
-        wait::until("the wait queue has the expected length", TIMEOUT, || async {
+        wait::until("the wait queue has the expected length", || async {
             let response = http.get(&lock).send().await?;
             ensure!(response.status == 200 && response.array("waiters").len() == count, "{response:?}");
             Ok(())

@@ -1,7 +1,7 @@
 //! Tests that messages are delivered only to receivers that are still connected.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
 use super::{begin, give_up_under_way, open, stay, taken_back, waiting};
@@ -109,7 +109,7 @@ async fn single_consumer_does_not_wait_behind_an_orphaned_session() {
     waiting(node, 1).await;
     node.pause();
     http.post("/v1/queues/q/messages", "x").expect(201).await;
-    wait::until("it was not collected", TIMEOUT, || async {
+    wait::until("it was not collected", || async {
         anyhow::ensure!(http.get("/v1/queues/q").send().await?.json()["ready"] == 1);
         Ok(())
     })

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestRequest, TestResponse};
-use coracle_tests::wait;
 use reqwest::Method;
 use serde_json::Value;
 use tokio::task::JoinHandle;
-
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A kind of waiting request. In its templates, `{n}` is the object, `{who}` the caller, `{by}` the caller's lifetime
 /// parameter, `{holder}` the blocking session, `{first}` the session that was granted first, and `{rev}` the initial
@@ -305,7 +303,7 @@ impl Case {
         let line = self.kind.call.replace("{by}", &by).replace("?&", "?").replace("&&", "&");
         let line = line.replace("{who}", &format!("caller{caller}"));
         let (method, path, body) = self.line(&line);
-        let call = http.call(method, &path).body(body).timeout(PATIENCE);
+        let call = http.call(method, &path).body(body).timeout(TIMEOUT);
         match self.by {
             By::Ttl | By::Key | By::SessionAndKey => {
                 call.header("idempotency-key", &format!("{}-{caller}", self.name))
@@ -328,7 +326,7 @@ async fn parked(http: &HttpClient) -> anyhow::Result<u64> {
 }
 
 async fn until_parked(http: &HttpClient, count: u64, calls: &[Waiter], what: &str) {
-    wait::until(&format!("{what}: {count} wait"), PATIENCE, || async {
+    wait::until(&format!("{what}: {count} wait"), || async {
         let found = parked(http).await?;
         ensure!(found == count, "{found} wait");
         Ok(())
@@ -339,15 +337,12 @@ async fn until_parked(http: &HttpClient, count: u64, calls: &[Waiter], what: &st
 
 /// Repeats the request on another node, retrying until there is a leader to respond.
 async fn again(case: Arc<Case>, http: HttpClient, session: String) -> anyhow::Result<TestResponse> {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        let reply = case.call(&http, 0, &session).send().await;
-        match reply {
-            Ok(reply) if reply.status < 500 => return Ok(reply),
-            other if Instant::now() >= end => return other,
-            _ => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    Ok(wait::until("a leader responds", async || {
+        let reply = case.call(&http, 0, &session).send().await?;
+        anyhow::ensure!(reply.status < 500, "{reply:?}");
+        Ok(reply)
+    })
+    .await)
 }
 
 async fn open(http: &HttpClient) -> String {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use coracle_client::api::Span;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
 use super::{give_up_under_way, open, taken_back};
@@ -41,7 +41,7 @@ async fn retried_session_open_returns_the_remaining_ttl() {
     let call = || http.post("/v1/sessions?ttl=10m&idempotency_key=k", "");
     let id = call().expect(201).await.string("id");
     let begun = Instant::now();
-    wait::until("the remaining ttl decreases", TIMEOUT, || async {
+    wait::until("the remaining ttl decreases", || async {
         let left: Span = call().expect(201).await.string("valid_for").parse()?;
         ensure!(
             !left.is_zero() && left.as_duration() < Duration::from_secs(599),
@@ -79,7 +79,7 @@ async fn retried_stream_renews_before_reporting_validity() {
         let path = format!("/v1/{path}?hold=true&ttl=10m&idempotency_key={path}");
         let first = http.stream(Method::POST, &path).await.unwrap().next().await.expect("a frame");
         let session = first["session"].as_str().expect("a session");
-        wait::until("the ttl is counting down", TIMEOUT, || async {
+        wait::until("the ttl is counting down", || async {
             ensure!(left(session).await < Duration::from_secs(598));
             Ok(())
         })

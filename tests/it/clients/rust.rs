@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use coracle_client::api::{ErrorCode, SubscriptionConfig};
 use coracle_client::{Acquire, Coracle, Error, LossReason, Session};
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 use futures::FutureExt;
 use serde_json::json;
 use tokio::time::timeout;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A ttl so long that nothing expires or is renewed during a test.
 const LONG: Duration = Duration::from_hours(1);
@@ -31,7 +29,7 @@ fn claims(client: &Coracle) -> [Acquire; 3] {
 
 /// Waits until the session has the given numbers of holds and of wait queue positions.
 async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
-    wait::until("the session has the expected holds and waits", PATIENCE, || async {
+    wait::until("the session has the expected holds and waits", || async {
         let info = client.sessions().show(session.id()).await.unwrap();
         if (info.holds.len(), info.waits.len()) == counts { Ok(()) } else { Err(format!("{info:?}")) }
     })
@@ -93,7 +91,7 @@ async fn abandoned_wait_keeps_neither_position_nor_grant() {
         let other = client.lock("x").acquire().await.unwrap();
         let mut call = match count {
             1 => client.lock("x").session(&session).wait(LONG).acquire().map(drop).boxed(),
-            _ => locks.acquire_all(session.id(), &both, PATIENCE).map(drop).boxed(),
+            _ => locks.acquire_all(session.id(), &both, TIMEOUT).map(drop).boxed(),
         };
         give_up(&mut call, has(&client, &session, (0, count))).await;
         if is_granted {
@@ -116,7 +114,7 @@ async fn abandoned_barrier_entry_can_be_repeated_immediately() {
             let now = info.number("generation");
             if info.number("waiting") == 1 && now > generation { Ok(now) } else { Err(info.text()) }
         };
-        wait::until("a client is waiting", PATIENCE, fetch_state).await
+        wait::until("a client is waiting", fetch_state).await
     };
     let enter = barrier.enter("a").wait(LONG);
     for enter in [enter.clone(), enter.clone().session(&session), enter.ttl(LONG)] {
@@ -139,7 +137,7 @@ async fn broken_lock_is_reported_on_release_and_to_listeners() {
         // By then a long poll is usually waiting. The client must notice the break either way.
         give_up(held.lost(), tokio::time::sleep(Duration::from_millis(1200))).await;
         client.locks().break_holds("x", "test").await.unwrap();
-        assert_eq!(timeout(PATIENCE, held.lost()).await, Ok(LossReason::Revoked));
+        assert_eq!(timeout(TIMEOUT, held.lost()).await, Ok(LossReason::Revoked));
     }
 }
 
@@ -154,7 +152,7 @@ async fn removed_group_member_does_not_rejoin() {
         if reports {
             member.report(50);
         }
-        timeout(PATIENCE, member.removed()).await.expect("it is told");
+        timeout(TIMEOUT, member.removed()).await.expect("it is told");
         assert_eq!(group.show().await.unwrap().size, 1);
     }
 }
@@ -181,7 +179,7 @@ async fn a_consumer_whose_calls_are_dropped_gets_each_message_once() {
     for (number, text) in ["a", "b", "c"].into_iter().enumerate() {
         topic.publish(text).await.unwrap();
         assert!(number == 0 || consume.next().now_or_never().is_none());
-        let delivery = timeout(PATIENCE, consume.next()).await.unwrap().unwrap();
+        let delivery = timeout(TIMEOUT, consume.next()).await.unwrap().unwrap();
         assert_eq!((delivery.bytes(), delivery.deliveries()), (text.as_bytes(), 1));
         consume.done(delivery);
     }
@@ -210,7 +208,7 @@ async fn a_guard_is_released_when_its_runtime_ends() {
         let main = async move { outlives.then_some(own.lock("x").ttl(LONG).acquire().await.unwrap()) };
         let program = move || builder.enable_all().build().unwrap().block_on(main);
         drop(std::thread::spawn(program).join().unwrap());
-        client.lock("x").wait(PATIENCE).acquire().await.unwrap().release().await.unwrap();
+        client.lock("x").wait(TIMEOUT).acquire().await.unwrap().release().await.unwrap();
     }
 }
 
@@ -252,7 +250,7 @@ async fn a_broadcast_is_received_once_per_generation() {
     cluster.nodes[0].http().put("/v1/queues/q", config).expect(201).await;
     let queue = client.queue("q");
     queue.send("x").await.unwrap();
-    let received = queue.receive_broadcast(0, PATIENCE).await.unwrap().unwrap();
+    let received = queue.receive_broadcast(0, TIMEOUT).await.unwrap().unwrap();
     let generation = received.generation.unwrap();
     assert_eq!((received.items.len(), queue.search().generation(generation).await.unwrap().len()), (1, 1));
     assert!(queue.receive_broadcast(generation, Duration::from_millis(10)).await.unwrap().is_none());

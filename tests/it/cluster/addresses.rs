@@ -1,9 +1,9 @@
 //! Tests that members find each other after restarts at other IP addresses.
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 
 /// A name that keeps resolving to the node's first IP address, as it does in a DNS cache.
 fn host_name(node: &Node) -> String {
@@ -31,7 +31,7 @@ async fn a_rolling_restart_at_new_ip_addresses_does_not_wait_for_dns() {
         let host = format!("127.0.0.{}", moved + 2);
         restart_at(&mut cluster.nodes[moved], &host).await;
         for next in &cluster.nodes[moved + 1..] {
-            wait::until("the new address is saved", TIMEOUT, || async {
+            wait::until("the new address is saved", || async {
                 ensure!(std::fs::read_to_string(next.data().join("ADDRESSES"))?.contains(&host), "not yet");
                 Ok(())
             })

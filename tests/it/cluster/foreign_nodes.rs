@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::files;
 use coracle_tests::node::{Node, START_TIMEOUT};
-use coracle_tests::wait;
 
 async fn writes(node: &Node) {
-    wait::until("a write", START_TIMEOUT, || async {
+    wait::within("a write", START_TIMEOUT, || async {
         let reply = node.http().put("/v1/kv/a", "1").timeout(Duration::from_secs(3)).send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())
@@ -60,7 +60,7 @@ async fn foreign_node_does_not_stop_members_with_data() {
     lost.restart().await;
     cluster.nodes[0].start();
     let warned = "n3 at 127.0.0.1";
-    wait::until("the foreign node is detected", START_TIMEOUT, || async {
+    wait::within("the foreign node is detected", START_TIMEOUT, || async {
         let log = cluster.nodes[0].log();
         anyhow::ensure!(log.contains(warned) && log.contains("without --initial-cluster"), "{log}");
         anyhow::Ok(())
@@ -80,7 +80,7 @@ async fn bootstrap_typo_stops_only_the_misconfigured_node() {
     // Start in the order that makes the correctly configured members meet the misconfigured one first.
     cluster.nodes[2].start();
     cluster.nodes[0].start();
-    wait::until("the nodes have contacted each other", START_TIMEOUT, || async {
+    wait::within("the nodes have contacted each other", START_TIMEOUT, || async {
         let log = cluster.nodes[0].log();
         anyhow::ensure!(log.contains("--cluster-token differs"), "{log}");
         anyhow::Ok(())

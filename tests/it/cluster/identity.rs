@@ -4,15 +4,16 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::{files, program, wait};
+use coracle_tests::{files, program};
 
 /// Writes through a running node, so that there is data to lose.
 async fn write(cluster: &Cluster, through: usize, prefix: &str) {
     for n in 0..20 {
         let path = format!("/v1/kv/{prefix}/{n}");
-        wait::until("a write", Duration::from_secs(20), || async {
+        wait::within("a write", Duration::from_secs(20), || async {
             let reply = cluster.nodes[through].http().put(&path, "x").send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             anyhow::Ok(())

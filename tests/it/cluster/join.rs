@@ -3,17 +3,18 @@
 use std::fs;
 use std::path::Path;
 
+use coracle_test_support::{ports, wait};
 use coracle_tests::cluster::{Cluster, STABLE_TIMEOUTS};
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::{ports, program, wait};
+use coracle_tests::program;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Waits until the node's log contains `words`.
 pub async fn wait_for_log(node: &mut Node, words: &str) {
-    wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
+    wait::until(&format!("{} says {words:?}", node.name), || async {
         anyhow::ensure!(node.log().contains(words), "{}", node.log());
         anyhow::Ok(())
     })
@@ -145,7 +146,7 @@ fn nameless(data: &Path, join: Option<&str>) -> (Process, HttpClient) {
 }
 
 async fn name(http: &HttpClient) -> String {
-    wait::until("it is a member", wait::TIMEOUT, || async {
+    wait::until("it is a member", || async {
         let status = http.get("/v1/cluster").send().await?.json();
         anyhow::ensure!(status["leader"].is_string() && status["role"] == "voter", "{status}");
         Ok::<_, anyhow::Error>(status["name"].as_str().unwrap_or_default().to_owned())
@@ -200,7 +201,7 @@ async fn a_dead_member_is_replaced_by_one_command() {
     wait_for_log(&mut new, "cluster replace").await;
     let line = format!("cluster replace {name} -o json");
     // With the raised election timeout, the leader notices the failure later than the command waits for it.
-    let (code, output) = wait::until("the member is reported as down", 2 * wait::TIMEOUT, || async {
+    let (code, output) = wait::within("the member is reported as down", 2 * wait::TIMEOUT, || async {
         let url = url.clone();
         let line = line.clone();
         let (code, output) =
@@ -266,7 +267,7 @@ async fn dead_member_is_unhealthy_when_another_node_has_its_address() {
         node.start();
     }
     cluster.ready().await;
-    wait::until("n3 has announced its URL", wait::TIMEOUT, || async {
+    wait::until("n3 has announced its URL", || async {
         let members = members(&cluster).await;
         anyhow::ensure!(members.iter().all(|member| member["client_url"] != ""), "{members:?}");
         anyhow::Ok(())

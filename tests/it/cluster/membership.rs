@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::check;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::node::Node;
-use coracle_tests::wait;
 use serde_json::Value;
 
 /// Retains so little log that a new member needs a snapshot. Only a checkpoint purges the log.
@@ -76,7 +76,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
         cluster.nodes[leader].kill9();
     }
     let http = cluster.nodes[3].http().clone();
-    wait::until("a write with the new member's vote", Duration::from_secs(20), || async {
+    wait::within("a write with the new member's vote", Duration::from_secs(20), || async {
         let reply = http.put("/v1/kv/after", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())
@@ -137,7 +137,7 @@ async fn unsafe_membership_changes_are_rejected() {
     let alive = (0..3).find(|index| *index != dead && *index != leader).expect("three");
     let id = |index: usize| format!("n{}", index + 1);
     let alive = member(&http, &id(alive)).await["id"].as_str().expect("an id").to_owned();
-    let refused = wait::until("the dead member is detected", Duration::from_secs(20), || async {
+    let refused = wait::within("the dead member is detected", Duration::from_secs(20), || async {
         let members = http.get("/v1/members").send().await?.json();
         let down =
             members["items"].as_array().is_some_and(|items| items.iter().any(|item| item["state"] == "down"));
@@ -228,7 +228,7 @@ async fn member(http: &HttpClient, name: &str) -> Value {
 /// Promotes a learner as soon as it has caught up.
 async fn promote(http: &HttpClient, member: &Value) {
     let path = format!("/v1/members/{}/promote", member["id"].as_str().expect("an id"));
-    wait::until("the learner has caught up", Duration::from_secs(40), || async {
+    wait::within("the learner has caught up", Duration::from_secs(40), || async {
         let reply = http.post(&path, "").timeout(Duration::from_secs(40)).send().await?;
         anyhow::ensure!(reply.status == 200 && reply.json()["role"] == "voter", "{reply:?}");
         anyhow::Ok(())

@@ -3,10 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
+use coracle_test_support::{ports, wait};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::{files, ports, program, wait};
+use coracle_tests::{files, program};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::json;
 
@@ -229,7 +230,7 @@ async fn each_member_replaces_itself_only_with_the_option() {
         assert!(id(node).await.parse::<u64>().unwrap() > 3);
     }
     assert_have_data(&cluster.nodes[..3]).await;
-    wait::until("the removals are audited", wait::TIMEOUT, || async {
+    wait::until("the removals are audited", || async {
         let audit = fs::read_to_string(cluster.folder().join("audit"))?;
         anyhow::ensure!(audit.matches("serve --auto-replace").count() >= 3, "{audit}");
         Ok(())

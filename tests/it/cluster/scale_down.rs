@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use coracle_test_support::wait;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, TIMEOUT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_surplus_members_are_removed_and_only_while_the_others_are_up() {
@@ -31,7 +31,7 @@ async fn only_surplus_members_are_removed_and_only_while_the_others_are_up() {
     assert_eq!(run("scale-down db --replicas 0").0, 2);
     assert!(run("scale-down db --replicas 4 --timeout 0s").1.contains("not a voter yet member=db-3"));
     nodes[2].kill9();
-    wait::until("the member counts as down", TIMEOUT, || async {
+    wait::until("the member counts as down", || async {
         let (code, text) = run("scale-down db --replicas 11 --timeout 0s");
         anyhow::ensure!(code == 5 && text.contains("member=db-2"), "{text}");
         Ok(())

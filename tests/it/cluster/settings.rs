@@ -3,11 +3,10 @@
 use std::process::Command;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait;
-use coracle_tests::wait::{TIMEOUT, until};
 use serde_json::Value;
 
 const GIB: u64 = 1 << 30;
@@ -37,7 +36,7 @@ async fn settings(node: &Node) -> Value {
 }
 
 async fn has(node: &Node, name: &str, value: u64) {
-    until(&format!("{name} is {value} at {}", node.name), TIMEOUT, || async {
+    wait::until(&format!("{name} is {value} at {}", node.name), || async {
         let settings = node.status().await?["settings"].clone();
         ensure!(settings[name] == value, "{settings}");
         Ok(())
@@ -61,7 +60,7 @@ async fn flags_of_one_member_are_ignored_with_a_warning() {
     let one = cluster.follower().await;
     restart(&mut cluster, one, &["--quota", "1KiB", "--history-count", "10"]).await;
     lead(&mut cluster, one).await;
-    until("the node logs the differing setting", TIMEOUT, || async {
+    wait::until("the node logs the differing setting", || async {
         let log = cluster.nodes[one].log();
         let logged = log.lines().filter(|line| line.contains(DIFFERS)).count();
         ensure!(logged == 2 && log.contains("--quota") && log.contains("--history-count"), "{log}");
@@ -114,7 +113,7 @@ async fn a_setting_that_outlasts_its_flag_is_logged() {
     let is_about_it = |line: &str| {
         line.contains("stays in force") && line.contains("--history-count") && line.contains("77")
     };
-    wait::until("the log line", wait::TIMEOUT, || async {
+    wait::until("the log line", || async {
         node.log_since_start().lines().any(is_about_it).then_some(()).ok_or("none")
     })
     .await;
@@ -157,7 +156,7 @@ async fn new_cluster_adopts_the_settings_that_its_members_agree_on() {
         "{initial_settings}"
     );
     cluster.nodes[2].restart().await;
-    until("the third node logs the differing setting", TIMEOUT, || async {
+    wait::until("the third node logs the differing setting", || async {
         let log = cluster.nodes[2].log();
         ensure!(log.contains(DIFFERS), "{log}");
         Ok(())

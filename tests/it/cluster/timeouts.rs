@@ -1,8 +1,8 @@
 //! `--heartbeat-interval` and `--election-timeout` on real processes. The simulator checks their effect on failover time.
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{TIMEOUT, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_with_short_timeouts_survives_the_loss_of_its_leader() {
@@ -18,7 +18,7 @@ async fn a_cluster_with_short_timeouts_survives_the_loss_of_its_leader() {
     }
     cluster.ready().await;
     for node in &cluster.nodes {
-        until("the node logs the timing that it runs with", TIMEOUT, || async {
+        wait::until("the node logs the timing that it runs with", || async {
             let log = node.log();
             ensure!(log.contains("heartbeat_interval=50ms election_timeout=200ms"), "{log}");
             Ok(())
@@ -41,7 +41,7 @@ async fn a_cluster_with_short_timeouts_survives_the_loss_of_its_leader() {
 
 /// Retries, because short timeouts can cause additional elections on a busy machine.
 async fn put(cluster: &Cluster, node: usize, key: &str) {
-    until("the write succeeds", TIMEOUT, || async {
+    wait::until("the write succeeds", || async {
         let reply = cluster.nodes[node].http().put(&format!("/v1/kv/{key}"), "value").send().await?;
         ensure!(matches!(reply.status, 200 | 201), "{reply:?}");
         Ok(())

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Result, ensure};
+use coracle_test_support::{ports, skip, wait};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{ports, skip, wait};
 use tokio::process::{Child, Command};
 
 use super::rotation::{NAME, Scenario, call_each};
@@ -171,7 +171,7 @@ async fn host_names_and_other_search_domains_resolve() {
     );
     let _nginx = spawn(&nginx, &["-e", "stderr", "-p", ".", "-c", ""], folders[2].path(), &sites);
     for host in ["mail", "mail.corp.test", "web", "web.service.coracle", "127.0.0.1:81", "127.0.0.1:82"] {
-        wait::until(host, wait::TIMEOUT, || async {
+        wait::until(host, || async {
             let output = Command::new("curl").args(["-sS", "--noproxy", "*", host]).output().await?;
             ensure!(output.stdout == b"reached", "{output:?}");
             Ok(())

@@ -7,8 +7,8 @@ mod rotation;
 use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
+use coracle_test_support::ports;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::ports;
 use coracle_tests::program::installed;
 use tokio::process::Command;
 

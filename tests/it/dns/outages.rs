@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{dig, free_address, installed, start};
 
 /// Waits until the output of `dig NAME.coracle` contains all of `parts`.
 async fn until_answer(server: SocketAddr, name: &str, parts: &[&str]) {
-    wait::until(&format!("{name} has {parts:?}"), TIMEOUT, || async {
+    wait::until(&format!("{name} has {parts:?}"), || async {
         let output = dig(server, &format!("{name}.coracle")).await?;
         ensure!(parts.iter().all(|part| output.contains(part)), "{output}");
         Ok(())
@@ -39,7 +39,7 @@ async fn services_outlast_the_majority_and_leaders_do_not() {
     // A node that restarts alone cannot know whether a service was registered meanwhile.
     cluster.nodes[0].terminate().await;
     cluster.nodes[0].start();
-    wait::until("the service is served from the disk", TIMEOUT, || async {
+    wait::until("the service is served from the disk", || async {
         let output = dig(server, "web.service.coracle").await?;
         ensure!(!output.contains("SERVFAIL"), "{output}");
         assert!(output.contains("10.0.0.7"), "{output}");
@@ -68,10 +68,8 @@ async fn a_missing_role_is_reported_until_it_is_created() {
     let until_reported = async |line: &str, metric: &str| {
         let metrics = node.http().get("/metrics").header("authorization", &bearer).expect(200).await.text();
         assert!(metrics.contains(metric), "{metrics}");
-        wait::until(line, TIMEOUT, || async {
-            if node.log().contains(line) { Ok(()) } else { Err(node.log()) }
-        })
-        .await;
+        wait::until(line, || async { if node.log().contains(line) { Ok(()) } else { Err(node.log()) } })
+            .await;
     };
     let problem = "the role in --dns-role does not exist";
     until_answer(server, "web.service", &["SERVFAIL", problem]).await;

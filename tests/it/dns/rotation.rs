@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -88,7 +88,7 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
         for index in 0..instances.len() {
             let new = self.start(&http, instances[index].number + 10).await;
             let old = std::mem::replace(&mut instances[index], new);
-            wait::until("the instance is deregistered", TIMEOUT, || async {
+            wait::until("the instance is deregistered", || async {
                 let reply = http.delete(&path(old.number)).send().await?;
                 ensure!(matches!(reply.status, 200 | 404), "{reply:?}");
                 Ok(())
@@ -107,7 +107,7 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
 
     async fn start(&self, http: &HttpClient, number: u8) -> Instance {
         let instance = self.listen(number).await;
-        wait::until("the instance is registered", TIMEOUT, || async {
+        wait::until("the instance is registered", || async {
             let reply = http.put(&path(number), self.description(number)).send().await?;
             ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -138,7 +138,7 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
     /// Waits until each of these instances has responded.
     async fn until_reaches(&self, expected: &[u8]) {
         let missing = Cell::new(expected.iter().copied().collect::<BTreeSet<_>>());
-        wait::until("every instance responds", TIMEOUT, || async {
+        wait::until("every instance responds", || async {
             let responded = self.sample().await?;
             let left = &missing.take() - &responded;
             missing.set(left.clone());
@@ -152,14 +152,14 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
     async fn until_only(&self, cluster: &Cluster, expected: &[u8]) {
         // A node that lags could return a removed instance to the client after a good sample.
         for node in &cluster.nodes {
-            wait::until("the node has applied the removal", TIMEOUT, || async {
+            wait::until("the node has applied the removal", || async {
                 let reply = node.http().get("/v1/services/web?healthy=true").send().await?;
                 ensure!(reply.status == 200 && reply.json()["healthy"] == expected.len(), "{reply:?}");
                 Ok(())
             })
             .await;
         }
-        wait::until(&format!("only {expected:?} respond"), TIMEOUT, || async {
+        wait::until(&format!("only {expected:?} respond"), || async {
             let responded = self.sample().await?;
             ensure!(responded == expected.iter().copied().collect(), "responses from {responded:?}");
             Ok(())

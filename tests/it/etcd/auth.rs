@@ -7,9 +7,9 @@ mod matrix;
 mod revocation;
 mod users;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{FrameReader, HttpClient};
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ impl Node {
 
     /// Waits for an audit log line that contains all of `words`.
     async fn audits(&self, words: &[&str]) {
-        wait::until("a line of the audit log", TIMEOUT, || async {
+        wait::until("a line of the audit log", || async {
             let log = self.cluster.nodes[0].log();
             let is_there = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
             is_there.then_some(()).ok_or_else(|| format!("none with {words:?}"))

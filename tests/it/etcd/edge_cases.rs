@@ -2,10 +2,10 @@
 
 use std::process::Output;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::program;
-use coracle_tests::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ async fn lease_watchers_and_holders_are_notified_of_its_end() {
     let mut hold = http.stream(Method::POST, &format!("{path}/hold")).await.unwrap();
     hold.next().await.unwrap();
     let poll = tokio::spawn(http.get(&format!("{path}?wait=5m&after=1")).timeout(4 * TIMEOUT).send());
-    coracle_tests::wait::until("the long poll", TIMEOUT, || async {
+    wait::until("the long poll", || async {
         anyhow::ensure!(http.get("/metrics").send().await?.text().contains("coracle_parked_requests 1"));
         Ok(())
     })

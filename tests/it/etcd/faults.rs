@@ -1,9 +1,9 @@
 //! Tests etcd leases, lock wait queues and membership while nodes are killed and stopped.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -215,7 +215,7 @@ async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
     assert_eq!((&added["name"], &added["isLearner"]), (&Value::Null, &json!(true)));
     assert_eq!(refused(http, "cluster/member/add", urls, 400).await, "etcdserver: Peer URLs already exists");
     new.restart().await;
-    wait::until("the member becomes a voter", TIMEOUT, || async {
+    wait::until("the member becomes a voter", || async {
         let member = &v3(http, "cluster/member/list", json!({})).await["members"][1];
         anyhow::ensure!(
             member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(),

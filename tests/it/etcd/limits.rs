@@ -1,8 +1,8 @@
 //! Tests the capacity limits of the etcd APIs, and clients that are late, slow or silent.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -19,7 +19,7 @@ async fn begin(address: &str, line: &str, body: &str, more: usize) -> TcpStream 
 }
 
 async fn until_unsent(http: &HttpClient, is: impl Fn(u64) -> bool) {
-    wait::until("the expected number of bytes are in transit", TIMEOUT, || async {
+    wait::until("the expected number of bytes are in transit", || async {
         let metrics = http.get("/metrics").send().await?.text();
         let bytes = metrics.lines().find_map(|line| line.strip_prefix("coracle_unsent_bytes ")?.parse().ok());
         anyhow::ensure!(bytes.is_some_and(&is), "{bytes:?}");
@@ -132,7 +132,7 @@ async fn http_1_waiter_is_probed() {
         let stream = begin(&address, request, &body, 0).await;
         let ports =
             [stream.peer_addr(), stream.local_addr()].map(|end| format!(":{:04X}", end.unwrap().port()));
-        wait::until(request, TIMEOUT, || async {
+        wait::until(request, || async {
             let table = std::fs::read_to_string("/proc/net/tcp")?;
             let mut rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
             let row = rows.find(|row| row[1].ends_with(&ports[0]) && row[2].ends_with(&ports[1]));
@@ -144,7 +144,7 @@ async fn http_1_waiter_is_probed() {
 }
 
 async fn until_alarms(http: &HttpClient, expected: &Value) {
-    wait::until("the alarms", TIMEOUT, || async {
+    wait::until("the alarms", || async {
         let alarm = &v3(http, "maintenance/alarm", json!({})).await["alarms"][0]["alarm"];
         anyhow::ensure!(alarm == expected, "{alarm}");
         Ok(())

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
 use super::{b64, put, refused, v3, watch};
@@ -12,8 +12,8 @@ use super::{b64, put, refused, v3, watch};
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// Waits until the series has a value for which `holds` is true.
-async fn until(http: &HttpClient, series: &str, holds: impl Fn(f64) -> bool) {
-    wait::until(series, TIMEOUT, || async {
+async fn wait_for_series(http: &HttpClient, series: &str, holds: impl Fn(f64) -> bool) {
+    wait::until(series, || async {
         let text = http.get("/metrics").send().await?.text();
         let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
         anyhow::ensure!(value.is_some_and(&holds), "{value:?}");
@@ -46,10 +46,15 @@ async fn calls_are_counted_by_status_code_and_a_stream_when_it_ends() {
         (format!("grpc_server_started_total{{{of_watch}"), 1.0),
         (format!("grpc_server_handled_total{{grpc_code=\"OK\",{of_watch}"), 0.0),
     ] {
-        until(http, &series, exactly(count)).await;
+        wait_for_series(http, &series, exactly(count)).await;
     }
     drop(stream);
-    until(http, &format!("grpc_server_handled_total{{grpc_code=\"Canceled\",{of_watch}"), exactly(1.0)).await;
+    wait_for_series(
+        http,
+        &format!("grpc_server_handled_total{{grpc_code=\"Canceled\",{of_watch}"),
+        exactly(1.0),
+    )
+    .await;
 
     let text = http.get("/metrics").header("accept", "text/plain").expect(200).await.text();
     assert!(
@@ -69,16 +74,18 @@ async fn a_lost_member_and_a_lost_leader_show_in_the_series_that_etcds_alerts_us
     let http = &cluster.nodes[0].http().clone();
     let other =
         cluster.nodes[1].status().await.unwrap()["member_id"].as_str().unwrap().parse::<u64>().unwrap();
-    until(http, "etcd_server_has_leader", exactly(1.0)).await;
+    wait_for_series(http, "etcd_server_has_leader", exactly(1.0)).await;
     for series in [
         "etcd_server_leader_changes_seen_total".to_owned(),
         format!("etcd_network_peer_round_trip_time_seconds_count{{To=\"{other:x}\"}}"),
         format!("etcd_network_peer_sent_bytes_total{{To=\"{other:x}\"}}"),
     ] {
-        until(http, &series, |value| value > 0.0).await;
+        wait_for_series(http, &series, |value| value > 0.0).await;
     }
     cluster.nodes[1].kill9();
-    until(http, &format!("etcd_network_peer_sent_failures_total{{To=\"{other:x}\"}}"), |value| value > 3.0)
-        .await;
-    until(http, "etcd_server_has_leader", exactly(0.0)).await;
+    wait_for_series(http, &format!("etcd_network_peer_sent_failures_total{{To=\"{other:x}\"}}"), |value| {
+        value > 3.0
+    })
+    .await;
+    wait_for_series(http, "etcd_server_has_leader", exactly(0.0)).await;
 }

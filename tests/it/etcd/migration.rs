@@ -11,9 +11,10 @@ use std::path::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use coracle_etcd_file::{KeyEntry, Lease, SnapshotChunks, SnapshotContents};
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::{program, wait};
+use coracle_tests::program;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -13,8 +13,8 @@ mod v2;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::http::{FrameReader, HttpClient};
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ fn number(text: &Value) -> u64 {
 
 async fn has_keys(http: &HttpClient, start: &str, end: &str, count: u64) {
     let range = json!({"key": b64(start), "range_end": b64(end), "count_only": true}).to_string();
-    wait::until("the number of keys", TIMEOUT, || async {
+    wait::until("the number of keys", || async {
         let reply = http.post("/v3/kv/range", range.clone()).send().await?;
         anyhow::ensure!(reply.status == 200 && number(&reply.json()["count"]) == count, "{reply:?}");
         Ok(())

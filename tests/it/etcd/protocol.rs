@@ -1,8 +1,8 @@
 //! Tests the ports, host names, framing and input validation of the etcd APIs.
 
+use coracle_test_support::ports;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::ports;
 use serde_json::json;
 
 use super::{b64, grpc, refused, v3};

@@ -1,7 +1,7 @@
 //! Tests that the etcd API and the native API read each other's writes.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{TIMEOUT, until};
 use serde_json::{Value, json};
 
 use super::{b64, has_keys, number, put, refused, v3, watch};
@@ -120,7 +120,7 @@ async fn a_quiet_watch_resumes_after_automatic_compaction_and_a_restart() {
     for value in ["a", "b", "c", "d"] {
         put(&http, "other", value, 0).await;
     }
-    until("the history is compacted", TIMEOUT, || async {
+    wait::until("the history is compacted", || async {
         let read = http.get(&format!("/v1/kv/other?revision={}", created_at + 2)).send().await?;
         anyhow::ensure!(read.status == 410, "{read:?}");
         anyhow::Ok(())

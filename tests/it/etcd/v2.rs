@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait;
 use serde_json::Value;
 
 const ROUNDS: u64 = 30;
 
 /// Counts up to `goal` with compare-and-swap, retrying after a 500 as a client would.
 async fn count_to(http: &HttpClient, goal: u64) {
-    wait::until("the count is reached", wait::TIMEOUT, || async {
+    wait::until("the count is reached", || async {
         loop {
             let read = http.get("/v2/keys/app/count?quorum=true").send().await?;
             anyhow::ensure!(read.status == 200, "{read:?}");
@@ -72,7 +72,7 @@ async fn every_node_reports_the_members_and_the_leader() {
     let cluster = Cluster::start(3).await;
     let mut urls: Vec<String> = cluster.nodes.iter().map(coracle_tests::node::Node::url).collect();
     urls.sort();
-    wait::until("all nodes return the same data", wait::TIMEOUT, || async {
+    wait::until("all nodes return the same data", || async {
         let mut states = Vec::new();
         for http in cluster.clients() {
             let get = async |path| anyhow::Ok(http.get(path).send().await?.json());

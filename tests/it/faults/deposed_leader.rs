@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::rounds::Rounds;
 use coracle_tests::seed;
-use coracle_tests::wait;
 
 const WRITERS: usize = 64;
 const SESSIONS: usize = 8;
@@ -48,7 +48,7 @@ async fn read(node: HttpClient, acknowledged: Told) -> Result<(), String> {
 
 /// Ends a session on one node, then tries to renew it on another.
 async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
-    wait::until("a session is ended without the paused leader", wait::TIMEOUT, || async {
+    wait::until("a session is ended without the paused leader", || async {
         let reply = other.delete(&format!("/v1/sessions/{session}")).send().await?;
         anyhow::ensure!([200, 404, 410].contains(&reply.status), "{reply:?}");
         anyhow::Ok(())
@@ -63,7 +63,7 @@ async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> R
 
 /// Breaks a session's lock on one node, then renews the session on another, which must not report the lock as held.
 async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
-    wait::until("a lock is broken without the paused leader", wait::TIMEOUT, || async {
+    wait::until("a lock is broken without the paused leader", || async {
         let reply = other.delete(&format!("/v1/locks/{session}")).send().await?;
         anyhow::ensure!([200, 404].contains(&reply.status), "{reply:?}");
         anyhow::Ok(())
@@ -110,7 +110,7 @@ async fn replaced_leader_returns_no_outdated_data() {
         // Reads keep arriving until the successor has acknowledged a write that the paused leader lacks.
         let replaced = async {
             cluster.leader_replaced(leader).await;
-            let revision = wait::until("the successor acknowledges a write", wait::TIMEOUT, || async {
+            let revision = wait::until("the successor acknowledges a write", || async {
                 let reply = other.put("/v1/kv/w0", "x").send().await?;
                 anyhow::ensure!(reply.status < 300, "{reply:?}");
                 Ok(reply.revision())

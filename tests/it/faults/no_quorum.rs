@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 
 /// The default `--request-timeout`, plus slack for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(8);
@@ -63,7 +63,7 @@ async fn cut_off(leader: bool) {
     // Send concurrently, so that the deadlines do not add up. In the first round, the node may still act as leader.
     futures::future::join_all(calls.iter().map(|(method, path)| send_request(method, path))).await;
     let path = &calls[0].1;
-    wait::until("the node detects that it has no quorum", Duration::from_secs(20), || async {
+    wait::within("the node detects that it has no quorum", Duration::from_secs(20), || async {
         let reply = send_request("GET", path).await;
         if reply.code() == "no_leader" { Ok(()) } else { Err(format!("{reply:?}")) }
     })
@@ -82,7 +82,7 @@ async fn cut_off(leader: bool) {
     for &other in &others {
         cluster.nodes[other].resume();
     }
-    wait::until("it serves again", Duration::from_secs(20), || async {
+    wait::within("it serves again", Duration::from_secs(20), || async {
         let reply = http.put("/v1/kv/b", "2").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::check;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::TestRequest;
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
-use coracle_tests::wait;
 
 /// The shortest pause. It also lasts until the leader is replaced.
 const AWAY: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ async fn paused_leader_serves_no_stale_read() {
         let before = other.put("/v1/kv/register", "before").expect_success().await.revision();
         old.get("/v1/kv/register").expect(200).await;
         cluster.nodes[leader].pause();
-        let newest = wait::until("a write without the paused leader", wait::TIMEOUT, || async {
+        let newest = wait::until("a write without the paused leader", || async {
             let reply = other.put("/v1/kv/register", "after").send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");
             anyhow::Ok(reply.revision())
@@ -70,7 +70,7 @@ async fn paused_leader_serves_no_stale_read() {
                 reply.check_problem();
             }
         }
-        let seen = wait::until("the resumed node serves again", wait::TIMEOUT, || async {
+        let seen = wait::until("the resumed node serves again", || async {
             let reply = old.get("/v1/kv/register").send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");
             anyhow::Ok(reply.text())
@@ -119,7 +119,7 @@ async fn a_follower_serves_reads_only_if_it_and_the_leader_are_a_majority() {
 
 /// Repeats a request until it succeeds, because a stalled node can fail one. Returns the response's body.
 async fn until_served(request: impl Fn() -> TestRequest) -> String {
-    wait::until("the request succeeds", wait::TIMEOUT, || async {
+    wait::until("the request succeeds", || async {
         let reply = request().send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         Ok(reply.text())

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
 const PARKED: usize = 400;
@@ -29,7 +29,7 @@ async fn many_waiters_are_cheap_and_wake_together() {
         stream.until("synced", Duration::from_secs(20)).await;
         streams.push(stream);
     }
-    wait::until("all requests are waiting", Duration::from_secs(20), || async {
+    wait::within("all requests are waiting", Duration::from_secs(20), || async {
         let metrics = http.get("/metrics").send().await?.text();
         let value = |name: &str| {
             metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<usize>().ok())
@@ -78,7 +78,7 @@ async fn many_waiters_share_one_wait_queue() {
     cluster.nodes[leader].kill9();
     let mut newest = 0;
     for (place, session) in sessions.iter().enumerate() {
-        let granted = wait::until("the waiter is granted the lock", Duration::from_secs(20), || async {
+        let granted = wait::within("the waiter is granted the lock", Duration::from_secs(20), || async {
             let reply =
                 http.post(&format!("/v1/locks/line/acquire?session={session}&keep=true"), "").send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");

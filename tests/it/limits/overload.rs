@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestResponse};
-use coracle_tests::wait;
 use tokio::task::JoinHandle;
 
 const PLACES: usize = 8;
 const REFUSED: usize = 200;
-const PATIENCE: Duration = Duration::from_mins(4);
+/// The timeout of a request that waits behind all the others.
+const QUEUED_TIMEOUT: Duration = Duration::from_mins(4);
 
 /// A stalled log uses up all admission slots. Then only requests that free resources are admitted.
 #[tokio::test(flavor = "multi_thread")]
@@ -38,12 +39,12 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
         assert_eq!(refused.string("effect"), "none");
     }
     let release = format!("/v1/locks/door/release?session={session}");
-    let release = sent(http.post(&release, "").timeout(PATIENCE).send());
+    let release = sent(http.post(&release, "").timeout(QUEUED_TIMEOUT).send());
     // The release is admitted although all slots are in use.
     in_flight(&http, PLACES + 1).await;
     // A renewal is admitted too, and fails as soon as the node finds that it is cut off.
     http.post(&format!("/v1/sessions/{session}/renew"), "")
-        .timeout(PATIENCE)
+        .timeout(QUEUED_TIMEOUT)
         .expect_error(503, "no_leader")
         .await;
     in_flight(&http, 0).await;
@@ -63,7 +64,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     let reply = release.await.expect("no panic");
     assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");
     in_flight(&http, 0).await;
-    wait::until("a write succeeds after the overload", wait::TIMEOUT, || async {
+    wait::until("a write succeeds after the overload", || async {
         let reply = http.put("/v1/kv/after", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())
@@ -79,7 +80,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
 /// Retries a put until it is admitted. A metrics request may briefly occupy the last slot.
 async fn take_place(http: HttpClient, n: usize) -> anyhow::Result<TestResponse> {
     loop {
-        let reply = http.put(&format!("/v1/kv/taken/{n}"), "x").timeout(PATIENCE).send().await?;
+        let reply = http.put(&format!("/v1/kv/taken/{n}"), "x").timeout(QUEUED_TIMEOUT).send().await?;
         if reply.status != 503 || reply.code() != "overloaded" {
             return Ok(reply);
         }
@@ -94,7 +95,7 @@ fn sent(
 
 /// Waits until this many requests are in progress, not counting the metrics request.
 async fn in_flight(http: &HttpClient, count: usize) {
-    wait::until("the expected number of requests are in flight", wait::TIMEOUT, || async {
+    wait::until("the expected number of requests are in flight", || async {
         let metrics = http.get("/metrics").send().await?.text();
         let line = metrics.lines().find_map(|line| line.strip_prefix("coracle_requests_in_flight "));
         let now: usize = line.unwrap_or_default().parse()?;

@@ -6,14 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait;
 use futures::future::join_all;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-const PATIENCE: Duration = Duration::from_mins(1);
 const MIB: u64 = 1 << 20;
 const LARGE: usize = 1 << 20;
 
@@ -38,7 +37,7 @@ async fn unread_log_does_not_block_the_node() {
     node.ready().await;
     let http = node.http().clone();
     // Wait for the quota first, because a value accepted before it could be overwritten indefinitely.
-    wait::until("the quota is in force", PATIENCE, || async {
+    wait::until("the quota is in force", || async {
         let quota = http.get("/v1/limits").send().await?.number("quota_bytes");
         ensure!(quota == 1024, "{quota}");
         Ok(())
@@ -57,7 +56,7 @@ async fn unread_log_does_not_block_the_node() {
         }
         pipe
     });
-    let _pipe = tokio::time::timeout(PATIENCE, missing)
+    let _pipe = tokio::time::timeout(TIMEOUT, missing)
         .await
         .expect("the log reports the number of dropped lines")
         .expect("no panic");
@@ -69,7 +68,7 @@ async fn unread_log_does_not_block_the_node() {
 
 /// Sends requests that are rejected and logged, until more than `before` log lines have been dropped.
 async fn fill(http: &HttpClient, before: u64) {
-    wait::until("log lines are dropped", PATIENCE, || async {
+    wait::until("log lines are dropped", || async {
         let puts = (0..200).map(|_| http.put("/v1/kv/a", vec![b'x'; 2000]).send());
         for reply in join_all(puts).await {
             let reply = reply?;
@@ -91,7 +90,7 @@ async fn unread_streams_use_little_memory() {
     let http = node.http();
     http.put("/v1/kv/large", vec![b'a'; LARGE]).expect(201).await;
     let mut reader = http.watch("/v1/kv/large?watch=true").await;
-    reader.until("synced", PATIENCE).await;
+    reader.until("synced", TIMEOUT).await;
     let before = node.resident_bytes();
     let mut unread = Vec::new();
     for _ in 0..STREAMS {
@@ -100,15 +99,15 @@ async fn unread_streams_use_little_memory() {
         stream.write_all(request).await.expect("sent");
         unread.push(stream);
     }
-    wait::until("all streams are open", PATIENCE, || async {
+    wait::until("all streams are open", || async {
         let open = figure(http, "coracle_watch_streams").await?;
         ensure!(open == STREAMS + 1, "{open}");
         Ok(())
     })
     .await;
     for byte in b'b'..b'f' {
-        http.put("/v1/kv/large", vec![byte; LARGE]).timeout(PATIENCE).expect(200).await;
-        let change = reader.until("change", PATIENCE).await;
+        http.put("/v1/kv/large", vec![byte; LARGE]).timeout(TIMEOUT).expect(200).await;
+        let change = reader.until("change", TIMEOUT).await;
         let value = change["events"][0]["value"].as_str().expect("a value");
         assert_eq!(value.len(), LARGE);
         assert_eq!(value.as_bytes()[0], byte);

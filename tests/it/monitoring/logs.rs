@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 use super::Samples;
@@ -28,7 +28,7 @@ fn has(line: &Value, words: &[&str]) -> bool {
 
 /// Waits for the first line since the node's start whose message contains all of `words`.
 async fn wait_for_log(node: &Node, words: &[&str]) -> Value {
-    wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
+    wait::until(&format!("{} says {words:?}", node.name), || async {
         objects(&node.log_since_start()).into_iter().find(|line| has(line, words)).ok_or("not yet")
     })
     .await
@@ -41,10 +41,10 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     let folder = first.data().parent().expect("a folder").to_owned();
     let mut second = Node::new("n2", &folder).with_args(&["--log-format", "json", "--join", &first.url()]);
     // A member that is present at the first membership check, one second after the start, is not logged as joined.
-    Samples::until(first.http(), "the roll was called", |it| it.value("uptime_seconds") > 3.0).await;
+    Samples::wait_for(first.http(), "the roll was called", |it| it.value("uptime_seconds") > 3.0).await;
     second.restart().await;
     wait_for_log(first, &["member n2", &second.peer_address(), "has joined"]).await;
-    wait::until("the new member is a voter", TIMEOUT, || async {
+    wait::until("the new member is a voter", || async {
         let output = objects(&first.log_since_start());
         let votes = |line: &Value| has(line, &["n2 is now a voter"]) || line["fields"]["voter"] == true;
         output.iter().any(votes).then_some(()).ok_or("not yet")
@@ -58,7 +58,7 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     wait_for_log(first, &["member n2", "is back"]).await;
 
     let id = second.status().await.expect("a status")["member_id"].as_str().expect("an id").to_owned();
-    wait::until("the member is removed", TIMEOUT, || async {
+    wait::until("the member is removed", || async {
         let reply = first.http().delete(&format!("/v1/members/{id}")).send().await?;
         anyhow::ensure!(reply.status < 300 || reply.status == 404, "{reply:?}");
         Ok(())
@@ -129,7 +129,7 @@ async fn slow_fsyncs_are_counted_and_logged_once_a_minute() {
     let samples = Samples::of(node.http()).await;
     let fast = samples.value(r#"wal_fsync_duration_seconds_bucket{le="0.262144"}"#);
     assert!(samples.value("wal_fsync_duration_seconds_count") - fast >= 4.0, "{samples:?}");
-    let lines = wait::until("the log line appears", TIMEOUT, || async {
+    let lines = wait::until("the log line appears", || async {
         let mut lines = objects(&std::fs::read_to_string(&log).expect("the log"));
         lines.retain(|line| has(line, &["an fsync of the log was slow"]));
         if lines.is_empty() { Err("not yet") } else { Ok(lines) }

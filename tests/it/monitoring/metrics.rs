@@ -1,8 +1,8 @@
 //! Tests that metrics reflect changes in the cluster.
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
 use super::Samples;
@@ -23,7 +23,7 @@ async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
     cluster.nodes[away].kill9();
     let others = [1, 2].map(|step| cluster.nodes[(away + step) % 3].http().clone());
     for _ in 0..20 {
-        wait::until("a put", TIMEOUT, || async {
+        wait::until("a put", || async {
             let reply = others[0].put("/v1/kv/a", "x").send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -31,7 +31,7 @@ async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
         .await;
     }
     for http in &others {
-        Samples::until(http, "it is missed", |it| {
+        Samples::wait_for(http, "it is missed", |it| {
             it.is(&up, 0) && it.is(&voter, 1) && it.value(&silence) > 3.0
         })
         .await;
@@ -39,13 +39,13 @@ async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
     lags(&others, &lag, |entries| entries >= 20.0).await;
 
     cluster.nodes[away].restart().await;
-    Samples::until(&others[0], "it is back", |it| it.is(&up, 1) && it.value(&silence) < 2.0).await;
+    Samples::wait_for(&others[0], "it is back", |it| it.is(&up, 1) && it.value(&silence) < 2.0).await;
     lags(&cluster.clients(), &lag, |entries| entries < 1.0).await;
 }
 
 /// Waits until only the leader reports a lag, and the lag satisfies `is_so`.
 async fn lags(nodes: &[HttpClient], lag: &str, is_so: impl Fn(f64) -> bool) {
-    wait::until(lag, TIMEOUT, || async {
+    wait::until(lag, || async {
         let mut reported = Vec::new();
         for http in nodes {
             let samples = Samples::of(http).await;
@@ -68,7 +68,8 @@ async fn a_checkpoint_is_old_only_while_changes_wait_for_it() {
     for n in 0..10 {
         node.http().put(&format!("/v1/kv/{n}"), "x").expect(201).await;
     }
-    let after = Samples::until(node.http(), "it ages", |it| it.value("checkpoint_age_seconds") > 2.0).await;
+    let after =
+        Samples::wait_for(node.http(), "it ages", |it| it.value("checkpoint_age_seconds") > 2.0).await;
     after.expect(&[("checkpoint_duration_seconds_count", 0)]);
     for name in
         ["raft_proposals_committed_total", "raft_proposals_applied_total", "apply_duration_seconds_count"]
@@ -85,10 +86,10 @@ async fn a_checkpoint_is_old_only_while_changes_wait_for_it() {
     node.restart().await;
     node.http().put("/v1/kv/more", "x").expect(201).await;
     let is_written = |it: &Samples| it.value("checkpoint_duration_seconds_count") >= 1.0;
-    let written = Samples::until(node.http(), "one is written", is_written).await.value("uptime_seconds");
+    let written = Samples::wait_for(node.http(), "one is written", is_written).await.value("uptime_seconds");
     let is_young =
         |it: &Samples| it.value("uptime_seconds") > written + 2.0 && it.value("checkpoint_age_seconds") < 1.0;
-    let idle = Samples::until(node.http(), "it stays young", is_young).await;
+    let idle = Samples::wait_for(node.http(), "it stays young", is_young).await;
     assert!(
         idle.value("raft_proposals_applied_total") + 10.0 <= idle.value("raft_applied_index"),
         "{idle:?}"
@@ -102,7 +103,7 @@ async fn the_oldest_queues_are_named_and_the_others_counted() {
     send(http, "gone.dead", "").await;
     send(http, "z%22%7D%5C%20%C3%A9", "").await;
     // The age increases even though nothing is written.
-    Samples::until(http, "a message ages", |it| it.value("queue_oldest_seconds") > 1.0).await;
+    Samples::wait_for(http, "a message ages", |it| it.value("queue_oldest_seconds") > 1.0).await;
     for (queue, query) in [("b", ""), ("b", ""), ("b", ""), ("c", "?delay=1h")] {
         send(http, queue, query).await;
     }
@@ -203,7 +204,7 @@ async fn a_wait_is_counted_apart_from_its_request() {
 async fn cluster_health_fails_and_names_a_full_quota() {
     let cluster = Cluster::start_with(1, &["--quota", "1MiB"]).await;
     let node = &cluster.nodes[0];
-    Samples::until(node.http(), "the quota is set", |it| it.is("quota_bytes", 1 << 20)).await;
+    Samples::wait_for(node.http(), "the quota is set", |it| it.is("quota_bytes", 1 << 20)).await;
     let health = || {
         let mut command = std::process::Command::new(coracle_tests::program::path());
         let output = command.args(["-u", &node.url(), "cluster", "health"]).output().expect("the program");

@@ -8,10 +8,10 @@ mod replicas;
 
 use std::collections::BTreeMap;
 
+use coracle_test_support::ports;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::ports;
-use coracle_tests::wait::{self, TIMEOUT};
 
 /// Gives a node a metrics port from its next start, and returns its `HOST:PORT`.
 fn open_port(node: &mut Node) -> String {
@@ -39,8 +39,8 @@ impl Samples {
     }
 
     /// Scrapes until the samples satisfy `is_so`, and returns them.
-    async fn until(http: &HttpClient, what: &str, is_so: impl Fn(&Self) -> bool) -> Self {
-        wait::until(what, TIMEOUT, || async {
+    async fn wait_for(http: &HttpClient, what: &str, is_so: impl Fn(&Self) -> bool) -> Self {
+        wait::until(what, || async {
             let samples = Self::of(http).await;
             if is_so(&samples) { Ok(samples) } else { Err(format!("{samples:?}")) }
         })

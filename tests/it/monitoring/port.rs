@@ -2,20 +2,20 @@
 //! serve the API.
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::raw;
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 
 use super::{Samples, at, open_port};
 
 /// Polls until a response has this status, and returns its body.
-async fn until(http: &HttpClient, path: &str, status: u16) -> String {
-    wait::until(&format!("{path} says {status}"), TIMEOUT, || async {
+async fn wait_for_status(http: &HttpClient, path: &str, status: u16) -> String {
+    wait::until(&format!("{path} says {status}"), || async {
         let reply = http.get(path).send().await?;
         ensure!(reply.status == status, "{reply:?}");
         Ok(reply.text())
@@ -40,7 +40,7 @@ async fn metrics_port_needs_no_certificate_and_does_not_serve_the_api() {
     node.add_args(&["--tls-client-auth", "required"]);
     let address = open_port(node);
     node.start();
-    until(&at(&address), "/readyz", 200).await;
+    wait_for_status(&at(&address), "/readyz", 200).await;
     for (line, status, words) in [
         ("GET /livez", 200, "\r\n\r\nok\n"),
         ("GET /readyz?verbose", 200, "[+]read ok"),
@@ -74,7 +74,7 @@ async fn metrics_port_responds_when_other_ports_are_saturated() {
     node.add_args(&["--max-connections", "2", "--header-timeout", "10m"]);
     let address = open_port(node);
     node.start();
-    until(&at(&address), "/readyz", 200).await;
+    wait_for_status(&at(&address), "/readyz", 200).await;
     let mut silent = Vec::new();
     for address in [node.address(), address.clone()] {
         for _ in 0..50 {
@@ -99,19 +99,19 @@ async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leave
     newcomer.add_args(&["--join", &cluster.nodes[0].url(), "--shutdown-delay", "10m"]);
     let http = at(&open_port(&mut newcomer));
     newcomer.start();
-    until(&http, "/livez", 200).await;
-    assert!(until(&http, "/readyz", 503).await.starts_with("[-]started failed: "));
-    until(&http, "/metrics", 503).await;
-    until(&http, "/health", 503).await;
-    until(&http, "/health?serializable=true", 200).await;
+    wait_for_status(&http, "/livez", 200).await;
+    assert!(wait_for_status(&http, "/readyz", 503).await.starts_with("[-]started failed: "));
+    wait_for_status(&http, "/metrics", 503).await;
+    wait_for_status(&http, "/health", 503).await;
+    wait_for_status(&http, "/health?serializable=true", 200).await;
 
     cluster.nodes[0].restart().await;
-    until(&http, "/readyz", 200).await;
-    until(&http, "/metrics", 200).await;
+    wait_for_status(&http, "/readyz", 200).await;
+    wait_for_status(&http, "/metrics", 200).await;
 
     newcomer.signal(Signal::TERM);
-    wait::until("the node reports that it is shutting down", TIMEOUT, || async {
-        let text = until(&http, "/readyz", 503).await;
+    wait::until("the node reports that it is shutting down", || async {
+        let text = wait_for_status(&http, "/readyz", 503).await;
         if text.contains("[-]draining") { Ok(()) } else { Err(text) }
     })
     .await;

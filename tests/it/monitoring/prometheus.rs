@@ -6,12 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
+use coracle_test_support::{ports, skip, wait};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::ports;
-use coracle_tests::skip;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 use super::{Samples, at, open_port};
@@ -75,7 +73,7 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     }
     cluster.ready().await;
     for path in ["/v1/queues/a%22%7D%5C%20%C3%A9/messages", "/v1/locks/a/acquire?ttl=10m"] {
-        wait::until(path, TIMEOUT, || async {
+        wait::until(path, || async {
             let reply = cluster.nodes[0].http().post(path, "").send().await?;
             ensure!(reply.status < 300 || reply.status == 409, "{reply:?}");
             Ok(())
@@ -195,7 +193,7 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
     let queries = queries();
     assert_eq!(queries.len(), DASHBOARD.matches("\"expr\"").count());
     for (query, legend) in [("count(up == 1) == 3".to_owned(), Vec::new())].into_iter().chain(queries) {
-        let series = wait::until(&query, TIMEOUT, || async {
+        let series = wait::until(&query, || async {
             // Rates and quantiles need something to happen.
             http.put("/v1/kv/a", "x").send().await?;
             answer(&prometheus, &query).await
@@ -207,7 +205,7 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
     assert_eq!(queues[0]["metric"]["queue"], "a\"}\\ é");
 
     for address in &addresses {
-        Samples::until(&at(address), "it has the queue", |it| it.is("queues", 1)).await;
+        Samples::wait_for(&at(address), "it has the queue", |it| it.is("queues", 1)).await;
         let scraped = at(address).get("/metrics").header("accept", "text/plain").expect(200).await;
         let file = cluster.folder().join("scraped");
         std::fs::write(&file, scraped.body).expect("written");
@@ -221,9 +219,9 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
         ("CoracleNodeDown", "instance", &addresses[dead]),
     ] {
         let query = format!("ALERTS{{alertname=\"{alert}\", {label}=\"{value}\"}}");
-        wait::until(&query, TIMEOUT, || answer(&prometheus, &query)).await;
+        wait::until(&query, || answer(&prometheus, &query)).await;
     }
-    wait::until("each rule is loaded and was evaluated", TIMEOUT, || async {
+    wait::until("each rule is loaded and was evaluated", || async {
         let groups = prometheus.get("/api/v1/rules").send().await?.json()["data"]["groups"].take();
         let rules =
             groups.as_array().into_iter().flatten().filter_map(|group| group["rules"].as_array()).flatten();

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use coracle_client::{Coracle, MessageUpdate, Update};
+use coracle_test_support::ports;
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
-use coracle_tests::ports;
-use coracle_tests::wait::TIMEOUT;
 use futures::StreamExt;
 
 use super::{Protocol, becomes, waiters};

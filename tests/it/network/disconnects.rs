@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
-use coracle_tests::wait::TIMEOUT;
 use reqwest::Method;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

@@ -6,10 +6,10 @@ mod partition;
 mod reverse_proxies;
 
 use coracle_client::{Coracle, TlsOptions};
+use coracle_test_support::wait;
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 
 /// The protocol between clients and nodes.
 enum Protocol {
@@ -57,7 +57,7 @@ impl Protocol {
 
 /// Waits until `count` requests are waiting on a node.
 async fn waiters(http: &HttpClient, count: usize) {
-    wait::until(&format!("{count} requests wait"), TIMEOUT, || async {
+    wait::until(&format!("{count} requests wait"), || async {
         let metrics = http.get("/metrics").send().await?.text();
         let line =
             metrics.lines().find(|line| line.starts_with("coracle_parked_requests ")).unwrap_or_default();
@@ -69,7 +69,7 @@ async fn waiters(http: &HttpClient, count: usize) {
 
 /// Waits until a GET of `path` returns `status`.
 async fn becomes(http: &HttpClient, path: &str, status: u16) {
-    wait::until(&format!("{path} is {status}"), TIMEOUT, || async {
+    wait::until(&format!("{path} is {status}"), || async {
         let reply = http.get(path).send().await?;
         anyhow::ensure!(reply.status == status, "{reply:?}");
         Ok(())

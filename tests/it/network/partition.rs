@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use coracle_client::Update;
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
 use coracle_tests::peer_links::PeerLinks;
-use coracle_tests::wait::TIMEOUT;
 use futures::StreamExt;
 use reqwest::Method;
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coracle_test_support::ports;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::ports;
 use coracle_tests::program::installed;
-use coracle_tests::wait::{self, TIMEOUT};
 use futures::FutureExt;
 use tokio::process::{Child, Command};
 
@@ -138,7 +138,7 @@ async fn a_client_that_left_is_granted_nothing(cluster: &Cluster, http: &HttpCli
 }
 
 async fn requests_wait(cluster: &Cluster, expected: u64) {
-    wait::until(&format!("{expected} requests wait"), TIMEOUT, || async {
+    wait::until(&format!("{expected} requests wait"), || async {
         let mut waiting = 0;
         for node in &cluster.nodes {
             waiting += node.metric("parked_requests").await;

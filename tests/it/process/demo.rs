@@ -3,9 +3,10 @@
 use std::fs::{self, File};
 use std::process::{Child, Command};
 
+use coracle_test_support::ports;
+use coracle_test_support::wait;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{TIMEOUT, until};
-use coracle_tests::{ports, program};
+use coracle_tests::program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ impl Drop for Demo {
 
 /// Waits until the response to a GET satisfies `condition`, and returns it.
 async fn shows(http: &HttpClient, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    until(path, TIMEOUT, || async {
+    wait::until(path, || async {
         let body = http.get(path).send().await.map_err(|error| error.to_string())?.json();
         if condition(&body) { Ok(body) } else { Err(body.to_string()) }
     })
@@ -30,7 +31,7 @@ async fn shows(http: &HttpClient, path: &str, condition: impl Fn(&Value) -> bool
 
 /// Repeats a request until it succeeds, which it may not during a leader election.
 async fn change(http: &HttpClient, method: reqwest::Method, path: &str) {
-    until(path, TIMEOUT, || async {
+    wait::until(path, || async {
         let response = http.call(method.clone(), path).send().await.map_err(|error| error.to_string())?;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     })
@@ -49,7 +50,7 @@ async fn the_demo_fills_the_cluster_and_survives_a_killed_node_and_user_actions(
     let mut command = Command::new(program::path());
     command.args(["dev", "--demo", "--base-port", &port.to_string()]).env("TMPDIR", folder.path());
     let demo = Demo(command.current_dir(&folder).stdout(File::create(&output).unwrap()).spawn().unwrap());
-    let printed = until("the console's URL", TIMEOUT, || async {
+    let printed = wait::until("the console's URL", || async {
         let printed = fs::read_to_string(&output).unwrap();
         if printed.contains(&format!("Open http://127.0.0.1:{port}/")) { Ok(printed) } else { Err(printed) }
     })

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::certificates::TestCa;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
-use coracle_tests::{ports, program, raw};
+use coracle_tests::{program, raw};
 use serde_json::{Value, json};
 
 /// A node whose timeouts outlast a stall of the machine.
@@ -30,7 +30,7 @@ fn set_existing(node: &mut Node, other: &Node) {
 }
 
 async fn call(node: &Node, path: &str, body: Value) -> Value {
-    wait::until(path, TIMEOUT, || async {
+    wait::until(path, || async {
         let reply = node.http().post(&format!("/v3/cluster/member/{path}"), body.to_string()).send().await?;
         anyhow::ensure!(reply.status == 200, "{reply:?}");
         Ok(reply.json())
@@ -68,7 +68,7 @@ async fn an_added_member_joins_through_the_peer_port_and_a_learner_waits_for_pro
     add(&first, &voter, false).await;
     set_existing(&mut voter, &learner);
     voter.restart().await;
-    wait::until("only the voter is promoted", TIMEOUT, || async {
+    wait::until("only the voter is promoted", || async {
         let learners = learners(&first).await;
         anyhow::ensure!(learners == ["b"], "{learners:?}");
         Ok(())
@@ -88,7 +88,7 @@ async fn an_added_member_joins_through_the_peer_port_and_a_learner_waits_for_pro
     learner.restart().await;
     call(&first, "promote", json!({"ID": id})).await;
     assert_eq!(learners(&first).await, [""; 0]);
-    wait::until("the joined members announce their client URLs", TIMEOUT, || async {
+    wait::until("the joined members announce their client URLs", || async {
         let members = call(&first, "list", json!({})).await.to_string();
         anyhow::ensure!(members.contains(&learner.url()) && members.contains(&voter.url()), "{members}");
         Ok(())

@@ -3,13 +3,13 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{TIMEOUT, until};
 use rustix::process::Signal;
 
 async fn wait_for_log(node: &Node, words: &str) {
-    until(words, TIMEOUT, || async { node.log().contains(words).then_some(()).ok_or("not yet") }).await;
+    wait::until(words, || async { node.log().contains(words).then_some(()).ok_or("not yet") }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,7 +30,7 @@ async fn sighup_is_harmless_and_only_a_further_interrupt_forces_exit() {
     node.signal(Signal::INT);
     wait_for_log(node, "stopping").await;
     node.signal(Signal::TERM);
-    until("an answer", TIMEOUT, || async { node.http().get("/livez").send().await }).await;
+    wait::until("an answer", || async { node.http().get("/livez").send().await }).await;
     assert!(!node.log().contains("stopping at once"));
     node.signal(Signal::INT);
     assert!(node.wait_for_exit(TIMEOUT).await.success());

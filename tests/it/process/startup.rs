@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_on_the_same_directory_is_refused() {
@@ -110,7 +110,7 @@ async fn sigterm_exits_cleanly_with_waiting_and_watching_clients() {
             http.post("/v1/locks/l/acquire?ttl=1m&wait=1m", "").timeout(Duration::from_secs(30)).send().await
         }
     });
-    coracle_tests::wait::until("the request is in the wait queue", TIMEOUT, || async {
+    wait::until("the request is in the wait queue", || async {
         let lock = http.get("/v1/locks/l").send().await?.json();
         anyhow::ensure!(lock["waiters"].as_array().is_some_and(|waiters| waiters.len() == 1), "{lock}");
         anyhow::Ok(())

@@ -3,10 +3,11 @@
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 
+use coracle_test_support::ports;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{TIMEOUT, until};
-use coracle_tests::{ports, program};
+use coracle_tests::program;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -88,7 +89,7 @@ async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majori
     let (code, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
     assert_eq!(code, Some(5), "{output}");
     // Regression: the cause was truncated at 200 characters, or the command gave up just before the node reported it.
-    until("the complete cause is printed", TIMEOUT, || async {
+    wait::until("the complete cause is printed", || async {
         let (_, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
         let is_whole =
             output.contains(&cluster.nodes[2].peer_address()) && output.contains("`coracle recover`");
@@ -191,7 +192,7 @@ async fn dev_nodes_do_not_notify_the_service_manager() {
         .unwrap();
     let (code, output) = asked_if_ready(&format!("http://127.0.0.1:{port}"), &["--timeout", "1m"]);
     kill_process(Pid::from_child(&dev), Signal::TERM).unwrap();
-    until("dev ends", TIMEOUT, || std::future::ready(dev.try_wait().unwrap().ok_or("it runs"))).await;
+    wait::until("dev ends", async || dev.try_wait().unwrap()).await;
     assert_eq!(code, Some(0), "{output}");
     systemd.socket.set_nonblocking(true).unwrap();
     assert_eq!(systemd.socket.recv(&mut [0; 64]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

@@ -6,17 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestResponse};
 use coracle_tests::rounds::Rounds;
-use coracle_tests::wait;
 use tokio::task::JoinHandle;
 
 const PARTIES: usize = 3;
 /// More clients than one generation admits, and not a multiple of that number, so one is always left over.
 const WORKERS: usize = 5;
-/// The time limit for one call, including retries across leader kills.
-const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The time from a request to its response.
 #[derive(Debug, Clone, Copy)]
@@ -69,7 +67,7 @@ impl Barrier {
         let key = format!("{}-{call}", self.kind);
         let mut last = String::new();
         for (n, node) in self.nodes.iter().cycle().skip(call % self.nodes.len()).enumerate() {
-            assert!(called.elapsed() < PATIENCE, "a participant never passed: {path}; last response: {last}");
+            assert!(called.elapsed() < TIMEOUT, "a participant never passed: {path}; last response: {last}");
             let sent = node.post(&format!("{}/{path}", self.path), "").header("idempotency-key", &key);
             match sent.send().await {
                 Ok(reply) if reply.status < 500 && reply.status != 202 => {
@@ -155,10 +153,10 @@ impl Barrier {
                 let mut nodes = barrier.nodes.iter().cycle().skip(n % 3);
                 let mut end =
                     || nodes.next().expect("a node").delete(&format!("/v1/sessions/{session}")).send();
-                while !end().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410)) {
-                    assert!(called.elapsed() < PATIENCE, "a session could not be closed");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
+                wait::until("the session is closed", async || {
+                    end().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410))
+                })
+                .await;
                 tokio::time::sleep(Duration::from_millis(30)).await;
             }
         })

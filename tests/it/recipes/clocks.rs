@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{TIMEOUT, until};
 use serde_json::json;
 
 use super::schedules::{sent_times, shows, unix_ms};
@@ -37,7 +37,7 @@ async fn start(count: usize, ahead: i64) -> Cluster {
     }
     cluster.ready().await;
     let http = cluster.nodes[0].http();
-    until("the schedule exists", TIMEOUT, || async {
+    wait::until("the schedule exists", || async {
         ensure!(
             http.put("/v1/schedules/tick", r#"{"every":"1s","on_overlap":"allow","grace":"5s"}"#)
                 .send()
@@ -78,7 +78,7 @@ async fn follows(node: &Node, ahead: i64) {
 }
 
 async fn reports_clocks(node: &Node, names: &[&str]) {
-    until("the summary names the wrong clocks", TIMEOUT, || async {
+    wait::until("the summary names the wrong clocks", || async {
         let items = node.http().get("/v1/summary").send().await?.json()["attention"].take();
         let found: Vec<_> = items
             .as_array()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
 /// The lock is broken through a different node, so the holder's node may first learn of it from a rejected renewal.
@@ -32,7 +32,7 @@ async fn stream_holds_the_lock_while_it_is_connected() {
     let lost = second.until("lost", TIMEOUT).await;
     assert_eq!(lost["reason"], "broken", "{lost}");
     assert_eq!(second.next().await, None);
-    wait::until("the lock is free", Duration::from_secs(10), || async {
+    wait::within("the lock is free", Duration::from_secs(10), || async {
         let reply = one.get("/v1/locks/build").send().await?;
         anyhow::ensure!(reply.status == 404, "{reply:?}");
         anyhow::Ok(())

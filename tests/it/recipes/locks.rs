@@ -3,9 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestResponse};
-use coracle_tests::wait;
 use serde_json::{Value, json};
 
 /// How late an expiry may be. The `sessions` tests use the same allowance.
@@ -26,7 +26,7 @@ async fn lock(http: &HttpClient, name: &str) -> Value {
 
 /// Waits until the lock has this many waiters.
 async fn waiters(http: &HttpClient, name: &str, count: usize) {
-    wait::until(&format!("{count} waiters for {name}"), wait::TIMEOUT, || async {
+    wait::until(&format!("{count} waiters for {name}"), || async {
         let lock = lock(http, name).await;
         let found = lock["waiters"].as_array().expect("waiters").len();
         if found == count { Ok(()) } else { Err(lock.to_string()) }
@@ -190,7 +190,7 @@ async fn kept_position_is_resumed_on_another_node() {
     assert_eq!(again.number("position"), 1);
     cluster.nodes[(leader + 1) % 3].restart().await;
     cluster.nodes[leader].kill9();
-    let waiting = wait::until("the waiter is queued again", wait::TIMEOUT, || async {
+    let waiting = wait::until("the waiter is queued again", || async {
         let reply = two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").send().await?;
         anyhow::ensure!(reply.status == 202, "{reply:?}");
         anyhow::Ok(reply)

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use coracle_client::Coracle;
 use coracle_client::api::queue::{Barrier, QueueConfig, QueueKind};
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait;
 
 const PRODUCERS: usize = 2;
 const MESSAGES: usize = 60;
@@ -88,7 +88,7 @@ async fn leader_crashes_lose_or_duplicate_no_message() {
     for producer in producers {
         producer.await.expect("all is sent");
     }
-    wait::until("all is acknowledged", Duration::from_secs(90), || async {
+    wait::within("all is acknowledged", Duration::from_secs(90), || async {
         let queue = client.queue("work").show().await?;
         let acked = seen.lock().unwrap().acked.len();
         anyhow::ensure!(queue.length == 0 && acked == PRODUCERS * MESSAGES, "{acked} {queue:?}");

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use coracle_client::Coracle;
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::TIMEOUT;
 use futures::future::join_all;
 use tokio::sync::Notify;
 

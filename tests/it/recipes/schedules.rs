@@ -6,14 +6,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
 use coracle_client::api::Instant;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{TIMEOUT, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::supervisor::fixture::{Process, eventually};
+use crate::supervisor::fixture::Process;
 
 /// Logs its start and end. If the file `hang` exists, it takes that file and never ends.
 const JOB: &str = r#"echo "$CORACLE_SCHEDULE_RUN $CORACLE_MESSAGE_ID" >>started
@@ -31,7 +31,7 @@ fn assert_every_second(times: &[u64]) {
 
 /// Waits until the schedule satisfies `condition`, and returns it.
 pub async fn shows(node: &Node, name: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    until(&format!("the schedule {name} changes"), TIMEOUT, || async {
+    wait::until(&format!("the schedule {name} changes"), || async {
         let schedule = node.http().get(&format!("/v1/schedules/{name}")).send().await?.json();
         ensure!(condition(&schedule), "{schedule}");
         Ok(schedule)
@@ -66,11 +66,11 @@ async fn three_workers_run_each_time_despite_a_killed_worker_and_leader() {
         Process::of(command.current_dir(&folder).stdin(Stdio::null()))
     });
 
-    eventually("a run hangs", || read("hung").ends_with('\n')).await;
+    wait::until("a run hangs", async || read("hung").ends_with('\n')).await;
     let hung = read("hung");
     let (worker, run) = hung.split_once(' ').unwrap();
     workers[worker.parse::<usize>().unwrap()].signal(Signal::KILL);
-    eventually("another worker takes the run over", || read("ended").contains(run)).await;
+    wait::until("another worker takes the run over", async || read("ended").contains(run)).await;
 
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
@@ -115,7 +115,7 @@ async fn times_of_a_downtime_are_caught_up_or_missed_as_configured() {
     node.kill9();
     let now = || u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
     let back = now() + 4000;
-    eventually("several times are later than the grace", || now() > back).await;
+    wait::until("several times are later than the grace", async || now() > back).await;
     node.restart().await;
 
     assert_eq!(passes(node, "all", back + 1000).await["totals"]["missed"], 0);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait;
 use serde_json::Value;
 
 const TTL: Duration = Duration::from_secs(4);
@@ -111,7 +111,7 @@ async fn instances_stay_listed_only_while_renewed() {
         last.insert(format!("i{n:02}"), keeper.await.expect("no instance was lost while it was renewed"));
     }
     let http = cluster.nodes[1].http().clone();
-    wait::until("all are gone", wait::TIMEOUT, || {
+    wait::until("all are gone", || {
         let http = http.clone();
         async move {
             let seen = http.get("/v1/services/web").send().await?.json();

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
 async fn open(http: &HttpClient, ttl: &str) -> String {
@@ -16,7 +16,7 @@ async fn open(http: &HttpClient, ttl: &str) -> String {
 
 /// Waits until the key is gone, and returns the time.
 async fn gone(http: &HttpClient, key: &str, time_limit: Duration) -> Instant {
-    wait::until("the key is gone", time_limit, || async {
+    wait::within("the key is gone", time_limit, || async {
         let reply = http.get(&format!("/v1/kv/{key}")).send().await?;
         anyhow::ensure!(reply.status == 404, "{reply:?}");
         anyhow::Ok(Instant::now())
@@ -259,7 +259,7 @@ async fn five_hundred_sessions_expire_together_while_others_are_renewed() {
     let put = |n| async move { http.put(&format!("/v1/kv/mass/{n}?ttl=2s"), "x").expect(201).await };
     futures::future::join_all((0..500).map(put)).await;
     let kept = tokio::sync::Mutex::new(Kept::open(http).await);
-    wait::until("all have ended", TIMEOUT, || async {
+    wait::until("all have ended", || async {
         kept.lock().await.renew(http).await;
         let left = http.get("/v1/kv?prefix=mass/&count_only=true").send().await?.number("count");
         anyhow::ensure!(left == 0, "{left} are left");

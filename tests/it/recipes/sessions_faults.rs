@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::rounds::Rounds;
@@ -107,7 +108,7 @@ async fn sessions_expire_on_time_under_leader_faults() {
         kept.push(keeper.await.expect("no panic"));
     }
     let http = cluster.nodes[0].http().clone();
-    coracle_tests::wait::until("all have ended", 2 * TTL + Duration::from_secs(10), || async {
+    wait::within("all have ended", 2 * TTL + Duration::from_secs(10), || async {
         let left = http.get("/v1/sessions").send().await?.json();
         anyhow::ensure!(left["items"].as_array().is_some_and(Vec::is_empty), "{left}");
         anyhow::Ok(())

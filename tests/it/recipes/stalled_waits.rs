@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{TIMEOUT, until};
 use reqwest::Method;
 
 async fn has_sessions(http: &HttpClient, count: usize) {
-    until(&format!("there are {count} sessions"), TIMEOUT, || async {
+    wait::until(&format!("there are {count} sessions"), || async {
         let page = http.get("/v1/sessions").send().await?.json();
         ensure!(page["items"].as_array().map(Vec::len) == Some(count), "{page}");
         Ok(())

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use coracle_client::api::{SubscriptionConfig, TopicMessage};
 use coracle_client::{Coracle, MessageUpdate};
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::rounds::Rounds;
-use coracle_tests::wait;
 use futures::StreamExt;
 use tokio::task::JoinHandle;
 
@@ -172,7 +172,7 @@ async fn readers_get_each_message_once_and_in_order_across_leader_crashes() {
         }
     }
     // An acknowledgement whose response was lost was retried with its key, so nothing remains.
-    wait::until("all is settled", wait::TIMEOUT, || async {
+    wait::until("all is settled", || async {
         let it = operator.topic("p.*").subscription("work").show().await?;
         anyhow::ensure!(it.lag + it.in_flight + it.returned == 0, "{it:?}");
         anyhow::ensure!(it.acked == messages + 2 && it.dead == 0 && it.gaps == 0, "{it:?}");

@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 
 use super::{founders, lose, refusal, restore, result, save, text};
@@ -99,7 +99,7 @@ async fn the_address_of_the_restoring_process_is_not_kept() {
     fs::write(&settings, r#"peer_listen = "0.0.0.0:1""#).unwrap();
     result(&restore(&file, node, &["--config", text(&settings)]));
     node.restart().await;
-    wait::until("it is known where it listens", TIMEOUT, || async {
+    wait::until("it is known where it listens", || async {
         let members = node.http().get("/v1/members").send().await?.text();
         anyhow::ensure!(members.contains(&node.peer_address()), "{members}");
         Ok(())
@@ -156,7 +156,7 @@ async fn three_restored_members_keep_their_command_lines() {
     fs::remove_dir_all(third.data()).unwrap();
     result(&restore(&file, third, &["--initial-cluster", &list, "--epoch", &later]));
     third.start();
-    wait::until("it says why it is alone", TIMEOUT, || async {
+    wait::until("it says why it is alone", || async {
         anyhow::ensure!(
             third.log_since_start().contains("from a different file, or with a different --epoch"),
             "{}",
@@ -173,7 +173,7 @@ async fn three_restored_members_keep_their_command_lines() {
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
     let other = (leader + 1) % 3;
-    wait::until("two of them go on", TIMEOUT, || async {
+    wait::until("two of them go on", || async {
         anyhow::ensure!(cluster.nodes[other].http().get("/v1/kv/kept").send().await?.text() == "yes");
         Ok(())
     })

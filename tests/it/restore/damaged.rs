@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::files;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{coracle, lose, refusal, restore, result, save, text};
 
@@ -30,7 +30,7 @@ async fn use_and_kill(cluster: &mut Cluster) -> PathBuf {
     node.restart().await;
     write(node, "checkpointed").await;
     save(node, "checkpoint.snap");
-    wait::until("the log is purged", TIMEOUT, || async {
+    wait::until("the log is purged", || async {
         anyhow::ensure!(!node.data().join("log/0000000000000004.log").exists());
         Ok(())
     })

@@ -1,9 +1,9 @@
 //! Tests that a key's deadline survives a failover, a restart and a restore, and is never early.
 
 use coracle_client::api::Instant;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{coracle, lose, put, restore, result, save};
 
@@ -13,7 +13,7 @@ async fn expires_at(node: &Node, key: &str) -> String {
 }
 
 async fn until_expired(node: &Node, key: &str) {
-    wait::until("the key has expired", TIMEOUT, || async {
+    wait::until("the key has expired", || async {
         let reply = node.http().get(&format!("/v1/kv/{key}")).send().await?;
         anyhow::ensure!(reply.status == 404, "{reply:?}");
         Ok(())

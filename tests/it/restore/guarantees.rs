@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coracle_client::{Coracle, Update};
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use futures::StreamExt;
 use serde_json::json;
 
@@ -229,7 +229,7 @@ async fn rust_client_loses_its_lock_reregisters_and_resumes_watches_after_a_rest
     while !matches!(next().await, Update::Gap { .. }) {}
     assert!(matches!(next().await, Update::Snapshot { items, first: true, .. } if items.is_empty()));
     assert!(matches!(guard.release().await, Err(coracle_client::Error::ClaimLost { .. })));
-    wait::until("it is registered again", TIMEOUT, || async {
+    wait::until("it is registered again", || async {
         anyhow::ensure!(node.http().get("/v1/services/web/pick").send().await?.status == 200);
         Ok(())
     })

@@ -5,8 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use coracle_test_support::skip;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{program, skip};
+use coracle_tests::program;
 
 use super::{coracle, put, refusal, restore, result, save, text};
 

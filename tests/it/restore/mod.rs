@@ -15,9 +15,9 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
+use coracle_test_support::wait;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 fn coracle<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Output {
@@ -62,7 +62,7 @@ fn founders(nodes: &[Node]) -> String {
 
 /// Writes a key as soon as the node's cluster has a leader.
 async fn put(node: &Node, key: &str) {
-    wait::until("a write succeeds", TIMEOUT, || async {
+    wait::until("a write succeeds", || async {
         let reply = node.http().put(&format!("/v1/kv/{key}"), "yes").send().await?;
         anyhow::ensure!([200, 201].contains(&reply.status), "{reply:?}");
         Ok(())
@@ -71,7 +71,7 @@ async fn put(node: &Node, key: &str) {
 }
 
 async fn logs(node: &Node, line: &str) {
-    wait::until(line, TIMEOUT, || async {
+    wait::until(line, || async {
         anyhow::ensure!(node.log_since_start().contains(line), "{}", node.log_since_start());
         Ok(())
     })

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{coracle, refusal, result, text};
@@ -16,7 +16,7 @@ async fn recover_warns_of_lost_writes_and_rejects_old_members() {
     cluster.nodes[0].http().put("/v1/kv/kept", "yes").expect(201).await;
     let (revision, _) = cluster.converged().await;
     cluster.nodes[2].kill9();
-    let lost = wait::until("two go on without it", TIMEOUT, || async {
+    let lost = wait::until("two go on without it", || async {
         let reply =
             cluster.nodes[0].http().post("/v1/locks/deploy/acquire?ttl=1h&mode=shared", "").send().await?;
         anyhow::ensure!(reply.status == 200, "{reply:?}");

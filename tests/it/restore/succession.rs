@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{coracle, founders, logs, lose, put, restore, result, save, text};
 
@@ -48,14 +48,14 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     recover(survivor, "second", &[]).await;
 
     old.iter_mut().for_each(Node::start);
-    let deadline = Instant::now() + TIMEOUT;
-    while old.iter_mut().any(Node::is_running) && Instant::now() < deadline {
+    wait::until("the replaced nodes stop", async || {
         for node in &*old {
             let reply = node.http().post("/v1/locks/deploy/acquire?ttl=1m", "").send().await;
             assert!(!reply.is_ok_and(|reply| reply.status == 200), "{} granted the lock", node.name);
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        !old.iter_mut().any(Node::is_running)
+    })
+    .await;
     for node in &mut *old {
         stops_as_replaced(node).await;
     }
@@ -142,7 +142,7 @@ async fn a_trial_at_the_address_of_a_stopped_member_does_not_stop_a_live_cluster
         let count = metrics.lines().find_map(|line| line.strip_prefix("coracle_restore_conflicts_total "));
         assert_ne!(count.unwrap(), "0");
     }
-    wait::until("both have recorded the trial", TIMEOUT, || async {
+    wait::until("both have recorded the trial", || async {
         anyhow::ensure!(live.iter().all(|node| node.data().join("TRIALS").exists()));
         Ok(())
     })

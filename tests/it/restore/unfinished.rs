@@ -5,12 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use coracle_test_support::wait;
 use coracle_tests::backup::BackupBenchmark;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{coracle, refusal, restore, result, save, text};
@@ -43,7 +43,7 @@ async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
         let mut new = Node::new("n1", &folder);
         let data = new.data().to_owned();
         let line = [words, &["--data", text(&data)]].concat();
-        let mut first = wait::until("one is stopped in the middle", TIMEOUT, || async {
+        let mut first = wait::until("one is stopped in the middle", || async {
             let mut child = Command::new(program::path()).args(&line).stdout(Stdio::null()).spawn()?;
             while !data.join("state").exists() && child.try_wait()?.is_none() {
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;

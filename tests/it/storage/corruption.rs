@@ -5,10 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::files;
 use coracle_tests::seed;
-use coracle_tests::wait;
 
 /// Starts one node, writes some keys, and kills it.
 async fn killed() -> Cluster {
@@ -81,7 +81,7 @@ async fn truncated_log_prevents_startup() {
     let cut = files::used_length(&segment);
     http.put("/v1/kv/late", "x").expect(201).await;
     let before = fs::read(&mark).expect("a mark");
-    wait::until("the high-water mark advances", Duration::from_secs(10), || async {
+    wait::within("the high-water mark advances", Duration::from_secs(10), || async {
         http.put("/v1/kv/later", "x").send().await?;
         anyhow::ensure!(fs::read(&mark)? != before, "not yet");
         anyhow::Ok(())

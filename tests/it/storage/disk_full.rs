@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait;
 
 const SMALL_LOG: [&str; 2] = ["--segment-bytes", "1MiB"];
 
@@ -44,7 +44,7 @@ async fn full_disk_rejects_growth_and_accepts_deletes() {
     http.delete("/v1/kv/a").expect(200).await;
     http.delete(&format!("/v1/sessions/{session}")).expect(200).await;
     disk.free();
-    wait::until("the node accepts writes again", Duration::from_secs(20), || async {
+    wait::within("the node accepts writes again", Duration::from_secs(20), || async {
         let reply = http.put("/v1/kv/again", "x").send().await?;
         anyhow::ensure!(reply.status == 201, "{reply:?}");
         anyhow::Ok(())
@@ -137,7 +137,7 @@ async fn of_one_of_three(leader: bool) {
     for n in 0..30 {
         let path = format!("/v1/kv/f/{n:03}");
         // If the node with the full disk is the leader, it rejects writes until another node takes over.
-        wait::until("a write", Duration::from_secs(20), || async {
+        wait::within("a write", Duration::from_secs(20), || async {
             let reply = cluster.nodes[n % 2].http().put(&path, value.clone()).send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             anyhow::Ok(())

@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{HttpClient, TestRequest};
 use coracle_tests::node::Node;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait;
 use rustix::process::Signal;
 
 const SMALL: [&str; 6] =
@@ -33,7 +33,7 @@ async fn fill(http: &HttpClient, prefix: &str) -> usize {
 /// steps, as history and checkpoints release it, so the first rejection does not show how much space there is.
 async fn fill_with_at_least(values: usize, http: &HttpClient, prefix: &str) {
     for n in 0..values {
-        wait::until(&format!("value {n} of {prefix} is accepted"), Duration::from_secs(90), || async {
+        wait::within(&format!("value {n} of {prefix} is accepted"), Duration::from_secs(90), || async {
             let reply = http.put(&format!("/v1/kv/{prefix}/first/{n}"), vec![7; 100_000]).send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -49,7 +49,7 @@ fn gauge(metrics: &str, name: &str) -> u64 {
 }
 
 async fn takes_writes(http: &HttpClient) {
-    wait::until("disk space is available again", Duration::from_secs(90), || async {
+    wait::within("disk space is available again", Duration::from_secs(90), || async {
         let reply = http.put("/v1/kv/again", vec![1; 100_000]).send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         http.get("/readyz").send().await.and_then(|ready| {
@@ -72,7 +72,7 @@ async fn deletes_free_space_on_a_disk_full_of_own_data() {
     for (round, killed) in [false, true, false].into_iter().enumerate() {
         let prefix = format!("f{round}");
         fill_with_at_least(30, &http, &prefix).await;
-        wait::until("the node reports a full disk", Duration::from_secs(90), || async {
+        wait::within("the node reports a full disk", Duration::from_secs(90), || async {
             http.post(&format!("/v1/kv/{prefix}/more/"), vec![7; 100_000]).send().await?;
             let ready = http.get("/readyz?verbose").send().await?;
             anyhow::ensure!(ready.status == 503 && ready.text().contains("[-]space failed"), "{ready:?}");
@@ -84,7 +84,7 @@ async fn deletes_free_space_on_a_disk_full_of_own_data() {
             cluster.nodes[0].start();
             cluster.nodes[0].wait_for_leader().await;
         }
-        wait::until("all is deleted", Duration::from_secs(20), || async {
+        wait::within("all is deleted", Duration::from_secs(20), || async {
             let reply = http.delete(&format!("/v1/kv?prefix={prefix}/")).send().await?;
             anyhow::ensure!(reply.status == 200, "{reply:?}");
             anyhow::Ok(())
@@ -106,7 +106,7 @@ async fn authenticated_cluster_with_a_full_disk_admits_a_member() {
     let http = cluster.nodes[0].http().clone();
     let by_admin = |call: TestRequest| call.header("Authorization", &format!("Bearer {ADMIN}"));
     http.post("/v1/auth/init", format!(r#"{{"token":"{ADMIN}"}}"#)).expect(201).await;
-    wait::until("the disk is full", Duration::from_secs(90), || async {
+    wait::within("the disk is full", Duration::from_secs(90), || async {
         while by_admin(http.post("/v1/kv/more/", vec![7; 100_000])).send().await?.status == 201 {}
         anyhow::ensure!(http.get("/readyz?verbose").send().await?.text().contains("[-]space failed"));
         Ok(())
@@ -171,7 +171,7 @@ async fn snapshot_waits_for_disk_space() {
         }
         http.put(&format!("/v1/kv/s/{n}"), value.clone()).expect(201).await;
     }
-    wait::until("a new member would need a snapshot", Duration::from_secs(40), || async {
+    wait::within("a new member would need a snapshot", Duration::from_secs(40), || async {
         let metrics = http.get("/metrics").send().await?.text();
         // Wait until the checkpoint has nearly all values. An older one would give a snapshot small enough to fit.
         anyhow::ensure!(gauge(&metrics, "raft_purged_index") > 90, "{metrics}");
@@ -184,7 +184,7 @@ async fn snapshot_waits_for_disk_space() {
     // The disk fits the downloaded snapshot, but not the checkpoint that is built from it.
     let Some(disk) = SmallDisk::in_memory(new.data(), 28) else { return };
     new.start();
-    wait::until("the new node runs out of disk space", Duration::from_secs(40), || async {
+    wait::within("the new node runs out of disk space", Duration::from_secs(40), || async {
         anyhow::ensure!(new.log().contains("not enough disk space to install a snapshot"), "not yet");
         anyhow::Ok(())
     })

@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use coracle_test_support::skip;
 use coracle_tests::cluster::Cluster;
 
 use crate::tls::{mode, run};
@@ -107,7 +108,7 @@ async fn restored_files_belong_to_the_owner_of_their_directory() {
         let data = folder.join(name);
         fs::create_dir(&data).unwrap();
         if chown(&data, Some(4242), Some(4343)).is_err() {
-            return coracle_tests::skip::missing("root, to change the owner of a directory");
+            return skip::missing("root, to change the owner of a directory");
         }
         run(&folder, &format!("{command} --data {name}"));
         assert!(data.join("IDENTITY").exists());
@@ -127,7 +128,7 @@ async fn root_keeps_or_reports_the_owner_of_its_output() {
     fs::create_dir(folder.join("copy")).unwrap();
     fs::write(folder.join("copy/a"), "old").unwrap();
     if chown(folder.join("copy/a"), Some(4242), None).is_err() {
-        return coracle_tests::skip::missing("root, to change the owner of a file");
+        return skip::missing("root, to change the owner of a file");
     }
     run(folder, &format!("-u {} kv export copy", node.url()));
     assert_eq!(fs::read(folder.join("copy/a")).unwrap(), b"new");

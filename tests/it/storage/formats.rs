@@ -12,10 +12,10 @@ use std::process::Command;
 use coracle_raft::restore::{RestoreAmendment, RestoreOptions, RestoreSource, restore_cluster};
 use coracle_recipes::Recipes;
 use coracle_store::{Operation, Reply, Store};
+use coracle_test_support::wait;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::program::{self, Release};
-use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::header::{AUTHORIZATION, HeaderMap};
 use serde_json::{Value, json};
 
@@ -38,7 +38,7 @@ pub fn recorded(release: Release, directory: &str) -> Value {
 /// Sends a recorded request: a path to GET, or a path, a space and a body to POST.
 pub async fn query(node: &Node, request: &str) -> Value {
     // A member that has installed a snapshot responds with 503 until it has fetched the archive.
-    let reply = wait::until(request, TIMEOUT, || async {
+    let reply = wait::until(request, || async {
         let call = match request.split_once(' ') {
             Some((path, body)) => node.http().post(path, body.to_owned()),
             None => node.http().get(request),

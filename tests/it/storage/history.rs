@@ -4,11 +4,11 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait::{self, TIMEOUT};
 
 /// Flags with which all history is on disk, and a new member needs a snapshot.
 const ON_DISK: [&str; 4] =
@@ -38,7 +38,7 @@ async fn history(node: &Node, field: &str) -> u64 {
 }
 
 async fn wait_for_backfill(node: &Node) {
-    wait::until(&format!("{} has fetched the history", node.name), TIMEOUT, || async {
+    wait::until(&format!("{} has fetched the history", node.name), || async {
         ensure!(node.log_since_start().contains("no history is missing on this node"), "not logged yet");
         Ok(())
     })
@@ -55,7 +55,7 @@ async fn write_large(http: &HttpClient, count: usize, bytes: usize) {
     };
     let value: Vec<u8> = (0..bytes).map(|_| random()).collect();
     for _ in 0..count {
-        wait::until("the write is accepted", TIMEOUT, || async {
+        wait::until("the write is accepted", || async {
             let reply = http.put("/v1/kv/large", value.clone()).send().await?;
             ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -67,7 +67,7 @@ async fn write_large(http: &HttpClient, count: usize, bytes: usize) {
 /// Starts a member that gets its state from a snapshot.
 async fn join(cluster: &Cluster) -> Node {
     let first = &cluster.nodes[0];
-    wait::until("a new member would need a snapshot", TIMEOUT, || async {
+    wait::until("a new member would need a snapshot", || async {
         first.http().put("/v1/kv/other", "x").send().await?;
         ensure!(first.metric("raft_purged_index").await > 0, "the log is complete");
         Ok(())
@@ -123,7 +123,7 @@ async fn a_new_member_serves_without_the_history_until_it_is_given_up() {
     assert_eq!(reply.string("reason"), "history_unavailable");
     assert!(new.metric("history_missing_changes").await >= 5);
     let later = write_versions(new.http(), 3).await;
-    wait::until("the lost history is compacted", 3 * TIMEOUT, || async {
+    wait::within("the lost history is compacted", 3 * TIMEOUT, || async {
         ensure!(history(&new, "missing_changes").await == 0, "changes are missing");
         Ok(())
     })
@@ -139,7 +139,7 @@ async fn a_damaged_block_is_fetched_again() {
     cluster.converged().await;
     let node = &mut cluster.nodes[2];
     // A node that was slow to start has received a snapshot, and fetches the history afterwards.
-    wait::until("the node has all history", TIMEOUT, || async {
+    wait::until("the node has all history", || async {
         ensure!(history(node, "missing_changes").await == 0, "changes are missing");
         Ok(())
     })
@@ -191,7 +191,7 @@ async fn each_limit_compacts_the_history_on_every_member() {
     let limits = [(r#"{"history_count":6}"#, 6), (&by_size, 3), (r#"{"history_age":"1ms"}"#, 0)];
     for (setting, kept) in limits {
         node.http().post("/v1/settings", setting.to_owned()).expect(200).await;
-        wait::until(&format!("{setting} keeps {kept} changes"), TIMEOUT, || async {
+        wait::until(&format!("{setting} keeps {kept} changes"), || async {
             for member in &cluster.nodes {
                 let status = member.status().await?;
                 ensure!(status["compact_revision"] == revisions[8] - kept, "{status}");
@@ -213,7 +213,7 @@ async fn the_smallest_disk_limits_the_default_history() {
     cluster.ready().await;
     let large = &cluster.nodes[0];
     let id = large.status().await.unwrap()["member_id"].as_str().unwrap().to_owned();
-    wait::until("the member with the large disk leads", TIMEOUT, || async {
+    wait::until("the member with the large disk leads", || async {
         large.http().post(&format!("/v1/members/{id}/transfer"), "").send().await?;
         ensure!(large.status().await?["leader"] == *id, "another member leads");
         Ok(())
@@ -221,7 +221,7 @@ async fn the_smallest_disk_limits_the_default_history() {
     .await;
     write_large(large.http(), 60, 200_000).await;
     let revisions = write_versions(large.http(), 3).await;
-    wait::until("the history fits an eighth of the small disk", TIMEOUT, || async {
+    wait::until("the history fits an eighth of the small disk", || async {
         let bytes = history(large, "bytes").await;
         ensure!((1 << 20..9 << 20).contains(&bytes), "bytes={bytes}");
         Ok(())
@@ -232,7 +232,7 @@ async fn the_smallest_disk_limits_the_default_history() {
     // An explicit size may exceed that share.
     large.http().post("/v1/settings", r#"{"history_bytes":"14MiB"}"#).expect(200).await;
     write_large(large.http(), 80, 200_000).await;
-    wait::until("the history has the explicit size", TIMEOUT, || async {
+    wait::until("the history has the explicit size", || async {
         let bytes = history(large, "bytes").await;
         ensure!((13 << 20..=14 << 20).contains(&bytes), "bytes={bytes}");
         Ok(())

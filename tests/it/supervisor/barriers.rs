@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use coracle_tests::wait;
+use coracle_test_support::wait;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ async fn get(fixture: &Scene, path: &str) -> Value {
 
 /// Waits until a count of the barrier `b` has this value.
 async fn barrier_has(fixture: &Scene, field: &str, expected: u64) {
-    wait::until(&format!("{field} is {expected}"), wait::TIMEOUT, || async {
+    wait::until(&format!("{field} is {expected}"), || async {
         let barrier = get(fixture, "/v1/barriers/b").await;
         if barrier[field] == expected { Ok(()) } else { Err(barrier.to_string()) }
     })
@@ -95,7 +95,7 @@ async fn a_command_works_inside_for_longer_than_its_ttl() {
     assert_eq!(fixture.read("seen"), "b fast 0\n");
     // A later session that nothing renews expires, so the parties' sessions would have too.
     fixture.run("coracle kv put clock 1 --ttl 6s").await;
-    wait::until("the key expires", wait::TIMEOUT, || async {
+    wait::until("the key expires", || async {
         if get(&fixture, "/v1/kv").await["items"] == serde_json::json!([]) { Ok(()) } else { Err("not yet") }
     })
     .await;

@@ -1,10 +1,10 @@
 //! Tests running as PID 1 of a container. These tests need user and PID namespaces.
 
+use coracle_test_support::{skip, wait};
 use coracle_tests::node::Node;
-use coracle_tests::skip;
 use rustix::process::Signal;
 
-use super::fixture::{Process, Scene, children, eventually, parent, send, status};
+use super::fixture::{Process, Scene, children, parent, send, status};
 
 const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mount-proc";
 
@@ -24,7 +24,7 @@ async fn first(container: &Process) -> i32 {
             |name| status(*pid, name).and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0);
         status(*pid, "Name").as_deref() == Some("coracle") && (mask("SigBlk") | mask("SigCgt")) & 1 << 14 != 0
     };
-    eventually("it listens for SIGTERM", || children(container.pid()).iter().any(listens)).await;
+    wait::until("it listens for SIGTERM", async || children(container.pid()).iter().any(listens)).await;
     children(container.pid())[0]
 }
 
@@ -50,7 +50,7 @@ async fn supervisor_as_pid_1_can_be_stopped() {
         node.peer_address(),
         silent.local_addr().expect("an address")
     ));
-    let _asked = tokio::time::timeout(coracle_tests::wait::TIMEOUT, silent.accept()).await.expect("it asks");
+    let _asked = tokio::time::timeout(wait::TIMEOUT, silent.accept()).await.expect("it asks");
     send(first(&container).await, Signal::TERM);
     assert_eq!(container.code().await, Some(0));
 }
@@ -66,7 +66,7 @@ async fn supervisor_as_pid_1_reaps_orphans() {
     fixture.queue_has("length", 0).await;
     let orphan = *children(worker).first().expect("a process that left the group survives");
     fixture.run("touch go").await;
-    eventually("no zombie is left", || parent(orphan).is_none()).await;
+    wait::until("no zombie is left", async || parent(orphan).is_none()).await;
     send(worker, Signal::TERM);
     assert_eq!(container.code().await, Some(0));
 }

@@ -5,8 +5,9 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::{program, wait};
+use coracle_tests::program;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A script whose child process runs until a file `go` exists or the directory is deleted. The process IDs are written
@@ -73,7 +74,7 @@ impl Scene {
     }
 
     pub async fn has(&self, name: &str, text: &str) {
-        eventually(&format!("{text:?} in {name}"), || self.read(name).contains(text)).await;
+        wait::until(&format!("{text:?} in {name}"), async || self.read(name).contains(text)).await;
     }
 
     pub async fn pid(&self, name: &str) -> i32 {
@@ -92,7 +93,7 @@ impl Scene {
     }
 
     pub async fn queue_has(&self, member: &str, expected: u64) {
-        wait::until(&format!("{member} is {expected}"), wait::TIMEOUT, || async {
+        wait::until(&format!("{member} is {expected}"), || async {
             let is = self.queue(member).await;
             if is == expected { Ok(()) } else { Err(is) }
         })
@@ -132,7 +133,7 @@ impl Process {
     }
 
     pub async fn status(&mut self) -> ExitStatus {
-        eventually("the program ends", || self.0.try_wait().expect("a child").is_some()).await;
+        wait::until("the program ends", async || self.0.try_wait().expect("a child").is_some()).await;
         self.0.wait().expect("a child")
     }
 
@@ -146,10 +147,6 @@ impl Drop for Process {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-pub async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    wait::until(what, wait::TIMEOUT, || std::future::ready(is_so().then_some(()).ok_or("not so"))).await;
 }
 
 pub fn send(pid: i32, signal: Signal) {
@@ -187,5 +184,5 @@ pub fn is_stopped(pid: i32) -> bool {
 }
 
 pub async fn gone(pid: i32) {
-    eventually("the process is gone", || is_gone(pid)).await;
+    wait::until("the process is gone", async || is_gone(pid)).await;
 }

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use coracle_tests::wait;
+use coracle_test_support::wait;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::fixture::{Scene, eventually, gone, is_gone};
+use super::fixture::{Scene, gone, is_gone};
 
 const REGISTER: &str = "coracle service register web --id a --address 127.0.0.1 --check-interval 50ms";
 const INSTANCE: &str = "/v1/services/web/instances/a";
 
 /// Waits until the instance has this status and a note that contains `note`, and returns it.
 async fn becomes(fixture: &Scene, status: &str, note: &str) -> Value {
-    wait::until(&format!("{status}: {note}"), wait::TIMEOUT, || async {
+    wait::until(&format!("{status}: {note}"), || async {
         let instance = fixture.cluster.nodes[0].http().get(INSTANCE).send().await.expect("a response").json();
         let matches = instance["status"] == status && instance["note"].as_str().unwrap_or("").contains(note);
         if matches { Ok(instance) } else { Err(instance) }
@@ -90,7 +90,7 @@ async fn an_http_check_follows_the_status_code_and_respects_operators() {
     for (next, reported) in [(503, "critical: HTTP 503"), (429, "warning: HTTP 429")] {
         let before = fixture.read("said").matches(reported).count();
         code.store(next, Ordering::Relaxed);
-        eventually(reported, || fixture.read("said").matches(reported).count() > before).await;
+        wait::until(reported, async || fixture.read("said").matches(reported).count() > before).await;
     }
     assert_eq!(http.get(INSTANCE).expect(200).await.json()["note"], "repairs");
 }

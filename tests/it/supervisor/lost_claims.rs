@@ -3,9 +3,10 @@
 use std::process::Stdio;
 use std::time::Instant;
 
+use coracle_test_support::wait;
 use rustix::process::Signal;
 
-use super::fixture::{Process, Scene, children, eventually, gone, is_gone, is_stopped, send};
+use super::fixture::{Process, Scene, children, gone, is_gone, is_stopped, send};
 
 #[tokio::test]
 async fn the_command_of_a_stopped_supervisor_is_killed() {
@@ -83,7 +84,7 @@ async fn a_machine_that_slept_kills_the_command_when_it_wakes() {
         fixture.start_job("env LD_PRELOAD=./clock.so coracle lock x --ttl 4s -- ./job").await;
     for pid in [vec![lock.pid()], children(lock.pid())].concat() {
         send(pid, Signal::STOP);
-        eventually("it sleeps", || is_stopped(pid)).await;
+        wait::until("it sleeps", async || is_stopped(pid)).await;
     }
     let asleep = Instant::now();
     fixture.run("coracle lock x -- true").await;

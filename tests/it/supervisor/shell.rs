@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io::{Read, Write};
 
-use coracle_tests::skip;
+use coracle_test_support::{skip, wait};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
-use super::fixture::{Process, Scene, eventually};
+use super::fixture::{Process, Scene};
 
 pub const CTRL_C: &str = "\x03";
 pub const CTRL_Z: &str = "\x1a";
@@ -51,7 +51,7 @@ impl Shell {
 
     /// Waits for `text` to appear after the previous match.
     pub async fn shows(&mut self, text: &str) {
-        eventually(&format!("the screen shows {text:?}"), || {
+        wait::until(&format!("the screen shows {text:?}"), async || {
             let mut more = Vec::new();
             let _ = self.terminal.as_ref().expect("open").read_to_end(&mut more);
             self.screen.push_str(&String::from_utf8_lossy(&more));

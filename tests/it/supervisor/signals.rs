@@ -4,10 +4,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coracle_test_support::wait;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::fixture::{Scene, children, eventually, is_gone, namesakes, send};
+use super::fixture::{Scene, children, is_gone, namesakes, send};
 
 /// A script that records the signals it receives. After SIGTERM it drains for a second.
 const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
@@ -137,7 +138,7 @@ async fn an_interrupted_receive_requeues_a_message_that_was_on_its_way() {
         fixture.run(&format!("coracle {send}")).await;
         let mut receiver =
             fixture.start(&format!("coracle {receive} --wait 10m --visibility 1h --url {proxy}"));
-        eventually("the delivery is on its way", || is_lost.load(Ordering::Relaxed)).await;
+        wait::until("the delivery is on its way", async || is_lost.load(Ordering::Relaxed)).await;
         receiver.signal(Signal::INT);
         assert_eq!(receiver.status().await.signal(), Some(Signal::INT.as_raw()));
         fixture.run(&format!("coracle {receive} --wait 20s")).await;

@@ -1,8 +1,9 @@
 //! Tests that a command at a terminal behaves the same with and without the supervisor.
 
+use coracle_test_support::wait;
 use rustix::process::Signal;
 
-use super::fixture::{Scene, children, eventually, gone, is_stopped, parent, send, status};
+use super::fixture::{Scene, children, gone, is_stopped, parent, send, status};
 use super::shell::{CTRL_C, CTRL_Z, Shell};
 
 const ASK: &str = "echo asking; read answer </dev/tty; echo got-$answer";
@@ -63,9 +64,9 @@ async fn ctrl_z_suspends_all_and_ctrl_c_ends_all() {
         let step = fixture.pid("step.pid").await;
         shell.keys(CTRL_Z);
         shell.shows("Stopped").await;
-        eventually("the step is stopped", || is_stopped(step)).await;
+        wait::until("the step is stopped", async || is_stopped(step)).await;
         shell.keys("fg; echo code=$?\n");
-        eventually("the step resumes", || !is_stopped(step)).await;
+        wait::until("the step resumes", async || !is_stopped(step)).await;
         shell.keys(CTRL_C);
         shell.shows("code=130").await;
         fixture.run("coracle lock x --wait 0 -- true").await;

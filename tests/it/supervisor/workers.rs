@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coracle_tests::wait;
+use coracle_test_support::wait;
 use rustix::process::Signal;
 use tokio::io::copy;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::{Scene, children, eventually, gone, is_gone, is_stopped, send};
+use super::fixture::{Scene, children, gone, is_gone, is_stopped, send};
 
 /// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
 async fn fixture() -> Scene {
@@ -54,7 +54,7 @@ async fn a_command_that_exits_on_sigterm_before_its_witness_leaves_no_subprocess
         |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains("witness");
     let witness = children(worker.pid()).into_iter().find(is_witness).unwrap();
     send(witness, Signal::STOP);
-    eventually("the witness is stopped", || is_stopped(witness)).await;
+    wait::until("the witness is stopped", async || is_stopped(witness)).await;
     send(witness, Signal::TERM);
     send(fixture.pid("command.pid").await, Signal::TERM);
     gone(step).await;
@@ -253,11 +253,11 @@ async fn a_worker_receives_and_acknowledges_in_batches() {
     fixture.run("sh -c 'for n in $(seq 19); do coracle queue send q $n; done'").await;
     let (before, _) = node.state().await.unwrap();
     let worker = fixture.start("coracle queue work q --parallel 20 -- ./step");
-    eventually("all commands run", || children(worker.pid()).len() >= 20).await;
+    wait::until("all commands run", async || children(worker.pid()).len() >= 20).await;
     // The first acknowledgement stays in flight while the other commands finish.
     node.pause();
     fixture.run("touch go").await;
-    eventually("all commands have ended", || children(worker.pid()).is_empty()).await;
+    wait::until("all commands have ended", async || children(worker.pid()).is_empty()).await;
     node.resume();
     fixture.queue_has("length", 0).await;
     let writes = node.state().await.unwrap().0 - before;

@@ -1,5 +1,7 @@
 //! Certificates that openssl makes with each curve and hash, against a node and against curl.
 
+use coracle_test_support::ports;
+
 use crate::supervisor::fixture::Scene;
 
 /// `ca NAME KEY...` creates a CA. `leaf NAME CA HASH KEY...` creates a certificate for a server or a client.
@@ -21,7 +23,7 @@ async fn every_nist_curve_works_with_every_sha2_hash_and_other_algorithms_are_na
         ca weak rsa:1024; leaf short P-256 sha224 $(on P-256); leaf koblitz secp256k1 sha512 $(on P-256)
         mkdir other; cd other; cp ../names .; ca P-384 $(on P-384); leaf impostor P-384 sha512 $(on P-256)");
     assert!(made.status.success(), "{made:?}");
-    let [port, peer_port] = [(); 2].map(|()| coracle_tests::ports::reserve());
+    let [port, peer_port] = [(); 2].map(|()| ports::reserve());
     let _node = fixture.start(&format!(
         "coracle serve --data tls --listen {port} --peer-listen {peer_port} --tls-cert P-521-sha512.pem \
          --tls-key P-521-sha512.key --tls-client-auth required --tls-client-ca cas.pem 2>node"

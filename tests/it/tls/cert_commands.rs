@@ -3,8 +3,9 @@
 use std::fs::{self, File};
 use std::process::{Child, Command};
 
-use coracle_tests::wait::{TIMEOUT, until};
-use coracle_tests::{ports, program};
+use coracle_test_support::ports;
+use coracle_test_support::wait;
+use coracle_tests::program;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{coracle, mode, run};
@@ -101,7 +102,7 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
     command.args(["dev", "--tls", "--nodes", "2", "--data", "a b", "--base-port", &port.to_string()]);
     let _dev =
         Dev(command.current_dir(folder).stdout(File::create(folder.join("out")).unwrap()).spawn().unwrap());
-    let hints = until("hints", TIMEOUT, || async {
+    let hints = wait::until("hints", || async {
         let out = fs::read_to_string(folder.join("out")).unwrap();
         if out.contains("Ctrl-C") { Ok(out) } else { Err(out) }
     })
@@ -130,7 +131,7 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
     assert_eq!(shell(&as_ann).unwrap(), "ok\n");
     // The second revocation must keep the first on the list.
     shell(&format!("coracle cert revoke dev --dir {certs}; coracle cert revoke ann --dir {certs}")).unwrap();
-    until("ann is rejected", TIMEOUT, || async { shell(&as_ann).err().ok_or("ann is still accepted") }).await;
+    wait::until("ann is rejected", || async { shell(&as_ann).err().ok_or("ann is still accepted") }).await;
     let printed = shell("CORACLE_URL=$C coracle kv get app/color").unwrap_err();
     assert!(printed.contains("which is revoked"), "{printed}");
 }

@@ -3,11 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use coracle_tests::certificates::{TestCa, TestCertificate};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::{program, raw, wait};
+use coracle_tests::{program, raw};
 
 fn text(path: &std::path::Path) -> &str {
     path.to_str().expect("a UTF-8 path")
@@ -188,7 +189,7 @@ async fn peers_trust_only_their_own_ca() {
 
 /// Waits for a log line since the node's last start that contains all of `words`.
 async fn wait_for_log(node: &Node, words: &[&str]) {
-    wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
+    wait::until(&format!("{} says {words:?}", node.name), || async {
         let output = node.log_since_start();
         if output.lines().any(|line| words.iter().all(|word| line.contains(word))) {
             Ok(())

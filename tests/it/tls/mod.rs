@@ -13,9 +13,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use coracle_test_support::wait;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, TIMEOUT};
 
 const RELOADED: &str = "were reloaded";
 
@@ -47,7 +47,7 @@ fn install(file: &Path, sources: &[&Path]) {
 
 /// Waits for a log line after byte offset `since` that contains all of `words`.
 async fn wait_for_log(node: &Node, since: usize, words: &[&str]) {
-    wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
+    wait::until(&format!("{} says {words:?}", node.name), || async {
         let output = node.log().split_off(since);
         if output.lines().any(|line| words.iter().all(|word| line.contains(word))) {
             Ok(())

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use coracle_test_support::{skip, wait};
 use coracle_tests::certificates::{TestCa, TestCertificate};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use coracle_tests::{check, program};
 
 use super::{RELOADED, causes, flag, install, run, wait_for_log};
@@ -31,7 +31,7 @@ async fn restart(cluster: &mut Cluster, load: &Workload, index: usize, change: i
 
 async fn all_meet(cluster: &Cluster) {
     for node in &cluster.nodes {
-        wait::until(&format!("{} reaches all its peers", node.name), TIMEOUT, || async {
+        wait::until(&format!("{} reaches all its peers", node.name), || async {
             let metrics = node.http().get("/metrics").send().await?.text();
             let up = metrics.lines().filter(|line| line.starts_with("coracle_member_up{"));
             let up: Vec<_> = up.collect();
@@ -57,7 +57,7 @@ async fn end(cluster: &mut Cluster, load: Workload) {
 /// Restarts the last node with `change`, and checks that it receives nothing from the others.
 async fn is_shut_out(cluster: &mut Cluster, reason: &str, change: impl FnOnce(&mut Node)) {
     cluster.nodes[2].kill9();
-    let written = wait::until("a write", TIMEOUT, || async {
+    let written = wait::until("a write", || async {
         let reply = cluster.nodes[0].http().put("/v1/kv/unheard", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         Ok(reply.revision())
@@ -275,7 +275,7 @@ async fn a_revoked_member_is_cut_off_while_it_runs() {
     }
     let node = &cluster.nodes[2];
     wait_for_log(node, 0, &["cannot be reached", "our certificate, which is revoked"]).await;
-    wait::until("the other nodes keep serving", TIMEOUT, || async {
+    wait::until("the other nodes keep serving", || async {
         let reply = cluster.nodes[0].http().put("/v1/kv/unheard", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         Ok(())
@@ -303,7 +303,7 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
         command
     };
     if !apart().args(["ip", "link", "set", "lo", "up"]).output().is_ok_and(|it| it.status.success()) {
-        coracle_tests::skip::missing("network namespaces and `ip` (iproute2)");
+        skip::missing("network namespaces and `ip` (iproute2)");
         return;
     }
     run(folder.path(), "cert secret s");

@@ -5,12 +5,12 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use coracle_test_support::ports;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::certificates::{TestCa, TestCertificate};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::{FrameReader, HttpClient};
 use coracle_tests::node::Node;
-use coracle_tests::ports;
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::Signal;
 
 use super::{RELOADED, causes, flag, install, wait_for_log};
@@ -233,7 +233,7 @@ async fn a_key_from_a_pipe_is_read_once() {
     wait_for_log(node, 0, &["will not be reloaded"]).await;
     causes(node, &["SIGHUP"], || node.signal(Signal::HUP)).await;
     let http = client(node.listen, &ca, &own);
-    wait::until("an answer", TIMEOUT, || http.get("/livez").send()).await;
+    wait::until("an answer", || http.get("/livez").send()).await;
     node.terminate().await;
     assert!(!node.log().contains(KEPT));
 }

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context, Result, ensure};
+use coracle_test_support::wait;
 use coracle_tests::certificates::{TestCertificate, install_crypto};
-use coracle_tests::wait::{self, TIMEOUT};
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
@@ -101,7 +101,7 @@ impl Collector {
     /// Waits for the request span of a trace.
     pub async fn call(&self, trace_id: &str) -> Call {
         let found = || async { self.find(trace_id).context("not there") };
-        wait::until(&format!("the span of the trace {trace_id}"), TIMEOUT, found).await
+        wait::until(&format!("the span of the trace {trace_id}"), found).await
     }
 
     pub fn find(&self, trace_id: &str) -> Option<Call> {

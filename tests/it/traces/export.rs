@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use coracle_test_support::wait;
 use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::collector::{Collector, Mishap};
 use super::{lines_with, trace_id, traceparent};
@@ -18,7 +18,7 @@ pub async fn metric(http: &HttpClient, name: &str) -> Result<u64> {
 }
 
 async fn counted(http: &HttpClient, sent: u64, dropped: u64) {
-    wait::until("spans are counted", TIMEOUT, || async {
+    wait::until("spans are counted", || async {
         let counts = (metric(http, "spans_sent_total").await?, metric(http, "spans_dropped_total").await?);
         ensure!(counts == (sent, dropped), "{counts:?}");
         Ok(())

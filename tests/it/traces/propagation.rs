@@ -4,10 +4,10 @@ use std::process::Command;
 
 use anyhow::ensure;
 use coracle_client::{Coracle, Update};
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::program;
-use coracle_tests::wait::{self, TIMEOUT};
 use futures::StreamExt;
 use serde_json::Value;
 
@@ -87,7 +87,7 @@ async fn each_request_has_one_line_and_a_problem_names_its_trace() {
     let waits = tokio::spawn(waits.timeout(TIMEOUT).send());
     super::spans::somebody_waits(http).await;
     waits.abort();
-    let left = wait::until("the log line for a disconnected client", TIMEOUT, || async {
+    let left = wait::until("the log line for a disconnected client", || async {
         let lines = lines_with(node, "traceparent", &traceparent(3));
         ensure!(lines.len() == 1, "{lines:?}");
         Ok(lines[0].clone())

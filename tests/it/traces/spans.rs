@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::{self, TIMEOUT};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, SpanFlags};
 use serde_json::json;
@@ -26,7 +26,7 @@ async fn start(nodes: usize) -> (Cluster, Collector) {
 }
 
 pub async fn somebody_waits(http: &HttpClient) {
-    wait::until("a request waits", TIMEOUT, || async {
+    wait::until("a request waits", || async {
         ensure!(metric(http, "parked_requests").await? == 1);
         Ok(())
     })
@@ -220,7 +220,7 @@ async fn no_secret_is_in_a_span() {
     http.post("/v1/auth/login", r#"{"user":"PLANTED","password":"PLANTED"}"#).expect(401).await;
     by_admin(http.get(&format!("/v1/kv/a?token={TOKEN}"))).expect(400).await;
     by_admin(http.delete(&format!("/v1/auth/tokens/{TOKEN}"))).expect(400).await;
-    let spans = wait::until("the last call is exported", TIMEOUT, || async {
+    let spans = wait::until("the last call is exported", || async {
         let spans = format!("{:?}", collector.seen().spans);
         ensure!(spans.contains("/v1/auth/tokens/"));
         Ok(spans)

@@ -78,7 +78,8 @@ fn conversations() -> Vec<(String, String)> {
             (path.file_name().unwrap().display().to_string(), std::fs::read_to_string(path).unwrap())
         })
     };
-    let version_2: String = files("../server/process/testdata/v2").map(|(_, text)| of_version_2(&text)).collect();
+    let version_2: String =
+        files("../server/process/testdata/v2").map(|(_, text)| of_version_2(&text)).collect();
     assert!(!version_2.is_empty());
     [("v2".to_owned(), version_2)].into_iter().chain(files("../server/process/testdata")).collect()
 }

@@ -1,8 +1,8 @@
 //! Tests that an upgrade keeps the history, and moves it to disk.
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{Version, level_rises, start_release};
 use crate::storage::history::{has_versions, write_versions};
@@ -19,7 +19,7 @@ async fn a_rolling_upgrade_keeps_the_history_and_archives_it(release: Release, o
     let settings = http.post("/v1/settings", r#"{"history_memory_bytes":0}"#).expect(200).await;
     assert_eq!((settings.string("history_age").as_str(), settings.number("history_bytes")), ("24h", 2 << 30));
     for node in &mut cluster.nodes {
-        wait::until(&format!("{} has its history on disk", node.name), TIMEOUT, || async {
+        wait::until(&format!("{} has its history on disk", node.name), || async {
             let status = node.status().await?;
             ensure!(status["history"]["memory_bytes"] == 0, "{status}");
             Ok(())
@@ -38,7 +38,7 @@ async fn an_upgrade_keeps_explicit_history_limits(release: Release, old: Version
     let revisions = write_versions(node.http(), 10).await;
     Version::New.replace(node).await;
     level_rises(node).await;
-    wait::until("the flags are in force", TIMEOUT, || async {
+    wait::until("the flags are in force", || async {
         let status = node.status().await?;
         ensure!(
             status["settings"]["history_age"] == "10m" && status["settings"]["history_count"] == 5,

@@ -32,10 +32,10 @@ mod workload;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::{self, Release};
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::Signal;
 
 use self::workload::Users;
@@ -99,7 +99,7 @@ async fn found(versions: &[Version<'_>], arguments: &[&str]) -> Cluster {
 async fn start_release(release: Release, old: Version<'_>, size: usize, arguments: &[&str]) -> Cluster {
     let cluster = found(&vec![old; size], arguments).await;
     for node in &cluster.nodes {
-        wait::until(&format!("{} is at level {}", node.name, release.level), TIMEOUT, || async {
+        wait::until(&format!("{} is at level {}", node.name, release.level), || async {
             let status = node.status().await?;
             ensure!(status["feature_level"] == release.level, "{status}");
             Ok(())
@@ -130,7 +130,7 @@ async fn roll(cluster: &mut Cluster, version: Version<'_>, users: &Users) {
 }
 
 async fn let_lead(node: &Node) {
-    wait::until(&format!("{} leads", node.name), TIMEOUT, || async {
+    wait::until(&format!("{} leads", node.name), || async {
         let status = node.status().await?;
         let id = status["member_id"].as_str().unwrap();
         if status["leader"] != id {
@@ -147,7 +147,7 @@ async fn level(node: &Node) -> u64 {
 }
 
 async fn level_rises(node: &Node) {
-    wait::until("the newest level is in force", TIMEOUT, || async {
+    wait::until("the newest level is in force", || async {
         let status = node.status().await?;
         ensure!(status["feature_level"] == status["newest_level"], "{status}");
         Ok(())
@@ -157,7 +157,7 @@ async fn level_rises(node: &Node) {
 
 /// Waits until the node has logged this text since its last start.
 async fn wait_for_log(node: &Node, words: &str) {
-    wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
+    wait::until(&format!("{} says {words:?}", node.name), || async {
         if node.log_since_start().contains(words) { Ok(()) } else { Err("not logged yet") }
     })
     .await;

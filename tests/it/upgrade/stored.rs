@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 use super::{
@@ -110,7 +110,7 @@ async fn either_version_opens_a_directory_until_the_level_rises(release: Release
 async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     let leader = &cluster.nodes[0];
     // The leader purges its log after a checkpoint.
-    wait::until("the leader has written some checkpoints", TIMEOUT, || async {
+    wait::until("the leader has written some checkpoints", || async {
         leader.http().put("/v1/kv/filler", "x").send().await?;
         let metrics = leader.http().get("/metrics").send().await?.text();
         let written = metrics.lines().find_map(|line| line.strip_prefix("coracle_checkpoints_total "));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use reqwest::Method;
@@ -70,7 +71,7 @@ impl ElectionLoad {
     /// Waits until the given number of additional terms have begun.
     pub async fn wait_for_terms(&self, terms: u64) {
         let begun = || self.shared.terms.load(Ordering::Relaxed);
-        crate::wait::for_count("more terms begin", begun() + terms, begun).await;
+        wait::for_count("more terms begin", begun() + terms, begun).await;
     }
 
     /// Lets all clients finish, and returns their combined history.

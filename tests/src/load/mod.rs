@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use tokio::task::JoinHandle;
 
 use crate::history::{History, LeaderSample, Op};
@@ -80,7 +81,7 @@ impl Workload {
 
     /// Waits until the given number of additional writes are acknowledged.
     pub async fn wait_for_writes(&self, writes: u64) {
-        crate::wait::for_count("writes are acknowledged", self.written() + writes, || self.written()).await;
+        wait::for_count("writes are acknowledged", self.written() + writes, || self.written()).await;
     }
 
     /// Lets every client finish, and returns the history.

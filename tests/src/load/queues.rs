@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -85,7 +86,7 @@ impl QueueLoad {
     /// Waits until the given number of additional messages are acknowledged.
     pub async fn wait_for_acks(&self, messages: u64) {
         let done = || self.shared.settled.load(Ordering::Relaxed);
-        crate::wait::for_count("more messages are acknowledged", done() + messages, done).await;
+        wait::for_count("more messages are acknowledged", done() + messages, done).await;
     }
 
     /// Stops sending, lets the workers empty the queue, and returns the combined history.
@@ -99,7 +100,7 @@ impl QueueLoad {
             history.extend(sender.await.expect("no sender panics"));
         }
         let node = &self.shared.nodes[0];
-        crate::wait::until("the queue is empty", Duration::from_mins(3), || async {
+        wait::within("the queue is empty", Duration::from_mins(3), || async {
             let state = node.get(&format!("/v1/queues/{QUEUE}")).send().await.map_err(|e| e.to_string())?;
             let length = state.json()["length"].as_u64();
             if length == Some(0) { Ok(()) } else { Err(format!("{state:?}")) }

@@ -1,14 +1,11 @@
 //! Generates `docs/reference/cli.md` from the definition of the command line.
 
-#[path = "../../../../server/process/tests/http/reference/page.rs"]
-mod page;
-
 use std::fmt::Write as _;
 
 use clap::{Arg, Command};
 use coracle_server::config::SETTINGS;
+use coracle_test_support::reference::{assert_section, inline};
 
-use self::page::{assert_section, inline};
 use super::Args;
 use super::help::HEADINGS;
 use crate::support::exit;

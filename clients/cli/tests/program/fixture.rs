@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Starts a fixture with its data in `temporary`. Returns it with its address, once it has served a write.
@@ -35,12 +36,8 @@ fn start(temporary: &Path) -> (Child, String) {
 
 /// Checks that the fixture exits successfully without printing another line.
 fn assert_stops(mut child: Child) {
-    let deadline = Instant::now() + Duration::from_mins(1);
-    // `wait` would close standard input.
-    while child.try_wait().unwrap().is_none() {
-        assert!(Instant::now() < deadline, "the fixture is still running");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    // `Child::wait` would close standard input.
+    wait::blocking("the fixture exits", || child.try_wait().unwrap());
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(output.stdout.is_empty(), "{output:?}");

@@ -7,9 +7,9 @@ use coracle_client::api::auth::{
     AuthTxn, OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig,
 };
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
+use coracle_test_support::openapi;
 use tokio::time::Instant;
 
-use crate::document::DOCUMENT;
 use crate::fake::{Fake, Reply, Request};
 use crate::sessions::ID;
 
@@ -22,7 +22,8 @@ fn builder(server: &Fake) -> Builder {
 
 /// Returns the documented operations under `prefix`, such as `GET /path`, sorted.
 fn operations(prefix: &str) -> Vec<String> {
-    let paths = DOCUMENT["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with(prefix));
+    let paths =
+        openapi::DOCUMENT["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with(prefix));
     let mut all = Vec::new();
     for (path, methods) in paths {
         all.extend(

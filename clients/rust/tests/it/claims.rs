@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{ClaimGuard, Coracle, Error, LossReason};
+use coracle_test_support::wait::{self, TIMEOUT};
 
 use crate::fake::{Fake, Reply, Request, nobody};
 use crate::sessions::{ID, renewed, sessions};
-
-/// The timeout for any step of these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn client(endpoints: &[&str]) -> Coracle {
     Coracle::builder()
@@ -166,7 +164,7 @@ async fn lost_claim_cancels_its_running_block() {
         for (renew, expected) in ends {
             let (_server, guard) = held(election, renew).await;
             let run = guard.run(|_| std::future::pending::<Result<(), Error>>());
-            let error = tokio::time::timeout(PATIENCE, run).await.expect("it is cancelled").unwrap_err();
+            let error = tokio::time::timeout(TIMEOUT, run).await.expect("it is cancelled").unwrap_err();
             assert!(
                 matches!(error, Error::ClaimLost { reason, .. } if reason == expected),
                 "{family}: {error:?}"
@@ -188,11 +186,7 @@ async fn lost_lock_does_not_affect_a_semaphore_with_the_same_name_and_token() {
             .header("coracle-revision", "900")
     };
     let (_server, permits) = held(false, renew).await;
-    let end = tokio::time::Instant::now() + PATIENCE;
-    while notifications.load(Ordering::Relaxed) < 2 {
-        assert!(tokio::time::Instant::now() < end, "renewed");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait::until("two renewals are reported", async || notifications.load(Ordering::Relaxed) >= 2).await;
     permits.check().expect("a lock was broken, not the semaphore");
 }
 
@@ -206,7 +200,7 @@ async fn a_hold_that_is_missing_is_lost_although_its_token_is_ahead_of_the_revis
     let renew = || Reply::json(200, r#"{"valid_for":"900ms","holds":[]}"#).header("coracle-revision", "900");
     let server = Fake::start(server(renew, granted)).await;
     let permits = client(&[&server.url]).semaphore("x").acquire().await.unwrap();
-    let reason = tokio::time::timeout(PATIENCE, permits.lost()).await.expect("it is told");
+    let reason = tokio::time::timeout(TIMEOUT, permits.lost()).await.expect("it is told");
     assert_eq!(reason, LossReason::Revoked);
 }
 

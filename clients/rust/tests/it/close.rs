@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::{Error, Instance, LossReason};
+use coracle_test_support::wait;
 use futures::FutureExt;
 
 use crate::dropped::start;
@@ -77,5 +78,5 @@ async fn a_block_can_close_its_own_client() {
     let guard = client.lock("x").acquire().await.unwrap();
     let result = guard.run(|_| client.close()).await;
     assert!(matches!(result, Err(Error::ClaimLost { reason: LossReason::Closed, .. })));
-    crate::fake::until("the session is closed", || count(&server, "DELETE /v1/sessions/") == 1).await;
+    wait::until("the session is closed", async || count(&server, "DELETE /v1/sessions/") == 1).await;
 }

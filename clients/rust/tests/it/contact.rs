@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use coracle_client::api::Effect;
 use coracle_client::{Builder, Coracle, Error};
+use coracle_test_support::{ports, wait};
 use futures::StreamExt;
 use tokio::net::TcpListener;
 
-use crate::fake::{Fake, Reply, Request, serve, start_clock, until};
+use crate::fake::{Fake, Reply, Request, serve, start_clock};
 
 /// Returns a reserved port that is not listening, and a client builder for it without a deadline.
 fn closed() -> (SocketAddr, Builder) {
     start_clock();
-    let address = SocketAddr::from(([127, 0, 0, 1], crate::ports::reserve()));
+    let address = SocketAddr::from(([127, 0, 0, 1], ports::reserve()));
     (address, Coracle::builder().endpoints([address.to_string()]).deadline(Duration::MAX))
 }
 
@@ -50,7 +51,7 @@ async fn client_reports_that_it_waits_for_a_node_that_starts_late() {
     let (address, builder) = closed();
     let client = builder.on_waiting(|_| _ = TOLD.fetch_add(1, Ordering::Relaxed)).build().unwrap();
     tokio::spawn(async move {
-        until("it is told", || TOLD.load(Ordering::Relaxed) > 0).await;
+        wait::until("it is told", async || TOLD.load(Ordering::Relaxed) > 0).await;
         answer_once(TcpListener::bind(address).await.unwrap()).await;
     });
     client.version().await.unwrap();

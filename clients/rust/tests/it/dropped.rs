@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Instance};
+use coracle_test_support::wait;
 use futures::FutureExt;
 
-use crate::fake::{Fake, Reply, Request, until};
+use crate::fake::{Fake, Reply, Request};
 use crate::sessions::ID;
 
 const NAME: &str = "coracle-claim";
@@ -42,7 +43,7 @@ fn granted(request: &Request) -> Reply {
 /// Waits for the first request whose request line contains the given text.
 async fn request(server: &Fake, part: &str) -> Request {
     let find = || server.seen().into_iter().find(|request| request.line().contains(part));
-    until(part, || find().is_some()).await;
+    wait::until(part, async || find().is_some()).await;
     find().unwrap()
 }
 

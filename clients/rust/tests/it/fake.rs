@@ -4,11 +4,10 @@ use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
+use coracle_test_support::{clock, openapi};
 use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket};
-
-use crate::document::fault;
 
 #[derive(Debug, Clone)]
 pub struct Request {
@@ -82,7 +81,7 @@ impl Drop for Fake {
         turn_away(self.port.try_clone().unwrap());
         if !std::thread::panicking() {
             let faults: Vec<String> =
-                self.seen().iter().filter_map(|r| fault(&r.method, &r.target)).collect();
+                self.seen().iter().filter_map(|r| openapi::mismatch(&r.method, &r.target)).collect();
             assert_eq!(faults, Vec::<String>::new());
         }
     }
@@ -136,18 +135,9 @@ impl Fake {
     }
 }
 
-/// Waits until a condition is true.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = tokio::time::Instant::now() + Duration::from_secs(20);
-    while !holds() {
-        assert!(tokio::time::Instant::now() < end, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Switches the test and its clients to the stepped clock. It can run fast, because the servers share the test's thread.
 pub fn start_clock() {
-    crate::clock::start(10);
+    clock::start(10);
     coracle_client::testing::use_runtime_clock();
 }
 

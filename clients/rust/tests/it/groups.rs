@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Membership};
+use coracle_test_support::wait::{self, TIMEOUT};
 
-use crate::fake::{Fake, Reply, Request, until};
-
-/// The timeout for any step of these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::fake::{Fake, Reply, Request};
 
 fn client(server: &Fake) -> Coracle {
     Coracle::builder()
@@ -91,9 +89,9 @@ async fn member_sends_updates_and_leaves_with_its_session() {
     let member = joined(&server).await;
     assert_eq!(member.joined().map(|joined| joined.view), Some(1));
     member.say("10.0.0.8");
-    until("the new payload is told", || puts(&server).len() == 2).await;
+    wait::until("the new payload is told", async || puts(&server).len() == 2).await;
     member.report(40);
-    until("the progress is told", || puts(&server).len() == 3).await;
+    wait::until("the progress is told", async || puts(&server).len() == 3).await;
     member.leave().await.unwrap();
     assert_eq!(
         puts(&server),
@@ -111,7 +109,7 @@ async fn member_rejoins_with_its_latest_value_after_session_loss() {
     let (server, behavior) = start().await;
     let member = joined(&server).await;
     member.report(70);
-    until("the progress is told", || puts(&server).len() == 2).await;
+    wait::until("the progress is told", async || puts(&server).len() == 2).await;
     let mut changes = member.changes();
     {
         let mut behavior = behavior.lock().unwrap();
@@ -119,15 +117,15 @@ async fn member_rejoins_with_its_latest_value_after_session_loss() {
         // Rejoining takes several attempts.
         behavior.refusals = 2;
     }
-    let out = tokio::time::timeout(PATIENCE, changes.wait_for(Option::is_none)).await;
+    let out = tokio::time::timeout(TIMEOUT, changes.wait_for(Option::is_none)).await;
     assert!(out.expect("the loss is told").is_ok());
-    let back = tokio::time::timeout(PATIENCE, changes.wait_for(Option::is_some)).await;
+    let back = tokio::time::timeout(TIMEOUT, changes.wait_for(Option::is_some)).await;
     assert!(back.expect("it comes back").is_ok());
     assert_eq!(member.joined().map(|joined| joined.view), Some(2), "with another session");
     assert_eq!(puts(&server).last().unwrap(), &(at(2, "&progress=70"), "10.0.0.7".to_owned()));
     // Later updates use the new session, which is also the one that gets closed.
     member.say("10.0.0.9");
-    until("it is told", || puts(&server).last().unwrap().1 == "10.0.0.9").await;
+    wait::until("it is told", async || puts(&server).last().unwrap().1 == "10.0.0.9").await;
     member.leave().await.unwrap();
     assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{}", id(2)));
 }
@@ -150,10 +148,10 @@ async fn removed_member_does_not_rejoin() {
             lost("crew", "w2", 11)
         );
         let renewals = || server.lines().iter().filter(|line| line.contains("/renew")).count();
-        until("it is renewed", || renewals() >= 2).await;
+        wait::until("it is renewed", async || renewals() >= 2).await;
         assert!(member.joined().is_some());
         behavior.lock().unwrap().lost = format!(r#","lost":[{}]"#, lost("crew", "w/1", 12));
-        tokio::time::timeout(PATIENCE, member.removed()).await.expect("it is told");
+        tokio::time::timeout(TIMEOUT, member.removed()).await.expect("it is told");
         assert_eq!(member.joined(), None);
         member.say("again");
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -166,7 +164,7 @@ async fn dropping_a_membership_leaves_the_group() {
     let (server, _) = start().await;
     drop(joined(&server).await);
     let closed = format!("DELETE /v1/sessions/{}", id(1));
-    until("its session is closed", || server.lines().contains(&closed)).await;
+    wait::until("its session is closed", async || server.lines().contains(&closed)).await;
 }
 
 #[tokio::test]
@@ -174,12 +172,12 @@ async fn a_rejected_value_is_discarded() {
     let (server, _) = start().await;
     let member = joined(&server).await;
     member.say("10.0.0.8");
-    until("the value is published", || puts(&server).len() == 2).await;
+    wait::until("the value is published", async || puts(&server).len() == 2).await;
     member.say("x".repeat(5000));
     member.report(40);
     let is_restored =
         |(target, body): &(String, String)| target.ends_with("progress=40") && body == "10.0.0.8";
-    until("the progress is published", || puts(&server).iter().any(is_restored)).await;
+    wait::until("the progress is published", async || puts(&server).iter().any(is_restored)).await;
 }
 
 #[tokio::test]
@@ -191,14 +189,14 @@ async fn a_rejected_value_does_not_block_rejoining() {
         behavior.expired = Some(id(1));
         behavior.refusals = u64::MAX;
     }
-    until("the session is lost", || member.joined().is_none()).await;
+    wait::until("the session is lost", async || member.joined().is_none()).await;
     let oversized = "x".repeat(5000);
     member.say(oversized.clone());
     // An attempt that is already in flight has the previous value, so it must fail too.
     let refusals = behavior.lock().unwrap().refusals;
-    until("another attempt fails", || behavior.lock().unwrap().refusals < refusals).await;
+    wait::until("another attempt fails", async || behavior.lock().unwrap().refusals < refusals).await;
     behavior.lock().unwrap().refusals = 0;
-    until("the member rejoins", || member.joined().is_some()).await;
+    wait::until("the member rejoins", async || member.joined().is_some()).await;
     assert_eq!(puts(&server)[1..3], [(at(2, ""), oversized), (at(3, ""), "10.0.0.7".to_owned())]);
 }
 
@@ -208,10 +206,10 @@ async fn a_rejected_value_that_is_set_while_rejoining_is_discarded() {
     let member = joined(&server).await;
     behavior.lock().unwrap().expired = Some(id(1));
     // This returns while the attempt to rejoin is in flight with the previous value.
-    tokio::time::timeout(PATIENCE, member.changes().wait_for(Option::is_none)).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, member.changes().wait_for(Option::is_none)).await.unwrap().unwrap();
     let oversized = "x".repeat(5000);
     member.say(oversized.clone());
-    until("the member rejoins and sends two updates", || puts(&server).len() >= 4).await;
+    wait::until("the member rejoins and sends two updates", async || puts(&server).len() >= 4).await;
     let expected = ["10.0.0.7", &oversized, "10.0.0.7"].map(|body| (at(2, ""), body.to_owned()));
     assert_eq!(puts(&server)[1..], expected);
     assert!(member.joined().is_some());

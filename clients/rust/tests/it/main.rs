@@ -3,12 +3,9 @@
 mod access;
 mod calls;
 mod claims;
-#[path = "../../../../tests/src/clock.rs"]
-mod clock;
 mod close;
 mod compat;
 mod contact;
-mod document;
 mod dropped;
 mod fake;
 #[cfg(target_os = "linux")]
@@ -16,8 +13,6 @@ mod fixture;
 mod groups;
 mod lists;
 mod locks;
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 mod renewals;
 mod retry;
 mod services;

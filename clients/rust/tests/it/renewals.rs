@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use coracle_client::{Coracle, Instance, RegistrationState, SessionState};
+use coracle_test_support::wait;
 use futures::StreamExt;
 
-use crate::fake::{Fake, Reply, Request, until};
+use crate::fake::{Fake, Reply, Request};
 use crate::sessions::ID;
 
 /// Answers with a TTL or visibility timeout of six seconds for everything.
@@ -32,7 +33,7 @@ async fn start() -> (Coracle, impl Future<Output = ()>) {
     let healthy = Fake::start(answer).await;
     let client = Coracle::builder().endpoints([&silent.url, &healthy.url]).build().unwrap();
     (client, async move {
-        until("it is renewed elsewhere", || healthy.seen().len() >= 2).await;
+        wait::until("it is renewed elsewhere", async || healthy.seen().len() >= 2).await;
         drop(silent);
     })
 }

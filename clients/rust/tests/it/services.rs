@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coracle_client::api::{self, Frame};
 use coracle_client::{Coracle, Instance, RegistrationEnd, RegistrationState, Seen, Update};
+use coracle_test_support::wait;
 use futures::StreamExt;
 
 use crate::fake::{Fake, Reply, Request};
@@ -100,11 +101,8 @@ async fn failed_renewals_are_retried_before_the_registration_expires() {
     .await;
     let instance = Instance::new("10.0.0.7", 80).id("a").ttl(Duration::from_secs(3));
     let registration = client(&server).service("web").register(instance).await.unwrap();
-    let end = tokio::time::Instant::now() + Duration::from_secs(20);
-    while server.lines().iter().filter(|line| line.contains("/renew")).count() < 4 {
-        assert!(tokio::time::Instant::now() < end, "{:?}", server.lines());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let renewals = || server.lines().iter().filter(|line| line.contains("/renew")).count();
+    wait::for_count("renewals", 4, renewals).await;
     assert_eq!((registration.state(), registration.generation()), (RegistrationState::Registered, 1));
     assert_eq!(server.lines().iter().filter(|line| line.starts_with("PUT")).count(), 1);
 }

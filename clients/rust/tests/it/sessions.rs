@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, LossReason, SessionState};
+use coracle_test_support::wait;
 use futures::StreamExt;
 use tokio::time::Instant;
 
@@ -57,11 +58,7 @@ async fn session_renews_every_third_of_its_ttl_and_closes() {
     assert!((3..=5).contains(&renewals(&server)), "{}", renewals(&server));
     session.report(40, Some("half".into()));
     let reported = || server.seen().iter().any(|r| r.body == br#"{"progress":{"percent":40,"note":"half"}}"#);
-    let end = Instant::now() + Duration::from_millis(250);
-    while !reported() {
-        assert!(Instant::now() < end, "progress is told at once");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait::within("the progress is reported at once", Duration::from_millis(250), async || reported()).await;
     session.close().await.unwrap();
     assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
 }
@@ -176,11 +173,11 @@ async fn dropping_the_last_handle_closes_the_session() {
     tokio::time::sleep(Duration::from_millis(400)).await;
     assert_eq!(renewals(&server), 1, "still kept for the clone");
     drop(clone);
-    let end = Instant::now() + Duration::from_secs(2);
-    while server.lines().last().unwrap() != &format!("DELETE /v1/sessions/{ID}") {
-        assert!(Instant::now() < end);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let close = format!("DELETE /v1/sessions/{ID}");
+    wait::within("the session is closed", Duration::from_secs(2), async || {
+        server.lines().last() == Some(&close)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -201,7 +198,7 @@ async fn a_long_progress_note_is_truncated() {
     let (server, client) = crate::dropped::start(|_| None).await;
     let session = client.session().open().await.unwrap();
     session.report(40, Some("€".repeat(200)));
-    crate::fake::until("the progress is reported", || renewals(&server) > 0).await;
+    wait::until("the progress is reported", async || renewals(&server) > 0).await;
     let renewal = server.seen().into_iter().find(|request| request.target.contains("/renew")).unwrap();
     let body: serde_json::Value = serde_json::from_slice(&renewal.body).unwrap();
     assert_eq!(body["progress"]["note"], "€".repeat(170));

@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coracle_client::{Coracle, Error, TlsOptions};
+use coracle_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
-use crate::fake::{Fake, Reply, serve, start_clock, until};
+use crate::fake::{Fake, Reply, serve, start_clock};
 
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -150,5 +151,7 @@ fn cleanup_at_runtime_shutdown_does_not_reread_certificate_files() {
     let client = Coracle::builder().endpoints([&server.url]).tls(tls).build().unwrap();
     let session = of_client.block_on(client.session().open()).unwrap();
     drop((file, of_client, session));
-    of_server.block_on(until("it is closed", || server.seen().iter().any(|seen| seen.method == "DELETE")));
+    of_server.block_on(wait::until("it is closed", async || {
+        server.seen().iter().any(|seen| seen.method == "DELETE")
+    }));
 }

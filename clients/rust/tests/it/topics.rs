@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Consume, Coracle, MessageUpdate, Messages};
+use coracle_test_support::wait;
 use futures::StreamExt;
 
-use crate::fake::{Fake, Reply, Request, Then, until};
+use crate::fake::{Fake, Reply, Request, Then};
 
 fn client(url: &str) -> Coracle {
     let builder = Coracle::builder().endpoints([url]).deadline(Duration::from_millis(800));
@@ -170,5 +171,5 @@ async fn pending_acks_survive_a_dropped_call_and_a_dropped_consumer() {
     let acked = || {
         server.seen().iter().any(|it| it.target.ends_with("/ack") && it.body == br#"{"receipts":["r1:1"]}"#)
     };
-    until("it is acknowledged", acked).await;
+    wait::until("it is acknowledged", async || acked()).await;
 }

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Job, LossReason, Nack};
+use coracle_test_support::wait::{self, TIMEOUT};
 
-use crate::fake::{Fake, Reply, Request, nobody, until};
-
-/// The timeout for any step of these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::fake::{Fake, Reply, Request, nobody};
 
 fn client(endpoints: &[&str]) -> Coracle {
     Coracle::builder()
@@ -106,7 +104,10 @@ async fn delivery_is_renewed_by_the_queues_visibility_timeout() {
     let server = Fake::start(queue(vec![received(THREE_SECONDS)], || settled(true))).await;
     let job = one_job(&client(&[&server.url])).await;
     // The queue's visibility timeout is three seconds. Assuming the default of 30 seconds would renew too late.
-    until("it is renewed", || server.lines().iter().any(|line| line == "POST /v1/queues/mail/renew")).await;
+    wait::until("it is renewed", async || {
+        server.lines().iter().any(|line| line == "POST /v1/queues/mail/renew")
+    })
+    .await;
     job.ack().await.unwrap();
 }
 
@@ -129,7 +130,7 @@ async fn delivery_with_a_stale_receipt_is_lost() {
     for renew in stale {
         let server = Fake::start(queue(vec![received(THREE_SECONDS)], renew)).await;
         let job = one_job(&client(&[&server.url])).await;
-        assert_eq!(tokio::time::timeout(PATIENCE, job.lost()).await, Ok(LossReason::Expired));
+        assert_eq!(tokio::time::timeout(TIMEOUT, job.lost()).await, Ok(LossReason::Expired));
     }
 }
 
@@ -138,7 +139,7 @@ async fn a_delivery_that_cannot_be_renewed_is_lost_in_time() {
     let start = tokio::time::Instant::now();
     let server = Fake::start(queue(vec![received(THREE_SECONDS)], || Reply::Hang)).await;
     let job = one_job(&client(&[&server.url])).await;
-    assert_eq!(tokio::time::timeout(PATIENCE, job.lost()).await, Ok(LossReason::OutOfTime));
+    assert_eq!(tokio::time::timeout(TIMEOUT, job.lost()).await, Ok(LossReason::OutOfTime));
     assert!(start.elapsed() >= Duration::from_secs(3), "not before its time is over");
 }
 
@@ -178,7 +179,7 @@ async fn late_delivery_is_renewed_first_unless_the_server_reports_its_validity()
             script(request)
         })
         .await;
-        let jobs = client(&[&server.url]).queue("mail").receive().wait(PATIENCE).await.unwrap();
+        let jobs = client(&[&server.url]).queue("mail").receive().wait(TIMEOUT).await.unwrap();
         assert_eq!((jobs.len(), server.lines().len()), (1, requests));
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use coracle_client::api::ErrorCode;
 use coracle_client::{Coracle, Error, Queue};
+use coracle_test_support::wait;
 use tokio::sync::Notify;
 
-use crate::fake::{Fake, Reply, until};
+use crate::fake::{Fake, Reply};
 
 const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain",
     "deliveries":3,"sent":"2026-11-22T05:40:11Z","valid_for":"30s"}],"revision":9}"#;
@@ -64,7 +65,7 @@ async fn a_permanent_error_lets_running_handlers_finish() {
     let (fake, queue) = one_message(denied).await;
     let receives = || fake.lines().iter().filter(|line| line.contains("/receive")).count();
     let handler = async |_| {
-        until("the second receive", || receives() == 2).await;
+        wait::until("the second receive", async || receives() == 2).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
         Ok::<_, Error>(())
     };
@@ -90,7 +91,7 @@ async fn a_cancelled_handler_requeues_its_message_uncounted() {
         result = queue.worker().run(handler) => panic!("the worker ended: {result:?}"),
         () = started.notified() => {}
     }
-    until("the requeue", || settled(&fake) == expected).await;
+    wait::until("the requeue", async || settled(&fake) == expected).await;
 }
 
 #[tokio::test]
@@ -111,9 +112,9 @@ async fn a_dropped_worker_closes_its_session_only_after_its_acknowledgement() {
     let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
     tokio::select! {
         result = queue.worker().run(async |_| Ok::<_, Error>(())) => panic!("the worker ended: {result:?}"),
-        () = until("the first ack", || !settled(&fake).is_empty()) => {}
+        () = wait::until("the first ack", async || !settled(&fake).is_empty()) => {}
     }
-    until("the close", || fake.lines().iter().any(|line| line.starts_with("DELETE"))).await;
+    wait::until("the close", async || fake.lines().iter().any(|line| line.starts_with("DELETE"))).await;
     assert_eq!(settled(&fake), ["ack"; 4]);
     assert_eq!(fake.lines().last().unwrap(), "DELETE /v1/sessions/7587d8aa00000001");
 }
@@ -152,7 +153,7 @@ async fn close_requeues_the_messages_of_a_worker_that_is_no_longer_polled() {
         let is_busy = async {
             started.notified().await;
             let receives = || fake.lines().iter().filter(|line| line.contains("/receive")).count();
-            until("the receives", || receives() == concurrency).await;
+            wait::until("the receives", async || receives() == concurrency).await;
         };
         tokio::select! {
             result = &mut worker => panic!("the worker ended: {result:?}"),

@@ -1,7 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use coracle_test_support::wait;
+
 use super::*;
-use crate::fixture::{Cluster, until};
+use crate::fixture::Cluster;
 use crate::types::{CommittedLeaderId, EntryPayload, LogId, Membership, Vote};
 
 #[tokio::test]
@@ -16,9 +18,12 @@ async fn the_leader_completes_an_interrupted_membership_change() {
     // Only the first step of a removal, as a leader that has crashed leaves it behind.
     let turn = leader.membership_lock.lock().await;
     leader.raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap();
-    until("the membership is joint", || membership().get_joint_config().len() == 2).await;
+    wait::until("the membership is joint", async || membership().get_joint_config().len() == 2).await;
     drop(turn);
-    until("the second step is written", || *membership().get_joint_config() == [remaining.clone()]).await;
+    wait::until("the second step is written", async || {
+        *membership().get_joint_config() == [remaining.clone()]
+    })
+    .await;
     cluster.stop().await;
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use coracle_raft::{Node, Options, Outage};
 use coracle_store::{FeatureLevel, Millis, SessionId, Store};
+use coracle_test_support::wait;
 use tokio::time::sleep;
 
-use crate::members::until;
 use crate::node::{Cluster, open, program, put, soon};
 
 #[tokio::test]
@@ -19,10 +19,10 @@ async fn no_session_expires_while_the_leader_has_no_majority() {
     cluster.stop(1 - leader).await;
     // The outage must last longer than the TTL.
     sleep(Duration::from_secs(4)).await;
-    until("the node reports the outage", || node.outage() == Some(Outage::NoMajority)).await;
+    wait::until("the node reports the outage", async || node.outage() == Some(Outage::NoMajority)).await;
 
     cluster.restart(1 - leader).await;
-    until("the node serves again", || node.outage().is_none()).await;
+    wait::until("the node serves again", async || node.outage().is_none()).await;
     // Time for an expiry that the outage has made due.
     sleep(Duration::from_millis(500)).await;
     node.propose(&put("a", "1"), soon()).await.unwrap();
@@ -38,7 +38,7 @@ async fn changing_leaders_do_not_restart_the_ttl_of_a_session() {
     let node = cluster.node(first).clone();
     node.propose(&open(7, 600_000), soon()).await.unwrap();
     node.transfer_leadership(second, soon()).await.unwrap();
-    until("the log counts the TTL down", || {
+    wait::until("the log counts the TTL down", async || {
         let term = node.status().term;
         let left = node.read(|store| store.remaining_ttl_after(term, store.session(SessionId(7))?));
         left.is_some_and(|left| left <= Millis(598_500))
@@ -71,7 +71,7 @@ async fn the_feature_level_does_not_rise_while_a_member_is_unreachable() {
     cluster.node(0).propose(&put("a", "2"), soon()).await.unwrap();
     assert_eq!(cluster.node(0).read(Store::level), held);
     cluster.restart(2).await;
-    until("the level rises", || cluster.node(0).read(Store::level) == FeatureLevel::NEWEST).await;
+    wait::until("the level rises", async || cluster.node(0).read(Store::level) == FeatureLevel::NEWEST).await;
     cluster.stop_all().await;
 }
 

@@ -6,18 +6,11 @@ use coracle_raft::node::MemberStatus;
 use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::types::Member;
 use coracle_raft::{MemberError, Node, Options, StartMode};
+use coracle_test_support::wait;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{Cluster, addresses, options, program, put, soon, value};
-
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = soon();
-    while !holds() {
-        assert!(Instant::now() < deadline, "not so in time: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
 
 pub async fn write(node: &Node, names: &str) {
     for n in 0..30 {
@@ -31,7 +24,7 @@ pub async fn told(node: &Node, ids: &[u64]) {
         let members = node.members();
         ids.iter().all(|id| members.iter().any(|member| member.id == *id && member.member.key.is_some()))
     };
-    until("members have told where they are", reported).await;
+    wait::until("members have told where they are", async || reported()).await;
 }
 
 pub async fn stopped(node: &Node) -> String {
@@ -56,7 +49,7 @@ async fn member_that_lost_its_disk_cannot_elect_a_leader_without_acknowledged_wr
     let reason = stopped(cluster.node(0)).await;
     assert!(reason.contains("rejected by member 2"), "{reason}");
     cluster.restart(2).await;
-    until("it has a majority again", || {
+    wait::until("it has a majority again", async || {
         cluster.node(1).status().outage.is_none() && cluster.node(1).leader().is_some()
     })
     .await;
@@ -131,14 +124,17 @@ async fn membership_change_completes_after_its_caller_disconnects() {
         // Dropped in the middle, or before it has begun.
         let _ = timeout(Duration::from_millis(3), cluster.node(target).remove(id, soon())).await;
         let node = cluster.node(target).clone();
-        until("nothing is under way", || node.members().iter().all(|member| member.change.is_none())).await;
+        wait::until("nothing is under way", async || {
+            node.members().iter().all(|member| member.change.is_none())
+        })
+        .await;
         write(&node, "a").await;
         // Repeating it is safe.
         match node.remove(id, soon()).await {
             Ok(()) | Err(MemberError::Unknown(_)) => {}
             Err(other) => panic!("{other:?}"),
         }
-        until("it is gone", || node.members().iter().all(|member| member.id != id)).await;
+        wait::until("it is gone", async || node.members().iter().all(|member| member.id != id)).await;
     }
     cluster.stop_all().await;
 }
@@ -156,9 +152,9 @@ async fn member_is_reached_after_its_address_changes() {
         let options = options(cluster.data[moved].path(), &member, start);
         cluster.nodes[moved] = Some(Node::start(options, program).await.unwrap());
         let knows = |n: usize| cluster.node(n).members()[moved].member.peer == address;
-        until("everybody knows the new address", || (0..3).all(knows)).await;
+        wait::until("everybody knows the new address", async || (0..3).all(knows)).await;
         // It was cut off until then.
-        until("it serves again", || cluster.node(moved).status().outage.is_none()).await;
+        wait::until("it serves again", async || cluster.node(moved).status().outage.is_none()).await;
         cluster.node(moved).read_barrier(soon()).await.unwrap();
     }
     cluster.stop_all().await;
@@ -176,7 +172,7 @@ async fn recorded_host_name_is_not_replaced_by_an_ip_address() {
         let wanted = if member.client == "http://n1" { named.clone() } else { member.clone() };
         let options = Options { member: wanted.clone(), ..options(data.path(), &member, start.clone()) };
         let node = Node::start(options, program).await.unwrap();
-        until("where clients find it is known", || {
+        wait::until("where clients find it is known", async || {
             let known = |own: &MemberStatus| own.member.since.is_some() && own.member.client == wanted.client;
             node.members().first().is_some_and(known)
         })
@@ -200,7 +196,7 @@ async fn cluster_recovers_after_all_addresses_change() {
     write(cluster.node(0), "b").await;
     let peers = |node: &Node| node.members().into_iter().map(|member| member.member.peer).collect::<Vec<_>>();
     let wanted: Vec<_> = cluster.members.iter().map(|member| member.peer.clone()).collect();
-    until("the membership says so", || (0..3).all(|n| peers(cluster.node(n)) == wanted)).await;
+    wait::until("the membership says so", async || (0..3).all(|n| peers(cluster.node(n)) == wanted)).await;
     assert_eq!(value(cluster.node(0), "a29").as_deref(), Some("v"));
     cluster.stop_all().await;
 }
@@ -220,7 +216,7 @@ async fn joining_node_gets_one_id_and_is_promoted_automatically() {
     // It was killed before it received any entries, and restarts at another address.
     let moved = Member { peer: addresses(1)[0].to_string(), ..member.clone() };
     let joined = Node::start(options(data.path(), &moved, start), program).await.unwrap();
-    until("it votes", || cluster.node(0).members().iter().all(|member| member.voter)).await;
+    wait::until("it votes", async || cluster.node(0).members().iter().all(|member| member.voter)).await;
     write(&joined, "b").await;
     // Another data directory with the same name is not the same member.
     let other = TempDir::new().unwrap();

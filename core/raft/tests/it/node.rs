@@ -14,6 +14,7 @@ use coracle_store::{
     Outcome, Principal, Program, Record, Rejection, ResourceType, Revision, Selection, SessionId, Store, Txn,
     View,
 };
+use coracle_test_support::{clock, ports, wait};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ pub fn soon() -> Instant {
 
 /// Reserves addresses, which stay free while their nodes are down.
 pub fn addresses(count: usize) -> Vec<SocketAddr> {
-    (0..count).map(|_| ([127, 0, 0, 1], crate::ports::reserve()).into()).collect()
+    (0..count).map(|_| ([127, 0, 0, 1], ports::reserve()).into()).collect()
 }
 
 /// Each initial member writes the first log entry itself, when it knows only its own client URL. The entry must still
@@ -35,16 +36,13 @@ pub fn addresses(count: usize) -> Vec<SocketAddr> {
 #[tokio::test]
 async fn initial_members_learn_each_others_client_urls() {
     let mut cluster = Cluster::start(3).await;
-    let deadline = soon();
-    loop {
+    wait::until("all members know each client URL", async || {
         let clients = |n| cluster.node(n).members().into_iter().map(|member| member.member.client).collect();
         let known: Vec<Vec<String>> = (0..3).map(clients).collect();
-        if known.iter().all(|known| *known == ["http://n1", "http://n2", "http://n3"]) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{known:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        let is_complete = known.iter().all(|known| *known == ["http://n1", "http://n2", "http://n3"]);
+        if is_complete { Ok(()) } else { Err(format!("{known:?}")) }
+    })
+    .await;
     cluster.stop_all().await;
 }
 
@@ -79,7 +77,7 @@ impl Cluster {
 
     /// Configures `count` initial members, and starts the first `running` of them on the stepped clock.
     pub async fn start_some(count: usize, running: usize) -> Self {
-        crate::clock::start(1);
+        clock::start(1);
         let members = members(&addresses(count));
         let data = (0..count).map(|_| TempDir::new().unwrap()).collect();
         let mut cluster = Self { members, data, nodes: vec![None; count] };
@@ -112,17 +110,16 @@ impl Cluster {
 
     /// Returns the index of the leader in this cluster's nodes, once all running nodes agree on one.
     pub async fn leader(&self) -> usize {
-        let deadline = soon();
-        loop {
+        wait::until("all nodes know the same leader", async || {
             let seen: Vec<_> = self.nodes.iter().flatten().map(Node::leader).collect();
-            if let Some(leader) = seen[0]
-                && seen.iter().all(|other| *other == Some(leader))
-            {
-                return usize::try_from(leader).unwrap() - 1;
+            match seen[0] {
+                Some(leader) if seen.iter().all(|other| *other == Some(leader)) => {
+                    Ok(usize::try_from(leader).unwrap() - 1)
+                }
+                _ => Err(format!("{seen:?}")),
             }
-            assert!(Instant::now() < deadline, "no leader: {seen:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        })
+        .await
     }
 
     pub async fn stop_all(&mut self) {
@@ -296,12 +293,14 @@ async fn a_member_joins_by_snapshot_is_promoted_and_removed_for_good() {
     for n in 0..50 {
         cluster.node(leader).propose(&put(&format!("k{n}"), "v"), soon()).await.unwrap();
     }
-    let deadline = soon();
-    while cluster.node(leader).status().purged < 30 {
-        assert!(Instant::now() < deadline, "the log is not purged");
-        cluster.node(leader).propose(&put("k49", "v"), soon()).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait::until("the log is purged", async || {
+        let is_purged = cluster.node(leader).status().purged >= 30;
+        if !is_purged {
+            cluster.node(leader).propose(&put("k49", "v"), soon()).await.unwrap();
+        }
+        is_purged
+    })
+    .await;
     let address = addresses(1)[0];
     let member = Member::new("n4", address.to_string(), "http://n4");
     let id = cluster.node((leader + 1) % 3).add_learner(member.clone(), soon()).await.unwrap();
@@ -339,16 +338,12 @@ async fn a_wiped_directory_under_an_old_id_is_refused() {
     // The leader saves the acknowledged indexes once a second.
     let written = cluster.node(leader).status().committed;
     let seen = cluster.data[leader].path().join("PEERS");
-    let deadline = soon();
-    loop {
+    wait::until(&format!("the file of seen indexes reaches {written}"), async || {
         let text = std::fs::read_to_string(&seen).unwrap_or_default();
         let known = text.lines().find_map(|line| line.strip_prefix(&format!("{} ", victim + 1)));
-        if known.is_some_and(|index| index.parse::<u64>().unwrap() >= written) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{text:?} does not know {written}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if known.is_some_and(|index| index.parse::<u64>().unwrap() >= written) { Ok(()) } else { Err(text) }
+    })
+    .await;
     cluster.stop(victim).await;
     cluster.data[victim] = TempDir::new().unwrap();
     cluster.restart(victim).await;

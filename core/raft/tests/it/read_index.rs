@@ -15,6 +15,7 @@ use coracle_raft::transport::{
 use coracle_raft::types::{EntryPayload, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 use coracle_raft::{Node, Options, StartMode, Unavailable};
 use coracle_store::SessionId;
+use coracle_test_support::wait;
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
@@ -182,9 +183,8 @@ async fn response_to_an_earlier_heartbeat_does_not_confirm_a_read() {
         async move { node.read_barrier(Instant::now() + Duration::from_millis(1500)).await }
     });
     let before = ignored.load(Ordering::SeqCst);
-    while ignored.load(Ordering::SeqCst) < before + 3 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait::until("three more requests are ignored", async || ignored.load(Ordering::SeqCst) >= before + 3)
+        .await;
     mood.send_replace(Mood::Silent);
     write.await.unwrap().expect("a quorum has it");
     assert_eq!(read.await.unwrap(), Err(Unavailable::NoLeader));

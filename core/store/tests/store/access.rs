@@ -13,10 +13,9 @@ use coracle_store::{
     Action, Attach, Command, ContentType, FeatureLevel, Key, Loader, Millis, Operation, Principal, Rejection,
     ResourceType, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
-
-use crate::runs::runs;
 
 const BYTES: [u8; 4] = [0, 1, b'a', 0xff];
 
@@ -133,7 +132,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(runs(512))]
+    #![proptest_config(property::runs(512))]
 
     #[test]
     fn name_set_is_allowed_only_if_each_name_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {

@@ -11,6 +11,7 @@ use coracle_store::{
     Action, Attach, Cause, Command, ContentType, Deadline, Epoch, FeatureLevel, Key, Loader, Millis,
     Operation, Outcome, Principal, Rejection, ResourceType, Revision, Settings, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -103,7 +104,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, Step)>> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn keys_expire_exactly_as_in_the_model(steps in steps()) {

@@ -15,12 +15,12 @@ use coracle_store::{
     Action, Command, Delta, FeatureLevel, Key, Loader, Millis, Operation, Outcome, Principal, Record,
     Rejection, Reply, Revision, SessionId, Store, Table, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 use crate::rows_of;
-use crate::runs::runs;
 use crate::words::kv;
 
 /// A store, and the rows of its checkpoint.
@@ -350,7 +350,7 @@ fn any_ask() -> impl Strategy<Value = EtcdCommand> {
 }
 
 proptest! {
-    #![proptest_config(runs(60))]
+    #![proptest_config(property::runs(60))]
 
     #[test]
     fn etcd_responses_and_revisions_agree_with_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {

@@ -10,6 +10,7 @@ use coracle_store::{
     Action, Attach, Change, Command, ContentType, Delta, FeatureLevel, HistoryError, Millis, Operation,
     Principal, Revision, Row, SessionId, Settings, Store, Timestamp, session,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::commands::{Entry, entries};
@@ -64,7 +65,7 @@ fn assert_same_history(small: &Store, archive: &[Arc<Change>], whole: &Store) {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(128))]
+    #![proptest_config(property::runs(128))]
 
     #[test]
     fn archive_and_tail_together_are_the_history(entries in entries(40), memory in 0..1_500_u64, every in 1..8_usize) {

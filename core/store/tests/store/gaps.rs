@@ -10,6 +10,7 @@ use coracle_store::{
     Action, Cause, Change, Command, ContentType, Event, FeatureLevel, Key, Operation, Principal,
     ResourceType, Revision, Selection, Store, Table, Timestamp, Value,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::commands::entries;
@@ -71,7 +72,7 @@ fn is_unchanged(store: &Store, selection: &Selection, from: Revision) -> bool {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(256))]
+    #![proptest_config(property::runs(256))]
 
     #[test]
     fn a_check_agrees_with_the_complete_history(entries in entries(60), kept in 0..5_u64) {

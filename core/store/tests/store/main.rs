@@ -19,7 +19,6 @@ mod past_reads;
 mod properties;
 mod replies;
 mod restore;
-mod runs;
 mod script;
 mod traces;
 mod traps;

@@ -9,6 +9,7 @@ use coracle_store::{
     Action, Attach, Command, ContentType, FeatureLevel, Key, Operation, Principal, Revision, Selection,
     Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::words::kv;
@@ -95,7 +96,7 @@ fn assert_changes_of(store: &Store, key: &Key) {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(39))]
+    #![proptest_config(property::runs(39))]
 
     /// Reads come between the writes, so that compaction also ends inside blocks whose index exists.
     #[test]

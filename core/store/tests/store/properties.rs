@@ -8,6 +8,7 @@ use coracle_store::{
     Delta, FeatureLevel, HistoryError, Key, Loader, Order, RangeRead, Record, ResourceType, Revision, Row,
     Session, SessionId, Store, Table, Timestamp, View,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 
@@ -274,7 +275,7 @@ fn range() -> impl Strategy<Value = RangeRead> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(128))]
+    #![proptest_config(property::runs(128))]
 
     #[test]
     fn store_agrees_with_the_model(entries in entries(40), ranges in prop::collection::vec(range(), 8)) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coracle_store::{
     Cause, Change, ContentType, Event, Record, Revision, Selection, SessionId, Timestamp, Watchers, session,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -60,7 +61,7 @@ fn concerns(selection: &Selection, event: &Event) -> bool {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(256))]
+    #![proptest_config(property::runs(256))]
 
     #[test]
     fn event_wakes_exactly_the_watchers_that_select_it(

@@ -11,6 +11,7 @@ use coracle_store::{
     Action, Attach, Change, Command, ContentType, FeatureLevel, HistoryError, Key, Operation, Order,
     Principal, ResourceType, Revision, SessionId, Settings, Store, Timestamp, Value, View,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -173,7 +174,7 @@ impl Query {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(128))]
+    #![proptest_config(property::runs(128))]
 
     #[test]
     fn a_window_shows_what_a_complete_history_shows(

@@ -7,6 +7,7 @@ use coracle_recipes::barrier::{
 };
 use coracle_recipes::{ClaimState, Operation};
 use coracle_store::{Action, Attach, Millis, SessionId};
+use coracle_test_support::property;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
@@ -355,7 +356,7 @@ fn config() -> impl Strategy<Value = Config> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(400))]
+    #![proptest_config(property::runs(400))]
 
     #[test]
     fn barrier_agrees_with_the_model(config in config(), named in any::<bool>(), steps in steps()) {

@@ -10,6 +10,7 @@ use coracle_recipes::queue::{
     self, Config, Kind, Message, MessageId, Operation, Outcome, OwnItemState, Send,
 };
 use coracle_store::{Attach, Millis, SessionId, Timestamp};
+use coracle_test_support::property;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -307,7 +308,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn a_generation_is_released_when_its_condition_holds(barrier in barrier(), steps in steps()) {

@@ -15,6 +15,7 @@ use coracle_store::{
     Action, Attach, Command, ContentType, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal,
     Revision, SessionId, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::barrier_queue::model::{Item, Model};
@@ -414,7 +415,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn barrier_queue_agrees_with_the_model(

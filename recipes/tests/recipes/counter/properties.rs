@@ -6,6 +6,7 @@ use coracle_recipes::counter::{self, MAX, MIN, Set};
 use coracle_recipes::{Operation, Outcome, Rejection};
 use coracle_store::command::Precondition;
 use coracle_store::{Action, Revision};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -71,7 +72,7 @@ fn precondition(model: &Model, name: usize, known: PreconditionChoice) -> (Preco
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn counter_agrees_with_the_model(steps in steps()) {

@@ -11,6 +11,7 @@ use coracle_store::{
     Action, Attach, ClaimCommand, ClaimId, ClaimStep, ClaimedResource, ContentType, FeatureLevel, Rejection,
     Requester, RowSource, SessionId,
 };
+use coracle_test_support::property;
 
 use crate::driver::Driver;
 
@@ -331,7 +332,7 @@ fn session_keeps_a_claimed_resource_exactly_while_it_has_a_requester() {
     let orders: Vec<_> =
         orders.filter(|[one, two, three]| one != two && two != three && one != three).collect();
     for recipe in [locks(), semaphores(), elections(), barriers(), groups(), services()] {
-        for order in orders.iter().step_by(crate::runs::stride()) {
+        for order in orders.iter().step_by(property::stride()) {
             let mut run = Run::begin(&recipe);
             for event in order.iter().chain(&[Event::Granted]) {
                 let story = format!("{}: {event:?} of {order:?}", recipe.name);

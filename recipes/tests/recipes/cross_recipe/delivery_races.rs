@@ -6,6 +6,7 @@
 
 use coracle_recipes::{Operation, Outcome, queue, topic};
 use coracle_store::{Action, Attach, Command, ContentType, IdempotencyKey, Millis, Principal, SessionId};
+use coracle_test_support::property;
 
 use crate::driver::{Driver, message};
 
@@ -132,7 +133,7 @@ fn message_has_one_receiver_or_is_settled_in_every_ordering() {
     let events = [GivenUp, Repeated, Renewed, TimedOut, SessionClosed, Acknowledged, AskedByAnother];
     let pairs = events.into_iter().flat_map(|one| events.map(|two| (one, two)));
     let orders = pairs.flat_map(|(one, two)| events.map(|three| [one, two, three, AskedByAnother]));
-    for order in orders.step_by(crate::runs::stride()) {
+    for order in orders.step_by(property::stride()) {
         for (name, fill) in [("queue", queues as fn(&mut Driver) -> Receive), ("subscription", subscriptions)]
         {
             let mut driver = Driver::new();

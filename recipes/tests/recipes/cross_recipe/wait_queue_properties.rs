@@ -7,6 +7,7 @@ use coracle_recipes::Operation;
 use coracle_recipes::election::{self, Campaign, Candidacy};
 use coracle_recipes::semaphore::{self, Acquire};
 use coracle_store::{ContentType, SessionId, View};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -186,7 +187,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn semaphore_agrees_with_the_model(steps in steps(), stays in any::<bool>()) {

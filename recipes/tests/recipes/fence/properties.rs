@@ -3,13 +3,14 @@
 use coracle_recipes::fence::{self, Operation as Op};
 use coracle_recipes::{Operation, Outcome, Rejection};
 use coracle_store::Revision;
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::driver::{Driver, DriverError};
 
 proptest! {
-    #![proptest_config(crate::runs::runs(200))]
+    #![proptest_config(property::runs(200))]
 
     #[test]
     fn fence_keeps_the_greatest_token(steps in vec((0..2_usize, prop::option::weighted(0.95, 1..20_u64)), 1..60)) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_recipes::group::{self, GroupSummary, Join, Leave};
 use coracle_recipes::{Operation, Outcome};
 use coracle_store::{Action, Attach, ContentType, SessionId};
+use coracle_test_support::property;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
@@ -140,7 +141,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn group_agrees_with_the_model(steps in steps()) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coracle_recipes::latch::{self, CountDown, Create, Latch};
 use coracle_recipes::{Operation, Outcome};
 use coracle_store::Action;
+use coracle_test_support::property;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
@@ -50,7 +51,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn latch_agrees_with_the_model(steps in steps()) {

@@ -7,6 +7,7 @@ use coracle_recipes::{ClaimState, Rejection};
 use coracle_store::{
     Action, Attach, Command, Operation as StoreOperation, Principal, ResourceType, SessionId,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::driver::{Driver, DriverError, open};
@@ -60,7 +61,7 @@ fn index_keys(driver: &Driver) -> usize {
 type Block = (u64, Vec<(Box<str>, Mode)>);
 
 proptest! {
-    #![proptest_config(crate::runs::runs(256))]
+    #![proptest_config(property::runs(256))]
 
     /// Each caller enters a block, or leaves its innermost one if a step has no locks.
     #[test]

@@ -8,6 +8,7 @@ use coracle_recipes::lock::{
 use coracle_recipes::{Outcome, Rejection};
 use coracle_store::command::OpenSession;
 use coracle_store::{Action, Millis, Revision, SessionId, Store, Timestamp, View};
+use coracle_test_support::property;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
@@ -330,7 +331,7 @@ fn behaves(steps: Vec<Step>) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn lock_agrees_with_the_model(steps in steps(StepBias::All)) {

@@ -8,6 +8,7 @@ use coracle_recipes::queue::{
 };
 use coracle_recipes::rate::Rate;
 use coracle_store::{Action, Attach, FeatureLevel, Millis, Rejection};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -219,7 +220,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(150))]
+    #![proptest_config(property::runs(150))]
 
     #[test]
     fn a_receive_gets_the_message_that_the_limits_and_the_order_allow(

@@ -5,6 +5,7 @@ use coracle_recipes::queue::{
     self, Config, Kind, Message, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts, Receive, Send,
 };
 use coracle_store::{Action, Attach, FeatureLevel, Revision, SessionId};
+use coracle_test_support::property;
 
 use crate::driver::{Driver, message};
 
@@ -95,7 +96,7 @@ fn on_a_small_stack(test: fn()) {
 #[ignore = "slow tier: creates thousands of generations"]
 fn empty_generations_are_skipped_on_a_small_stack() {
     on_a_small_stack(|| {
-        let count = if crate::runs::runs(1).cases > 1 { 100_000 } else { 10_000 };
+        let count = if property::runs(1).cases > 1 { 100_000 } else { 10_000 };
         let (mut driver, first) = purged(FeatureLevel::FIRST, count);
         let rows = driver.store.rows();
         let now = driver.now;

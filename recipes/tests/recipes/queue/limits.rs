@@ -8,6 +8,7 @@ use coracle_recipes::queue::{
     QueueReceiveOptions, Receipt, Receipts, Receive, Send,
 };
 use coracle_store::{Attach, Millis, Revision};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -347,7 +348,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn bounded_queue_agrees_with_the_model(config in config(), steps in steps()) {

@@ -14,6 +14,7 @@ use coracle_store::{
     Action, Attach, Command, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal, Revision,
     SessionId, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use crate::driver::message;
@@ -445,7 +446,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(200))]
+    #![proptest_config(property::runs(200))]
 
     #[test]
     fn queue_agrees_with_the_model(steps in steps(), single in prop::bool::weighted(0.2)) {

@@ -2,6 +2,7 @@
 
 use coracle_recipes::rate::{self, MAX_PERIOD, MAX_TOKENS, Operation, Outcome, Rate, Take, Taken};
 use coracle_store::{FeatureLevel, Millis, Rejection};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -26,7 +27,7 @@ fn earliest(allowed: &[(u64, u64)], rate: Rate, now: u64, tokens: u64) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(200))]
+    #![proptest_config(property::runs(200))]
 
     #[test]
     fn a_take_is_allowed_exactly_when_the_rate_permits_it(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coracle_recipes::schedule::{self, Action, Operation, Outcome, Step, Timing};
 use coracle_store::{Millis, Timestamp};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -32,7 +33,7 @@ fn offer_next_time(driver: &mut Driver) -> (Timestamp, bool) {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(50))]
+    #![proptest_config(property::runs(50))]
 
     #[test]
     fn no_time_fires_twice_and_a_few_corrections_omit_none(periods in vec((0..60i64, 1..6usize), 1..12)) {

@@ -4,6 +4,7 @@
 use coracle_recipes::queue::{self, Config};
 use coracle_recipes::schedule::{self, Action, Definition, Operation, Overlap, Step, Timing};
 use coracle_store::{FeatureLevel, Millis, Rejection, Timestamp};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -73,7 +74,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(100))]
+    #![proptest_config(property::runs(100))]
 
     #[test]
     fn each_due_time_sends_one_message_and_never_early(events in vec(event(), 1..100)) {

@@ -8,6 +8,7 @@ use coracle_recipes::service::{
     Strategy,
 };
 use coracle_store::{FeatureLevel, Millis, Revision, Store, Timestamp};
+use coracle_test_support::property;
 use proptest::prelude::{Just, prop, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::strategy::Strategy as Generator;
 
@@ -214,7 +215,7 @@ fn steps() -> impl Generator<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(100))]
+    #![proptest_config(property::runs(100))]
 
     /// An incrementally updated pool picks exactly the instances that a full scan would find.
     #[test]

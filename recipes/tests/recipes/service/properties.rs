@@ -12,6 +12,7 @@ use coracle_store::{
     Action, Attach, Command, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal,
     Rejection as StoreRejection, ResourceType, Revision, SessionId, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 const SERVICES: [&str; 2] = ["a", "ab"];
@@ -448,7 +449,7 @@ fn assert_same(store: &Store, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(300))]
+    #![proptest_config(property::runs(300))]
 
     #[test]
     fn service_agrees_with_the_model(steps in steps()) {

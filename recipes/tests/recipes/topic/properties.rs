@@ -10,6 +10,7 @@ use coracle_store::{
     Action, Attach, Command, ContentType, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal,
     Revision, SessionId, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -475,7 +476,7 @@ fn restart(store: &Store) -> Store {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(150))]
+    #![proptest_config(property::runs(150))]
 
     #[test]
     fn topics_agree_with_the_model(steps in steps()) {

@@ -6,6 +6,7 @@ use coracle_recipes::topic::{
 use coracle_recipes::{Operation as Any, Outcome};
 use coracle_store::testing::work_counter::taken;
 use coracle_store::{Attach, ContentType, Revision, Watchers};
+use coracle_test_support::property;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -106,7 +107,7 @@ const SUBJECTS: &[&str] = &["a", "a.x", "*", ">", "a.*", "a.>", "*.x", "*.*.y"];
 const KEYS: &[&str] = &["a", "a.x", "a.y", "ab.x", "b.x", "a\0.x", "a.x\0\u{1}"];
 
 proptest! {
-    #![proptest_config(crate::runs::runs(60))]
+    #![proptest_config(property::runs(60))]
 
     #[test]
     fn wakeups_and_deliveries_are_exactly_the_matches(

@@ -24,6 +24,7 @@ mod write_rate;
 use std::net::SocketAddr;
 
 use coracle_server::Config;
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use crate::openapi;
@@ -133,15 +134,7 @@ impl TestPrincipal {
     /// Waits until `count` requests are waiting on the node.
     pub async fn until_parked(&self, count: usize) {
         let line = format!("\ncoracle_parked_requests {count}\n");
-        eventually(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
-    }
-}
-
-async fn eventually(what: &str, is_so: impl AsyncFn() -> bool) {
-    let end = tokio::time::Instant::now() + crate::support::client::PATIENCE;
-    while !is_so().await {
-        assert!(tokio::time::Instant::now() < end, "never: {what}");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        wait::until(&line, async || self.call("GET /metrics", "").await.text().contains(&line)).await;
     }
 }
 

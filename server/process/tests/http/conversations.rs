@@ -11,11 +11,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use coracle_store::Revision;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
+use crate::support::client::{Client, Frames, RawResponse};
 use crate::support::server::{TestServer, start};
 
 const HEADERS: [&str; 14] = [
@@ -164,7 +165,7 @@ impl ConversationRunner {
                 client.send(&crate::support::client::request(method, path, &headers, body.as_bytes())).await;
                 // A send to a barrier queue counts as parked before it is committed.
                 if method == "POST" && path.contains("/messages?") {
-                    self.running.server.node().wait_revision(next, Instant::now() + PATIENCE).await.unwrap();
+                    self.running.server.node().wait_revision(next, Instant::now() + TIMEOUT).await.unwrap();
                 }
                 let method = method.to_owned();
                 let path = path.to_owned();
@@ -182,12 +183,11 @@ impl ConversationRunner {
 
     /// Waits until each running request is parked or answered, so that the next request is ordered after it.
     async fn until_all_are_parked(&self) {
-        let end = Instant::now() + PATIENCE;
         let unanswered = || self.parked.values().filter(|request| !request.is_finished()).count() as u64;
-        while unanswered() > self.running.parked().await {
-            assert!(Instant::now() < end, "a request is neither parked nor answered");
-            sleep(Duration::from_millis(5)).await;
-        }
+        wait::until("each request is parked or answered", async || {
+            unanswered() <= self.running.parked().await
+        })
+        .await;
     }
 
     fn filled(&self, line: &str) -> String {

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coracle_server::Config;
+use coracle_test_support::wait::{self, TIMEOUT};
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
 use hickory_proto::rr::{Name, RecordType};
@@ -18,7 +19,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::auth::TestPrincipal;
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 /// A node that serves DNS.
@@ -37,7 +38,7 @@ impl DnsServer {
         .await;
         let address = SocketAddr::from(([127, 0, 0, 1], http.server.dns_address().unwrap().port()));
         let server = Self { anonymous: TestPrincipal::anonymous(&http), http, address };
-        eventually("the node has caught up", async || server.http.server.node().staleness() < Duration::MAX)
+        wait::until("the node has caught up", async || server.http.server.node().staleness() < Duration::MAX)
             .await;
         server
     }
@@ -93,7 +94,7 @@ async fn connect(server: SocketAddr) -> UdpSocket {
 
 async fn receive(socket: &UdpSocket) -> Message {
     let mut buffer = vec![0; 65_535];
-    let length = timeout(PATIENCE, socket.recv(&mut buffer)).await.expect("a response").unwrap();
+    let length = timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response").unwrap();
     Message::from_vec(&buffer[..length]).unwrap()
 }
 
@@ -115,7 +116,7 @@ fn framed(request: &Message) -> Vec<u8> {
 
 /// Returns `None` if the server has closed the connection.
 async fn read_framed(stream: &mut TcpStream) -> Option<Message> {
-    let length = timeout(PATIENCE, stream.read_u16()).await.expect("a response or the end").ok()?;
+    let length = timeout(TIMEOUT, stream.read_u16()).await.expect("a response or the end").ok()?;
     let mut message = vec![0; length.into()];
     stream.read_exact(&mut message).await.unwrap();
     Some(Message::from_vec(&message).unwrap())
@@ -131,12 +132,4 @@ fn reason(response: &Message) -> String {
     let option = response.edns.as_ref().and_then(|edns| edns.option(EdnsCode::from(15)));
     let Some(EdnsOption::Unknown(_, data)) = option else { panic!("no extended error in {response}") };
     String::from_utf8(data[2..].to_vec()).unwrap()
-}
-
-async fn eventually(what: &str, is_so: impl AsyncFn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is_so().await {
-        assert!(Instant::now() < end, "never: {what}");
-        sleep(Duration::from_millis(5)).await;
-    }
 }

@@ -2,15 +2,11 @@
 
 mod auth;
 mod capacity;
-#[path = "../../../../tests/src/clock.rs"]
-mod clock;
 mod conversations;
 mod dns;
 mod etcd;
 mod legacy_clients;
 mod openapi;
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 mod protocol;
 mod reads;
 mod recipes;

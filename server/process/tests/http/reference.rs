@@ -1,7 +1,5 @@
 //! Generates the reference pages for configuration, etcd's flags, limits and HTTP permissions.
 
-mod page;
-
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -10,10 +8,11 @@ use coracle_api::ByteSize;
 use coracle_server::Config;
 use coracle_server::config::SETTINGS;
 use coracle_server::config::etcd::{self, Effect};
+use coracle_test_support::reference::{assert_section, inline};
+use coracle_test_support::wait;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use self::page::{assert_section, inline};
 use crate::support::server::start;
 
 #[test]
@@ -81,15 +80,12 @@ async fn limits(flags: &[(&str, &str)]) -> BTreeMap<String, Value> {
     })
     .await;
     // The leader applies the quota flag in the background.
-    let deadline = Instant::now() + Duration::from_secs(50);
-    loop {
+    let limits = wait::until("the quota takes effect", async || {
         let limits = server.expect(200, "GET", "/v1/limits", "").await.json();
-        if limits["quota_bytes"] == quota {
-            return serde_json::from_value(limits).unwrap();
-        }
-        assert!(Instant::now() < deadline, "the quota was not applied: {limits}");
-        sleep(Duration::from_millis(20)).await;
-    }
+        if limits["quota_bytes"] == quota { Ok(limits) } else { Err(limits) }
+    })
+    .await;
+    serde_json::from_value(limits).unwrap()
 }
 
 fn document() -> Value {

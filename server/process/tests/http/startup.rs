@@ -2,6 +2,7 @@
 
 use coracle_server::config::InitialMember;
 use coracle_server::{Config, Server};
+use coracle_test_support::wait::{self, TIMEOUT};
 
 use crate::support::client::Client;
 use crate::support::server::start;
@@ -76,26 +77,18 @@ async fn a_restart_preserves_all_data() {
     let directory = tempfile::tempdir().unwrap();
     let first = Server::start(config(directory.path())).await.unwrap();
     let mut client = Client::connect(first.address()).await;
-    for _ in 0..100 {
-        if client.put("/v1/kv/k", b"kept").await.status < 300 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
+    wait::until("the node accepts a write", async || client.put("/v1/kv/k", b"kept").await.status < 300)
+        .await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
     drop(client);
     first.stop().await;
 
     let second = Server::start(config(directory.path())).await.unwrap();
     let mut client = Client::connect(second.address()).await;
-    let mut answer = client.get("/v1/kv/k").await;
-    for _ in 0..100 {
-        if answer.status == 200 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-        answer = client.get("/v1/kv/k").await;
-    }
+    let answer = wait::until("the node serves the key", async || {
+        Some(client.get("/v1/kv/k").await).filter(|answer| answer.status == 200)
+    })
+    .await;
     assert_eq!(answer.text(), "kept");
     assert_eq!(client.get("/v1/locks/door").await.json()["holders"][0]["token"], held["token"]);
     let again = client.post("/v1/locks/door/acquire?ttl=60s", b"").await;
@@ -109,7 +102,7 @@ async fn a_fresh_volume_counts_as_empty() {
     std::fs::create_dir_all(volume.path().join("data/lost+found")).unwrap();
     std::fs::create_dir(other.path().join("lost+found")).unwrap();
     let server = Server::start(config(volume.path())).await.unwrap();
-    server.node().read_barrier(tokio::time::Instant::now() + crate::support::client::PATIENCE).await.unwrap();
+    server.node().read_barrier(tokio::time::Instant::now() + TIMEOUT).await.unwrap();
     server.stop().await;
     coracle_server::recover(
         &volume.path().join("data"),

@@ -6,11 +6,12 @@ mod problems;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE, request};
+use crate::support::client::{Client, Frames, request};
 use crate::support::server::{TestServer, start};
 
 async fn read(address: SocketAddr) -> Value {
@@ -21,16 +22,12 @@ async fn read(address: SocketAddr) -> Value {
 }
 
 /// Returns the first summary that meets a condition.
-async fn until(address: SocketAddr, condition: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+async fn wait_for_summary(address: SocketAddr, condition: impl Fn(&Value) -> bool) -> Value {
+    wait::until("the expected summary", async || {
         let summary = read(address).await;
-        if condition(&summary) {
-            return summary;
-        }
-        assert!(Instant::now() < deadline, "the condition was not met in time: {summary:#}");
-        sleep(Duration::from_millis(20)).await;
-    }
+        if condition(&summary) { Ok(summary) } else { Err(format!("{summary:#}")) }
+    })
+    .await
 }
 
 /// The first element of an array whose `field` has this value, or null.
@@ -79,7 +76,7 @@ async fn objects_are_counted_and_their_problems_are_explained() {
     running.expect(200, "POST", &format!("/v1/queues/mail/nack?receipt={receipt}&fatal=true"), "").await;
 
     sleep(Duration::from_millis(1)).await;
-    let summary = until(running.address, |summary| summary["counted_at"].is_string()).await;
+    let summary = wait_for_summary(running.address, |summary| summary["counted_at"].is_string()).await;
     let count = |family| find(&summary["counts"], "family", family);
     assert_eq!(*count("kv"), json!({ "family": "kv", "total": 1 }));
     assert_eq!(*count("locks"), json!({ "family": "locks", "total": 8, "attention": 7 }));
@@ -104,7 +101,10 @@ async fn objects_are_counted_and_their_problems_are_explained() {
     assert!(message("objects").starts_with("The locks have 2 more problems."), "{summary:#}");
 
     running.expect(200, "DELETE", &format!("/v1/sessions/{waiter}"), "").await;
-    until(running.address, |summary| find(&summary["counts"], "family", "locks")["attention"] == 0).await;
+    wait_for_summary(running.address, |summary| {
+        find(&summary["counts"], "family", "locks")["attention"] == 0
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -155,7 +155,8 @@ async fn samples_record_activity() {
     running.session().await;
     running.expect(201, "PUT", "/v1/kv/color", "blue").await;
     let has_key = |sample: &Value| sample["keys"] == 1;
-    let summary = until(running.address, |it| it["samples"].as_array().unwrap().iter().any(has_key)).await;
+    let summary =
+        wait_for_summary(running.address, |it| it["samples"].as_array().unwrap().iter().any(has_key)).await;
     let sample = summary["samples"].as_array().unwrap().iter().find(|it| has_key(it)).unwrap();
     assert_eq!((&sample["sessions"], sample["errors"].as_f64()), (&json!(1), Some(0.0)));
     let total = |field: &str| -> f64 {
@@ -170,7 +171,7 @@ async fn samples_record_activity() {
 async fn a_stream_repeats_samples_only_when_they_change_and_ends_at_shutdown() {
     const PATH: &str = "/v1/summary?watch=true&heartbeat=1s";
     let running = start(|_| {}).await;
-    until(running.address, |summary| summary["samples"] != json!([])).await;
+    wait_for_summary(running.address, |summary| summary["samples"] != json!([])).await;
     let mut frames = Frames::open(running.address, "GET", PATH, &[]).await;
     let mut samples = frames.frame().await["summary"]["samples"].take();
     assert!(samples[0].is_object(), "the first frame has the samples");

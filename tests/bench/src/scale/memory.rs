@@ -6,9 +6,9 @@
 use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::plain_http::{Connection, repeat};
@@ -110,7 +110,7 @@ impl ConnectionKind {
             open.push(connection);
         }
         if matches!(self, Self::Waiter) {
-            wait::until("all waiters are queued", TIMEOUT, || async {
+            wait::until("all waiters are queued", || async {
                 let revision = node.state().await?.0;
                 ensure!(revision >= first + u64::from(count), "revision {revision}");
                 Ok(())

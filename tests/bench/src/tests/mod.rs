@@ -1,8 +1,6 @@
 //! Tests of the generator itself: what it sends, what it refuses to count, and its arithmetic.
 
 mod background_work;
-#[path = "../../../src/clock.rs"]
-mod clock;
 mod clusters;
 mod dns;
 mod etcd;
@@ -15,6 +13,8 @@ mod peers;
 mod steadiness;
 mod tables;
 mod targets;
+
+use coracle_test_support::clock;
 
 /// Runs `work` on the stepped clock, so that a busy machine does not shorten the window of a load.
 fn on_one_thread<T>(work: impl Future<Output = T>) -> T {

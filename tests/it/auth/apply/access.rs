@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use coracle_test_support::wait;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use super::{closed, errors, example, prints, revision, run};
-use crate::supervisor::fixture::{Scene, eventually};
+use crate::supervisor::fixture::Scene;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const FILES: u64 = 25;
@@ -114,7 +115,8 @@ async fn workers_watches_and_waiters_continue_while_their_rules_move_between_rol
         .map(|line| start(&format!("d/ci.token {line}")));
     fixture.has("watch", "before").await;
     fixture.has("worker", "before").await;
-    eventually("it waits", || run(&fixture, "admin lock show a").matches("\"session\"").count() == 2).await;
+    wait::until("it waits", async || run(&fixture, "admin lock show a").matches("\"session\"").count() == 2)
+        .await;
 
     assert_eq!(errors(&fixture, &format!("{token}\n[roles.app]\n[roles.mailer]\n{rules}")), "");
     run(&fixture, "admin kv put a after; admin queue send a after");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use coracle_tests::wait;
+use coracle_test_support::wait;
 
 use super::issuer::{Issuer, Key, USER, now};
 use super::{logs, me, prints, restart, run, settled, start};
@@ -93,7 +93,7 @@ async fn a_failing_issuer_is_reported_and_fetched_with_backoff() {
         ],
     );
     issuer.state().is_down = false;
-    wait::until("the node loads the keys unasked", wait::TIMEOUT, || async {
+    wait::until("the node loads the keys unasked", || async {
         (metric(&fixture, "jwt_keys_failing").await == 0).then_some(()).ok_or("failing")
     })
     .await;

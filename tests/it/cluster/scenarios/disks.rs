@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, TIMEOUT};
 use rand::Rng;
 
 use super::invariants;
@@ -42,7 +42,7 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     let id = status["member_id"].as_str().expect("an id");
     let old = status["applied_index"].as_u64().expect("an index");
     // Members exchange their log positions once a second, and persist them.
-    wait::until("the peers know that the node is ahead of the copy", TIMEOUT, || async {
+    wait::until("the peers know that the node is ahead of the copy", || async {
         for other in
             operator.members.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, node)| node)
         {

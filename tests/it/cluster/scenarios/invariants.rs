@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Ok, ensure};
+use coracle_test_support::wait;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::wait;
 use serde_json::Value;
 
 use super::operator::Operator;
@@ -28,7 +28,7 @@ pub async fn at_all(operator: &mut Operator) {
 
 /// Waits until a node is ready. On a busy machine, catching up can take a while.
 pub async fn serves(node: &mut Node) {
-    wait::until(&format!("{} is ready", node.name), LONG, || {
+    wait::within(&format!("{} is ready", node.name), LONG, || {
         assert!(node.is_running(), "{} exited: {}", node.name, node.log_since_start());
         let ready = node.http().get("/readyz").timeout(Duration::from_secs(5)).send();
         async {
@@ -68,7 +68,7 @@ async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
     let mut cursor = String::new();
     loop {
         // Retry, because a busy machine may cause an election.
-        let mut page = wait::until("a page of the written data", LONG, || async {
+        let mut page = wait::within("a page of the written data", LONG, || async {
             let reply = http.get(&format!("{path}&limit=1000{cursor}")).send().await?;
             ensure!(reply.status == 200, "{reply:?}");
             Ok(reply.json())
@@ -86,7 +86,7 @@ async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
 
 /// With writes paused, all members must reach the same revision and state.
 async fn one_state(operator: &Operator) {
-    wait::until("all members are at one revision", LONG, || async {
+    wait::within("all members are at one revision", LONG, || async {
         let mut states = BTreeMap::<u64, String>::new();
         for node in &operator.members {
             let (revision, hash) = node.state().await?;
@@ -107,7 +107,7 @@ async fn as_wanted(operator: &Operator) {
         let there = items.filter(|item| item["state"] == "up" && item["role"] == role);
         there.filter_map(|item| Some(item["name"].as_str()?.to_owned())).collect::<BTreeSet<String>>()
     };
-    wait::until("the cluster has the expected members", LONG, || async {
+    wait::within("the cluster has the expected members", LONG, || async {
         for node in &operator.members {
             let listed = node.http().get("/v1/members").send().await?.json();
             let voters = of(&listed, "voter");
@@ -138,7 +138,7 @@ const CAUSES: &[&str] = &[
 
 /// Waits until a node that cannot serve has named a cause.
 pub async fn wait_for_cause(node: &mut Node) {
-    wait::until(&format!("{} reports why it is not ready", node.name), LONG, || async {
+    wait::within(&format!("{} reports why it is not ready", node.name), LONG, || async {
         let ready = node.http().get("/readyz?verbose").timeout(Duration::from_secs(4)).send().await;
         assert!(!ready.as_ref().is_ok_and(|reply| reply.status == 200), "{} must not serve", node.name);
         let output = node.log_since_start() + &ready.map(|reply| reply.text()).unwrap_or_default();

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::node::Node;
-use coracle_tests::wait::TIMEOUT;
 use coracle_tests::{files, program};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

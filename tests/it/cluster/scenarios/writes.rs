@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::wait::TIMEOUT;
 use tokio::sync::RwLockWriteGuard;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,7 @@
 //! Tests every etcd method with each kind of caller, for keys inside and outside the caller's rules.
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::{Value, json};
 

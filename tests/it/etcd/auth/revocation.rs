@@ -1,7 +1,7 @@
 //! Tests that revoking a permission ends exactly the watches, streams and waits that needed it.
 
+use coracle_test_support::wait::TIMEOUT;
 use coracle_tests::http::{FrameReader, HttpClient};
-use coracle_tests::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::{Value, json};
 

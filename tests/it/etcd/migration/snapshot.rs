@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
 use coracle_etcd_file::SnapshotContents;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
-use coracle_tests::wait;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -137,5 +137,5 @@ async fn concurrent_etcd_snapshots_are_limited() {
     let refused = node.http().post(PATH, "{}").timeout(wait::TIMEOUT).send().await.unwrap();
     assert!(refused.status >= 400, "{}", refused.status);
     stalled.pop();
-    wait::until("a slot is free", wait::TIMEOUT, begin).await;
+    wait::until("a slot is free", begin).await;
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use coracle_test_support::wait;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::peer_links::PeerLinks;
-use coracle_tests::wait::{self, TIMEOUT};
 
 pub const NODES: usize = 3;
 /// Retains so little log that a new or absent member needs a snapshot, but keeps all history for the checkers.
@@ -144,7 +144,7 @@ impl Victims {
     async fn replace(&mut self, node: usize) {
         self.kill(node);
         let other = self.cluster.nodes[(node + 1) % NODES].http().clone();
-        wait::until("the dead member is removed", TIMEOUT, || async {
+        wait::until("the dead member is removed", || async {
             let reply = other.delete(&format!("/v1/members/{}", self.members[node])).send().await?;
             ensure!(reply.status == 200 || reply.code() == "member_not_found", "{reply:?}");
             Ok(())
@@ -156,7 +156,7 @@ impl Victims {
         new.add_args(&SETTINGS);
         new.add_args(&["--join", other.base(), "--advertise-peer", self.cables.address(node)]);
         self.recover().await;
-        self.members[node] = wait::until("the new member votes", TIMEOUT, || async {
+        self.members[node] = wait::until("the new member votes", || async {
             let live = self.cluster.nodes[node].http().get("/livez").send().await?;
             let member: u64 = live.header("coracle-member").parse()?;
             let reply = other.get(&format!("/v1/members/{member}")).send().await?;

@@ -9,6 +9,7 @@ mod injection;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use coracle_test_support::wait;
 use coracle_tests::check;
 use coracle_tests::check::queues::SettleKind;
 use coracle_tests::load::elections::{ELECTION, ElectionLoad};
@@ -16,7 +17,6 @@ use coracle_tests::load::queues::{QUEUE, QueueLoad};
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
 use coracle_tests::seed;
-use coracle_tests::wait::{self, TIMEOUT};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -87,7 +87,7 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
     let (keys, queue, election) = tokio::join!(keys.stop(), queue.drain(), election.stop());
     // Wait for the candidates' abandoned sessions, which must not expire between the reads of two nodes' logs.
     let http = victims.cluster.nodes[0].http();
-    wait::until("no session is left", TIMEOUT, || async {
+    wait::until("no session is left", || async {
         let sessions = http.get("/v1/sessions").send().await?.json();
         for session in sessions["items"].as_array().into_iter().flatten() {
             http.delete(&format!("/v1/sessions/{}", session["id"].as_str().unwrap())).send().await?;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::responses::assert_escaped;
 use super::routes::etcd_methods;
-use super::{BUDGET, MIB, PATIENCE, controls, list, measured, prepare, request, start, within};
+use super::{BUDGET, MIB, WORST_CASE_TIMEOUT, controls, list, measured, prepare, request, start, within};
 
 const TOO_MANY: &str = "etcdserver: too many operations in txn request";
 
@@ -23,7 +23,7 @@ fn field(tag: u8, payload: &[u8]) -> Vec<u8> {
 
 fn grpc(http: &HttpClient, path: &str, message: &[u8]) -> TestRequest {
     let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat();
-    http.post(path, framed).header("content-type", "application/grpc").timeout(PATIENCE)
+    http.post(path, framed).header("content-type", "application/grpc").timeout(WORST_CASE_TIMEOUT)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,8 +119,8 @@ async fn large_ranges_have_bounded_cost() {
     let watch = async {
         let body = json!({"create_request": create}).to_string();
         let mut frames = http.stream_with_body(Method::POST, "/v3/watch", body).await.unwrap();
-        frames.line_within(PATIENCE).await.unwrap();
-        frames.line_within(PATIENCE).await.unwrap()
+        frames.line_within(WORST_CASE_TIMEOUT).await.unwrap();
+        frames.line_within(WORST_CASE_TIMEOUT).await.unwrap()
     };
     assert!(within(BUDGET, nodes, "Watch", watch).await.len() > 20 * MIB);
 }

@@ -22,7 +22,7 @@ const BUDGET: usize = 96 * MIB;
 /// `ulimit -d` of a node. The allocator reserves 1 GiB of it at the start.
 const CAP: u64 = 1536 * 1024 * 1024;
 /// Long enough for a debug build on a busy machine.
-const PATIENCE: Duration = Duration::from_mins(5);
+const WORST_CASE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Starts nodes that have the memory cap.
 async fn start(count: usize, arguments: &[&str]) -> Cluster {
@@ -64,14 +64,14 @@ fn peak(node: &Node) -> usize {
 
 /// Sends a request that must stay within [`BUDGET`].
 async fn measured(nodes: &[Node], what: &str, call: TestRequest) -> TestResponse {
-    let reply = within(BUDGET, nodes, what, call.timeout(PATIENCE).send()).await;
+    let reply = within(BUDGET, nodes, what, call.timeout(WORST_CASE_TIMEOUT).send()).await;
     reply.unwrap_or_else(|error| panic!("{what:.200}: {:.200}", error.root_cause().to_string()))
 }
 
 /// A request such as `GET /v1/kv`.
 fn request(http: &HttpClient, line: &str, body: impl Into<Bytes>) -> TestRequest {
     let (method, path) = line.split_once(' ').unwrap();
-    http.call(method.parse().unwrap(), path).body(body).timeout(PATIENCE)
+    http.call(method.parse().unwrap(), path).body(body).timeout(WORST_CASE_TIMEOUT)
 }
 
 /// Sends a request that sets up data.

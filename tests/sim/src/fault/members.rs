@@ -15,7 +15,7 @@ use crate::trace;
 use crate::verdict::Violation;
 
 const MEMBERS_MAX: usize = 5;
-const PATIENCE: Duration = Duration::from_secs(3);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl FaultContext {
     /// Takes the operator lock unless it is held, and waits until all members know of the previous change.
@@ -42,7 +42,7 @@ impl FaultContext {
         let target = self.victim();
         trace_fault(format_args!("{} is asked to transfer leadership to {}", target.host.name, heir.name));
         let transfer =
-            async move |node: Node, _| node.transfer_leadership(id, Instant::now() + PATIENCE).await;
+            async move |node: Node, _| node.transfer_leadership(id, Instant::now() + CHANGE_TIMEOUT).await;
         let _ = target.operate(transfer).await;
     }
 
@@ -61,8 +61,9 @@ impl FaultContext {
             while let Some(id) = self.id_of(machine) {
                 let target = self.rng.pick(&self.cluster.machines());
                 trace_fault(format_args!("{} is asked to remove {}", target.host.name, machine.name));
-                let remove = async move |node: Node, _| node.remove(id, Instant::now() + PATIENCE).await;
-                if let Ok(Ok(Ok(()))) = timeout(PATIENCE, target.operate(remove)).await
+                let remove =
+                    async move |node: Node, _| node.remove(id, Instant::now() + CHANGE_TIMEOUT).await;
+                if let Ok(Ok(Ok(()))) = timeout(CHANGE_TIMEOUT, target.operate(remove)).await
                     && self.id_of(machine).is_some()
                 {
                     let what = format!(

@@ -1,7 +1,8 @@
+use coracle_test_support::wait;
 use tokio::time::advance;
 
 use super::*;
-use crate::fixture::{Cluster, until};
+use crate::fixture::Cluster;
 
 #[tokio::test]
 async fn a_rehearsal_counts_only_for_its_term_its_rate_and_its_lifetime() {
@@ -23,7 +24,7 @@ async fn a_stalled_leader_resigns_after_a_rehearsal() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[0];
     assert_eq!(own_term(&cluster.nodes[1]), None, "a follower must not resign in the leader's name");
-    until("the leader resigns", || {
+    wait::until("the leader resigns", async || {
         // The monitor replaces this at each of its ticks.
         leader
             .availability
@@ -32,7 +33,7 @@ async fn a_stalled_leader_resigns_after_a_rehearsal() {
         leader.availability.resigned_within(RESIGNATION_MEMORY) == Some(Stall::Disk)
     })
     .await;
-    until("another node leads", || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
+    wait::until("another node leads", async || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
     cluster.stop().await;
 }
 
@@ -48,6 +49,6 @@ async fn a_successor_takes_over_only_from_the_leader_that_it_follows() {
 
     let successors: Vec<_> = cluster.nodes[1..].iter().map(|node| node.id).collect();
     follower.on_resignation(Resignation { term, successors }).await;
-    until("a successor leads", || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
+    wait::until("a successor leads", async || cluster.nodes[1..].iter().any(|node| node.is_leader())).await;
     cluster.stop().await;
 }

@@ -7,6 +7,7 @@ use coracle_raft::node::PartialSettings;
 use coracle_raft::types::Member;
 use coracle_raft::{Node, Options, StartMode};
 use coracle_store::{Change, Revision, Selection, Store, Timestamp};
+use coracle_test_support::wait;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -21,16 +22,11 @@ async fn start(data: &TempDir, history_memory: u64) -> Node {
     let options = Options { settings_flags, ..options(data.path(), &member, start) };
     let node = Node::start(options, program).await.unwrap();
     node.read_barrier(soon()).await.unwrap();
-    until(|| node.status().settings.history_memory == Some(history_memory)).await;
+    wait::until("the setting takes effect", async || {
+        node.status().settings.history_memory == Some(history_memory)
+    })
+    .await;
     node
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    let deadline = soon();
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition did not become true");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 /// Reads all changes in both directions.
@@ -93,7 +89,7 @@ async fn a_shutdown_while_a_checkpoint_waits_for_the_archive_loses_nothing() {
     std::fs::write(&obstacle, "").unwrap();
     node.propose(&put("a", "1"), soon()).await.unwrap();
     // Only a checkpoint makes the archive write so little.
-    until(|| node.history_status().write_errors > 0).await;
+    wait::until("a write fails", async || node.history_status().write_errors > 0).await;
     node.propose(&put("b", "2"), soon()).await.unwrap();
     std::fs::remove_file(&obstacle).unwrap();
     node.shutdown().await;
@@ -112,12 +108,15 @@ async fn a_deleted_archive_becomes_a_hole_and_writing_continues() {
     let node = start(&data, 0).await;
     let stats = || node.archive().stats();
     node.propose(&put("a", "1"), soon()).await.unwrap();
-    until(|| stats().written_bytes > 0).await;
+    wait::until("the archive writes", async || stats().written_bytes > 0).await;
     std::fs::remove_dir_all(data.path().join("history")).unwrap();
     for _ in 0..24 {
         node.propose(&put("a", &"v".repeat(500_000)), soon()).await.unwrap();
     }
-    until(|| stats().sealed_segments > 0 && stats().queued_bytes == 0 && !stats().is_failing).await;
+    wait::until("a segment is sealed and the queue is empty", async || {
+        stats().sealed_segments > 0 && stats().queued_bytes == 0 && !stats().is_failing
+    })
+    .await;
     let [(Revision(0), lost)] = node.archive().holes()[..] else { panic!("{:?}", stats()) };
     let newest = node.read(Store::revision);
     let kept = node.changes_after(lost, newest, &[Selection::All], 0).await.unwrap();

@@ -62,12 +62,12 @@ async fn requests_above_the_pending_limit_are_rejected_immediately() {
         pair.peers.forward(2, soon(), |out| out.extend(b"hold"), done);
     }
     assert_eq!(pair.ask("one more").await, Err(CallError::Overloaded));
-    pair.node.until(|node| node.held.lock().unwrap().len() == 8192).await;
+    pair.node.wait_for(|node| node.held.lock().unwrap().len() == 8192).await;
     pair.node.held.lock().unwrap().pop().unwrap().send(b"done");
-    pair.node.until(|_| !answers.lock().unwrap().is_empty()).await;
+    pair.node.wait_for(|_| !answers.lock().unwrap().is_empty()).await;
     assert_eq!(pair.ask("one more").await.unwrap(), "one more");
     pair.peers.close();
-    pair.node.until(|_| answers.lock().unwrap().len() == 8192).await;
+    pair.node.wait_for(|_| answers.lock().unwrap().len() == 8192).await;
     let answers = answers.lock().unwrap();
     assert_eq!(answers[0], Ok("done".into()));
     assert!(answers[1..].iter().all(|answer| *answer == Err(CallError::Lost)));
@@ -84,7 +84,7 @@ async fn responses_can_be_sent_from_any_thread() {
     let pair = pair().await;
     let send_request = pair.ask("hold");
     let answer = async {
-        pair.node.until(|node| node.held.lock().unwrap().len() == 1).await;
+        pair.node.wait_for(|node| node.held.lock().unwrap().len() == 1).await;
         let reply = pair.node.held.lock().unwrap().pop().unwrap();
         std::thread::spawn(move || reply.send_with(|out| out.extend(b"from afar"))).join().unwrap();
     };
@@ -155,7 +155,7 @@ async fn peer_crash_within_a_frame_gives_an_unknown_effect_and_a_reconnect() {
     assert_eq!(pair.ask("warm up").await.unwrap(), "warm up");
     let pending = pair.ask("hold");
     let cut = async {
-        pair.node.until(|node| node.requests.lock().unwrap().len() == 2).await;
+        pair.node.wait_for(|node| node.requests.lock().unwrap().len() == 2).await;
         wire.set(Mode::CutAfter(10_000));
         pair.ask(&"y".repeat(100_000)).await
     };
@@ -198,7 +198,7 @@ async fn calls_follow_a_member_to_its_new_address() {
     assert_eq!(before.ask("here").await.unwrap(), "here");
     let pending = before.ask("hold");
     let moved = async {
-        before.node.until(|node| node.requests.lock().unwrap().len() == 2).await;
+        before.node.wait_for(|node| node.requests.lock().unwrap().len() == 2).await;
         before.peers.set_member(2, &member(after.server.address()));
     };
     assert_eq!(tokio::join!(pending, moved).0, Err(CallError::Lost));
@@ -216,7 +216,7 @@ async fn closing_fails_pending_calls() {
     let pair = pair().await;
     let pending = pair.ask("hold");
     let close = async {
-        pair.node.until(|node| !node.requests.lock().unwrap().is_empty()).await;
+        pair.node.wait_for(|node| !node.requests.lock().unwrap().is_empty()).await;
         pair.peers.close();
     };
     assert_eq!(tokio::join!(pending, close).0, Err(CallError::Lost));
@@ -228,7 +228,7 @@ async fn a_listener_that_closes_leaves_no_connection() {
     let pair = pair().await;
     let pending = pair.ask("hold");
     let close = async {
-        pair.node.until(|node| !node.requests.lock().unwrap().is_empty()).await;
+        pair.node.wait_for(|node| !node.requests.lock().unwrap().is_empty()).await;
         pair.server.close();
     };
     assert_eq!(tokio::join!(pending, close).0, Err(CallError::Lost));

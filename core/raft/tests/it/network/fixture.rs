@@ -13,6 +13,7 @@ use coracle_raft::transport::{
     PeerService, RaftService, RaftUnavailable, RejectReason, ReplySender, SnapshotSink, SnapshotSource,
 };
 use coracle_raft::types::{LogId, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
+use coracle_test_support::{clock, wait};
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
@@ -190,7 +191,6 @@ pub struct FakeNode {
     /// Snapshots begun, and those discarded unfinished.
     pub begun: Arc<AtomicUsize>,
     pub discarded: Arc<AtomicUsize>,
-    pub changed: Arc<Notify>,
 }
 
 impl FakeNode {
@@ -210,23 +210,12 @@ impl FakeNode {
             held: Mutex::default(),
             begun: Arc::default(),
             discarded: Arc::default(),
-            changed: Arc::default(),
         })
     }
 
-    /// Waits until `done` returns `true`. It is checked whenever something reaches the node.
-    pub async fn until(&self, done: impl Fn(&Self) -> bool) {
-        let waiting = async {
-            loop {
-                let changed = self.changed.notified();
-                if done(self) {
-                    return;
-                }
-                // Not everything notifies.
-                let _ = tokio::time::timeout(Duration::from_millis(10), changed).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("it never happened");
+    /// Waits until `done` returns `true`.
+    pub async fn wait_for(&self, done: impl Fn(&Self) -> bool) {
+        wait::until("the node reaches the expected state", async || done(self)).await;
     }
 }
 
@@ -256,7 +245,6 @@ impl PeerService for FakeNode {
         } else {
             reply.send(&request);
         }
-        self.changed.notify_waiters();
     }
 }
 
@@ -305,7 +293,7 @@ impl SnapshotSource for FakeSnapshot {
 
 /// Listens on a reserved port, and switches the test to the stepped clock.
 pub async fn listen() -> TcpListener {
-    crate::clock::start(1);
+    clock::start(1);
     TcpListener::bind(crate::node::addresses(1)[0]).await.unwrap()
 }
 

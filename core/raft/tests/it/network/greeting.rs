@@ -80,7 +80,7 @@ async fn removed_member_is_notified_on_an_incoming_connection() {
     let removed = Myself::new(2);
     let pair = pair_of(acceptor, removed.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
-    pair.node.until(|_| !removed.refusals().is_empty()).await;
+    pair.node.wait_for(|_| !removed.refusals().is_empty()).await;
     assert_eq!(removed.refusals(), [(1, RejectReason::Removed)]);
 }
 
@@ -107,7 +107,7 @@ async fn rolled_back_data_is_refused_on_either_side() {
     let old = Myself::new(2);
     let pair = pair_of(seen, old.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
-    pair.node.until(|_| !old.refusals().is_empty()).await;
+    pair.node.wait_for(|_| !old.refusals().is_empty()).await;
     assert_eq!(old.refusals(), [(1, reject)]);
     assert_eq!(hello_count.load(Ordering::SeqCst), 2);
 }

@@ -67,7 +67,7 @@ async fn appends_are_pipelined_and_answered_in_order() {
     let first = tokio::select! {
         biased;
         answer = answers.next() => panic!("nothing was released: {answer:?}"),
-        () = pair.node.until(|_| prevs(&pair).len() >= 6) => {
+        () = pair.node.wait_for(|_| prevs(&pair).len() >= 6) => {
             // Four are sent at once, and the others one at a time while the follower stalls.
             assert!(prevs(&pair).len() < 50);
             pair.node.raft.released.send_replace(1);
@@ -99,7 +99,7 @@ async fn commit_notification_needs_no_response() {
     let input = futures::stream::iter([request(1), commit(2)]);
     let answers: Vec<_> = client.stream_append(input, option()).await.unwrap().collect().await;
     assert_eq!(answers, [Ok(Ok(Some(log_id(2)))), Ok(Ok(Some(log_id(2))))]);
-    pair.node.until(|_| prevs(&pair) == [1, 1, 2]).await;
+    pair.node.wait_for(|_| prevs(&pair) == [1, 1, 2]).await;
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_heartbeat_has_a_short_deadline_and_a_connection_of_its_own() {
     let stuck = appends.append_entries(request(8), option());
     let patient = RPCOption::new(Duration::from_secs(30));
     let beats = async {
-        pair.node.until(|_| !prevs(&pair).is_empty()).await;
+        pair.node.wait_for(|_| !prevs(&pair).is_empty()).await;
         for _ in 0..3 {
             let input = futures::stream::iter([request(5)]);
             let answers: Vec<_> =

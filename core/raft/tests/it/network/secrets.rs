@@ -155,7 +155,7 @@ async fn plaintext_injected_after_a_handshake_is_rejected() {
     let tcp = TcpStream::connect(pair.server.address()).await.unwrap();
     let mut proven = connector.connect("a:1", tcp).await.unwrap();
     proven.write_all(&plain).await.unwrap();
-    pair.node.until(|node| node.requests.lock().unwrap().len() == 1).await;
+    pair.node.wait_for(|node| node.requests.lock().unwrap().len() == 1).await;
 }
 
 #[tokio::test]

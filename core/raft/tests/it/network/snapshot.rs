@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coracle_raft::transport::{RaftClient, RaftClientFactory};
 use coracle_raft::types::{CommittedLeaderId, Membership, SnapshotMeta, StoredMembership, Vote};
+use coracle_test_support::wait;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
@@ -64,14 +65,12 @@ async fn a_cancelled_transfer_leaves_nothing_behind() {
     let mut client = client(&pair, Some(1_000_000)).await;
     let begun = pair.node.begun.clone();
     let cancel = async move {
-        while begun.load(Ordering::SeqCst) == 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait::until("the transfer begins", async || begun.load(Ordering::SeqCst) > 0).await;
         ReplicationClosed::new("enough")
     };
     let answer = client.full_snapshot(Vote::new(1, 1), snapshot(10_000_000), cancel, option()).await;
     assert!(matches!(answer, Err(StreamingError::Closed(_))), "{answer:?}");
-    pair.node.until(|node| node.discarded.load(Ordering::SeqCst) == 1).await;
+    pair.node.wait_for(|node| node.discarded.load(Ordering::SeqCst) == 1).await;
     assert!(pair.node.raft.installed.lock().unwrap().is_empty());
 }
 
@@ -108,6 +107,6 @@ async fn a_transfer_cut_off_is_discarded() {
         .full_snapshot(Vote::new(1, 1), snapshot(2_000_000), futures::future::pending(), option())
         .await;
     assert!(matches!(answer, Err(StreamingError::Network(_))), "{answer:?}");
-    pair.node.until(|node| node.discarded.load(Ordering::SeqCst) == 1).await;
+    pair.node.wait_for(|node| node.discarded.load(Ordering::SeqCst) == 1).await;
     assert!(pair.node.raft.installed.lock().unwrap().is_empty());
 }

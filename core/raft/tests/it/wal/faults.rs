@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::storage::wal::Options;
+use coracle_test_support::wait;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
@@ -17,15 +18,6 @@ pub fn eager() -> Options {
 /// Returns options with which the high-water file is rarely written, so that only batches are synced.
 pub fn unmarked() -> Options {
     Options { high_water_interval: Duration::from_hours(1), ..options() }
-}
-
-/// Await a condition that another thread brings about.
-pub fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 #[test]
@@ -84,7 +76,7 @@ fn full_disk_is_reported_a_segment_early_and_clears_when_space_returns() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
-        until("a spare is made", || disk.used() >= 2 * (16 << 10));
+        wait::blocking("a spare is made", || disk.used() >= 2 * (16 << 10));
         disk.set_capacity(Some(disk.used()));
         assert!(!wal.is_full());
         let mut index = 0;
@@ -100,7 +92,7 @@ fn full_disk_is_reported_a_segment_early_and_clears_when_space_returns() {
         }
         wal.clone().save_vote(&vote(3)).await.expect("durable although the disk is full");
         disk.set_capacity(None);
-        until("room is noticed", || !wal.is_full());
+        wait::blocking("room is noticed", || !wal.is_full());
         append(&wal, entries(1, index..index + 20, 1000)).await.expect("durable");
         assert_eq!(view(&wal).await.entries.len() as u64, index + 20);
     });
@@ -111,7 +103,7 @@ fn purge_frees_disk_space() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
-        until("a spare is made", || disk.used() >= 2 * (16 << 10));
+        wait::blocking("a spare is made", || disk.used() >= 2 * (16 << 10));
         disk.set_capacity(Some(disk.used()));
         let mut index = 0;
         while !wal.is_full() {
@@ -120,7 +112,7 @@ fn purge_frees_disk_space() {
         }
         for round in 0..8 {
             wal.clone().purge(id(1, index - 1)).await.expect("queued");
-            until("the purged segment is a spare", || !wal.is_full());
+            wait::blocking("the purged segment is a spare", || !wal.is_full());
             // Less than a segment, so that one spare is enough.
             for _ in 0..10 {
                 append(&wal, vec![entry(1, index, 1000)]).await.expect("durable");
@@ -137,11 +129,11 @@ fn append_beyond_the_spare_segment_waits_for_disk_space() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
-        until("a spare is made", || disk.used() >= 2 * (16 << 10));
+        wait::blocking("a spare is made", || disk.used() >= 2 * (16 << 10));
         disk.set_capacity(Some(disk.used()));
         // More than fits into segment and spare.
         let stuck = queue(&wal, entries(1, 0..40, 1000)).await.expect("queued");
-        until("the log is full", || wal.is_full());
+        wait::blocking("the log is full", || wal.is_full());
         let mut stuck = Box::pin(stuck);
         let waited = tokio::time::timeout(Duration::from_millis(30), &mut stuck).await;
         assert!(waited.is_err(), "acknowledged without room");
@@ -162,19 +154,19 @@ fn append_waits_for_space_on_a_full_copy_on_write_disk() {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
     run(async {
-        until("a spare is made", || disk.used() >= 2 * (16 << 10));
+        wait::blocking("a spare is made", || disk.used() >= 2 * (16 << 10));
         append(&wal, entries(1, 0..11, 1000)).await.expect("durable");
         disk.copy_on_write();
         disk.set_capacity(Some(disk.used()));
         let stuck = queue(&wal, entries(1, 11..13, 1000)).await.expect("queued");
-        until("the log is full", || wal.is_full());
+        wait::blocking("the log is full", || wal.is_full());
         let mut stuck = Box::pin(stuck);
         let waited = tokio::time::timeout(Duration::from_millis(30), &mut stuck).await;
         assert!(waited.is_err(), "acknowledged without room");
         assert_eq!(wal.failure(), None);
         disk.set_capacity(None);
         stuck.await.expect("durable once there is room");
-        until("a spare is made", || !wal.is_full());
+        wait::blocking("a spare is made", || !wal.is_full());
     });
     disk.set_capacity(Some(disk.used()));
     drop(wal);
@@ -250,7 +242,7 @@ fn a_committed_index_is_written_without_a_sync() {
         let syncs = wal.stats().sync_micros.count();
         wal.clone().save_committed(Some(id(1, 1))).await.expect("queued");
         assert_eq!(wal.clone().read_committed().await.expect("known"), Some(id(1, 1)));
-        until("it is written", || wal.stats().bytes() > bytes);
+        wait::blocking("it is written", || wal.stats().bytes() > bytes);
         assert_eq!(wal.stats().sync_micros.count(), syncs);
     });
     drop(wal);

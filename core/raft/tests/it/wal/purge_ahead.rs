@@ -9,17 +9,18 @@ use std::time::Duration;
 use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::storage::wal::Wal;
 use coracle_raft::types::Entry;
+use coracle_test_support::wait;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
-use super::faults::{eager, until};
+use super::faults::eager;
 use super::fixture::{append, entries, id, open, open_with, queue, run, view, vote};
 
 /// Returns a log whose disk has space for two segments. Each holds 11 entries of 1,000 bytes.
 fn on_full_disk() -> (SimDisk, Wal) {
     let disk = SimDisk::new(1);
     let (wal, _) = open_with(&disk, eager()).expect("opens");
-    until("a spare is made", || disk.used() >= 2 * (16 << 10));
+    wait::blocking("a spare is made", || disk.used() >= 2 * (16 << 10));
     disk.set_capacity(Some(disk.used()));
     (disk, wal)
 }
@@ -32,7 +33,7 @@ async fn overflow(
     bytes: usize,
 ) -> Pin<Box<impl Future<Output = std::io::Result<()>> + use<>>> {
     let mut waiting = Box::pin(queue(wal, entries(term, indexes, bytes)).await.expect("queued"));
-    until("the log is full", || wal.is_full());
+    wait::blocking("the log is full", || wal.is_full());
     assert!(tokio::time::timeout(Duration::from_millis(30), &mut waiting).await.is_err(), "{bytes}");
     waiting
 }
@@ -95,7 +96,7 @@ fn segments_that_were_purged_before_a_crash_are_reused() {
     let (disk, wal) = on_full_disk();
     run(async {
         let waiting = overflow(&wal, 1, 0..700, 0).await;
-        until("both segments are in use", || wal.segments() == 2);
+        wait::blocking("both segments are in use", || wal.segments() == 2);
         disk.fail(Operation::Rename, 0, ErrorKind::Other);
         wal.clone().purge(id(1, 300)).await.expect("queued");
         waiting.await.expect_err("the log stops between the purge and the reuse");

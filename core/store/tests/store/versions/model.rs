@@ -9,6 +9,7 @@ use coracle_store::versions::{Scope, VersionCommand, VersionError};
 use coracle_store::{
     Action, FeatureLevel, Key, Loader, Operation, Rejection, ResourceType, Revision, Store, Timestamp,
 };
+use coracle_test_support::property;
 use proptest::prelude::*;
 
 use super::{KEEP_DELETED, advance, apply, delete, put, rollback, rows, set_policy, versions};
@@ -222,7 +223,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(crate::runs::runs(128))]
+    #![proptest_config(property::runs(128))]
 
     #[test]
     fn versions_and_rollbacks_agree_with_the_model(steps in prop::collection::vec(step(), 1..80)) {

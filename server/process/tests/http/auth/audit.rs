@@ -5,15 +5,16 @@ mod coverage;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{TestPrincipal, eventually, start_with_auth_config};
+use super::{TestPrincipal, start_with_auth_config};
 
 /// Waits until the audit log has the given number of lines, and returns them.
 pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
-    eventually("the lines are written", async || read().matches('\n').count() >= count).await;
+    wait::until("the lines are written", async || read().matches('\n').count() >= count).await;
     assert!(!read().contains("SECRET"), "{}", read());
     assert!(!read().contains("cor_0"), "{}", read());
     assert!(!read().contains(|it: char| it != '\n' && it.is_control()), "{}", read());
@@ -113,9 +114,9 @@ async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
         all.map(|line| line["count"].as_u64().unwrap_or(1)).collect()
     };
     let is_complete = async || counts("GET /v1/kv/loop").await.iter().sum::<u64>() == RETRIES as u64;
-    eventually("every retry is counted", is_complete).await;
+    wait::until("every retry is counted", is_complete).await;
     assert!(counts("GET /v1/kv/loop").await.len() < RETRIES);
-    eventually("every probe has a line", async || counts("GET /v1/kv/probe").await == [1; 5]).await;
+    wait::until("every probe has a line", async || counts("GET /v1/kv/probe").await == [1; 5]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,13 +2,13 @@
 
 use coracle_server::config::InitialMember;
 use coracle_server::{Config, Server};
+use coracle_test_support::{clock, ports};
 
-use crate::ports;
 use crate::support::client::Client;
 
 #[tokio::test]
 async fn an_initial_member_admits_no_client_before_the_admin_token_is_installed() {
-    crate::clock::start(1);
+    clock::start(1);
     let folder = tempfile::tempdir().unwrap();
     let own = format!("127.0.0.1:{}", ports::reserve());
     let mut config = Config::default();

@@ -1,5 +1,6 @@
 //! Parts of administration without `admin *`, and the warnings that help to write roles.
 
+use coracle_test_support::wait;
 use serde_json::json;
 
 use super::{TestPrincipal, start_with_auth, start_with_auth_config};
@@ -71,8 +72,7 @@ async fn a_permission_is_checked_without_the_token() {
     }
     assert_eq!(check("token:admin", "admin *").await["allowed"], true);
     admin.token("old", json!({"roles": ["team"], "ttl": "1ms"})).await;
-    super::eventually("it expires", async || check("token:old", "read locks/a.x").await["expired"] == true)
-        .await;
+    wait::until("it expires", async || check("token:old", "read locks/a.x").await["expired"] == true).await;
     admin.expect_error("user_not_found", "GET /v1/auth/check?subject=user:bob&rule=read%20*", "").await;
     admin.expect_error("invalid_argument", "GET /v1/auth/check?subject=ann&rule=read%20*", "").await;
 }

@@ -1,9 +1,10 @@
 //! With authentication disabled, a node reports the clients that it would reject, and rejects none.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{ADMIN, TestPrincipal, eventually};
+use super::{ADMIN, TestPrincipal};
 use crate::support::server::start;
 
 /// `principal: reason: missing rules: count` for each entry, sorted.
@@ -64,6 +65,6 @@ async fn a_stream_that_is_older_than_the_first_role_is_recorded() {
     let mut stream = nobody.stream("GET /v1/kv/k?watch=true").await;
     stream.line().await.unwrap();
     nobody.allow("r", &[]).await;
-    eventually("it is recorded", async || report(&nobody).await == ["anonymous: no credentials: []: 1"])
+    wait::until("it is recorded", async || report(&nobody).await == ["anonymous: no credentials: []: 1"])
         .await;
 }

@@ -1,9 +1,10 @@
 //! Tests of passwords, logins and tokens, and of the rule that an administrator must remain.
 
 use base64::Engine as _;
+use coracle_test_support::wait;
 use serde_json::json;
 
-use super::{ADMIN, TestPrincipal, eventually, start_with_auth};
+use super::{ADMIN, TestPrincipal, start_with_auth};
 use crate::support::server::start;
 
 pub fn basic(who: &TestPrincipal, user: &str, password: &str) -> TestPrincipal {
@@ -84,7 +85,7 @@ async fn wrong_passwords_get_identical_errors_with_growing_delays() {
         for _ in 0..5 {
             details.push(wrong.expect_error("unauthenticated", "GET /v1/auth/me", "").await["detail"].take());
         }
-        eventually("it has to wait", async || {
+        wait::until("it has to wait", async || {
             let answer = wrong.call("GET /v1/auth/me", "").await;
             answer.code() == "rate_limited" && answer.header("retry-after").is_some()
         })
@@ -92,7 +93,7 @@ async fn wrong_passwords_get_identical_errors_with_growing_delays() {
     }
     assert!(details.iter().all(|it| *it == details[0]), "{details:?}");
     assert_eq!(principal(&basic(&nobody, "bob", "right")).await, "user:bob");
-    eventually("the wait ends", async || principal(&basic(&nobody, "ann", "right")).await == "user:ann")
+    wait::until("the wait ends", async || principal(&basic(&nobody, "ann", "right")).await == "user:ann")
         .await;
 }
 

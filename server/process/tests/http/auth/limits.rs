@@ -1,9 +1,10 @@
 //! Tests of the resource limits that roles set for each principal.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{TestPrincipal, eventually, start_with_auth};
+use super::{TestPrincipal, start_with_auth};
 
 /// Creates two tokens that share a role with these limits.
 async fn limited(admin: &TestPrincipal, limits: Value) -> [TestPrincipal; 2] {
@@ -40,12 +41,12 @@ async fn rate_limits_are_per_principal_and_exempt_releases() {
         }
     }
     assert!(f64::from(taken) <= 2.0 + 2.0 * begun.elapsed().as_secs_f64(), "{taken}");
-    eventually("what is forbidden frees nothing", async || {
+    wait::until("what is forbidden frees nothing", async || {
         one.call("DELETE /v1/kv/b.x", "").await.status == 429
     })
     .await;
     two.expect_ok("PUT /v1/kv/a.x", "").await;
-    eventually("it may again", async || one.call("PUT /v1/kv/a.x", "").await.status == 200).await;
+    wait::until("it may again", async || one.call("PUT /v1/kv/a.x", "").await.status == 200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +68,7 @@ async fn open_streams_and_waits_count_toward_limits() {
         reaches(&one, "waits", line).await;
     }
     assert!(!admin.expect_ok("GET /v1/locks", "").await.to_string().contains("a.free"));
-    eventually("the line is empty", async || {
+    wait::until("the line is empty", async || {
         admin.expect_ok("GET /v1/locks/a.busy", "").await["waiters"] == json!([])
     })
     .await;
@@ -75,7 +76,8 @@ async fn open_streams_and_waits_count_toward_limits() {
     two.stream("GET /v1/kv/a.x?watch=true").await;
     drop(first);
     for (line, status) in [("GET /v1/kv/a.x?watch=true", 200), ("GET /v1/kv/a.x?wait=1ms", 304)] {
-        eventually(line, async || one.send(line, &[], "").await.head().await.unwrap().status == status).await;
+        wait::until(line, async || one.send(line, &[], "").await.head().await.unwrap().status == status)
+            .await;
     }
 }
 
@@ -174,7 +176,7 @@ async fn rejected_deletes_are_counted_once() {
     {
         let who = admin.token(&n.to_string(), json!({ "roles": ["r"] })).await;
         assert_eq!(who.call(line, "").await.status, status, "{line}");
-        eventually(line, async || who.call(line, "").await.status == 429).await;
+        wait::until(line, async || who.call(line, "").await.status == 429).await;
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The expected permissions are derived here from operation IDs, independently of the server's own table.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::{TestPrincipal, start_with_auth};
@@ -156,7 +157,7 @@ async fn anonymous_clients_reach_only_public_endpoints() {
     let revoked = admin.token_with_rules("revoked", &["admin *"]).await;
     admin.expect_ok("DELETE /v1/auth/tokens/revoked", "").await;
     let expired = admin.token("expired", json!({ "roles": ["admin"], "ttl": "1ms" })).await;
-    super::eventually("it expires", async || expired.call("GET /v1/auth/me", "").await.status == 401).await;
+    wait::until("it expires", async || expired.call("GET /v1/auth/me", "").await.status == 401).await;
     let unknown = admin.with_bearer(&super::ADMIN.replace('1', "2"));
     for who in [
         TestPrincipal::anonymous(&running),

@@ -3,11 +3,12 @@
 use base64::Engine as _;
 use coracle_server::Config;
 use coracle_server::config::proxies::ProxyHeader;
+use coracle_test_support::wait;
 use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::audit::lines;
-use super::{TestPrincipal, eventually, start_with_auth_config};
+use super::{TestPrincipal, start_with_auth_config};
 use crate::support::client::{Client, Frames};
 use crate::support::server::start;
 
@@ -27,7 +28,7 @@ async fn failed_logins_throttle_only_their_own_client_on_a_shared_connection() {
         proxy.lock().await.call("POST", "/v1/auth/login", &[(FOR, from)], body.as_bytes()).await.status
     };
     let attempts = std::cell::Cell::new(0);
-    eventually("the client is throttled, whichever address it claims", async || {
+    wait::until("the client is throttled, whichever address it claims", async || {
         attempts.set(attempts.get() + 1);
         login(&format!("198.51.100.{}, 192.0.2.1", attempts.get()), "wrong").await == 429
     })

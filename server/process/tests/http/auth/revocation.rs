@@ -1,8 +1,9 @@
 //! Tests that revoking a permission ends the waits and streams that depend on it, and nothing else.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
-use super::{TestPrincipal, eventually, start_with_auth};
+use super::{TestPrincipal, start_with_auth};
 use crate::support::client::Frames;
 use crate::support::server::start;
 
@@ -72,7 +73,7 @@ async fn all_end(
         assert_eq!(wait.response(false).await.code(), code, "{line}");
     }
     // What waited has left its line, though nobody may ask for that any more; what is held stays for its ttl.
-    eventually("the line is empty", async || {
+    wait::until("the line is empty", async || {
         admin.expect_ok("GET /v1/locks/a.busy", "").await["waiters"] == json!([])
     })
     .await;
@@ -136,7 +137,7 @@ async fn a_read_is_denied_if_its_permission_ends_before_its_response() {
     let idle = in_flight().await;
     let after_both_writes = running.state().0.next().next();
     let mut read = team.send(&format!("GET /v1/kv/a?min_revision={after_both_writes}"), &[], "").await;
-    eventually("the read is admitted", async || in_flight().await > idle).await;
+    wait::until("the read is admitted", async || in_flight().await > idle).await;
     admin.allow("team", &["read kv/b"]).await;
     admin.expect_ok("PUT /v1/kv/a", "secret").await;
     let response = read.response(false).await;
@@ -226,7 +227,7 @@ async fn revocation_does_not_expire_a_connection_bound_hold() {
     for stream in streams.into_iter().chain([waiter]) {
         assert_eq!(end_of(stream).await["code"], "unauthenticated");
     }
-    eventually("who only waited has left", async || {
+    wait::until("who only waited has left", async || {
         admin.call("GET /v1/locks/own", "").await.json()["waiters"].as_array().is_none_or(Vec::is_empty)
     })
     .await;

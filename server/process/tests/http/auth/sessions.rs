@@ -1,5 +1,6 @@
 //! Tests of session ownership.
 
+use coracle_test_support::wait;
 use serde_json::json;
 
 use super::{TestPrincipal, start_with_auth};
@@ -124,7 +125,7 @@ async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_
     is_hidden_from_bob().await;
     // An administrator's renewal does not make it the owner.
     admin.expect_ok(&format!("POST /v1/sessions/{id}/renew"), r#"{"progress":{"percent":1}}"#).await;
-    super::eventually("the session has an owner", async || {
+    wait::until("the session has an owner", async || {
         ann.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
         ann.call(&format!("GET /v1/sessions/{id}"), "").await.status == 200
     })

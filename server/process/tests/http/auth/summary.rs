@@ -1,5 +1,6 @@
 //! Tests that the summary needs `read cluster`, and names only what the caller may read.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::{TestPrincipal, start_with_auth};
@@ -22,7 +23,7 @@ async fn deadlock(admin: &TestPrincipal) -> Client {
 
 async fn counted_summary(who: &TestPrincipal) -> Value {
     let is_counted = async || who.expect_ok("GET /v1/summary", "").await["counted_at"].is_string();
-    super::eventually("all objects are counted", is_counted).await;
+    wait::until("all objects are counted", is_counted).await;
     who.expect_ok("GET /v1/summary", "").await
 }
 

@@ -1,9 +1,10 @@
 //! Token expiry, rotation, and the tokens that a user creates for itself.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{TestPrincipal, eventually, start_with_auth};
+use super::{TestPrincipal, start_with_auth};
 
 const ME: &str = "GET /v1/auth/me";
 const ROTATE: &str = "POST /v1/auth/rotate";
@@ -121,7 +122,7 @@ async fn expiry_and_last_use_are_visible() {
     assert!(admin.expect_ok("GET /v1/auth/tokens/ci", "").await["last_used"].is_string());
 
     // A busy machine may miss the last third of one token's lifetime.
-    eventually("a token in its last third is warned", async || {
+    wait::until("a token in its last third is warned", async || {
         let short = admin
             .expect_ok("PUT /v1/auth/tokens/short?replace=true", r#"{"roles":["admin"],"ttl":"1500ms"}"#)
             .await;

@@ -1,9 +1,10 @@
 //! A waiter that loses its credentials or a permission loses its position, even while it has no open request.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::identity::basic;
-use super::{TestPrincipal, eventually, start_with_auth};
+use super::{TestPrincipal, start_with_auth};
 use crate::support::server::start;
 
 /// Each request leaves a position behind a 202. `S` is the session.
@@ -175,7 +176,7 @@ async fn a_position_ends_when_its_token_expires() {
             admin.token(&ttl.to_string(), json!({"roles": ["admin"], "ttl": format!("{ttl}s")})).await;
         if short.call("POST /v1/locks/busy/acquire?ttl=1h&keep=true&wait=1ms", "").await.status == 202 {
             let is_gone = async || sessions(&admin, "busy", "waiters").await.is_empty();
-            return eventually("the waiter is removed", is_gone).await;
+            return wait::until("the waiter is removed", is_gone).await;
         }
     }
     panic!("no token was used in time");

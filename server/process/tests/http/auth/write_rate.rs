@@ -1,8 +1,9 @@
 //! Tests of a role's limit on the bytes written per second.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
-use super::{TestPrincipal, eventually, start_with_auth};
+use super::{TestPrincipal, start_with_auth};
 
 async fn set_role(admin: &TestPrincipal, write_rate: Value) -> Value {
     let role = json!({ "allow": ["admin *"], "write_rate": write_rate });
@@ -79,7 +80,7 @@ async fn writes_larger_than_the_rate_are_accepted_in_turn() {
     one.expect_ok("PUT /v1/kv/a", &value).await;
     let retry =
         async || one.call_with("PUT /v1/kv/b", &[("Idempotency-Key", "b")], &value).await.status == 201;
-    eventually("the second write is accepted", retry).await;
+    wait::until("the second write is accepted", retry).await;
 }
 
 /// A refresh stores the value again, so small requests could fill the history.

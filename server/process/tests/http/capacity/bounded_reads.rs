@@ -13,9 +13,10 @@ use std::collections::BTreeSet;
 
 use coracle_raft::node::LongestRead;
 use coracle_store::limits;
+use coracle_test_support::wait::TIMEOUT;
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start_in_real_time};
 use dataset::Dataset;
 use put_latency::PutLatencies;
@@ -342,7 +343,7 @@ async fn prepare(running: &TestServer, family: &str, receiver: &str) {
 async fn beside(family: &str) {
     let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
     let many = requested.unwrap_or(MANY);
-    let running = start_in_real_time(|config| config.request_timeout = PATIENCE.into()).await;
+    let running = start_in_real_time(|config| config.request_timeout = TIMEOUT.into()).await;
     let node = running.server.node().clone();
     let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;

@@ -1,5 +1,7 @@
 //! Tests limits at their value and one beyond it.
 
+use coracle_test_support::wait;
+
 use crate::support::client::{Client, Frames, request};
 use crate::support::server::start;
 
@@ -330,13 +332,10 @@ async fn waiter_stream_and_request_limits_are_enforced() {
     let second = Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await;
     assert_eq!((second.head.status, second.head.header("retry-after")), (429, Some("1")));
     drop(first);
-    for _ in 0..100 {
-        if Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await.head.status == 200 {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    panic!("the place of a closed stream did not become free");
+    wait::until("a new stream is accepted", async || {
+        Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await.head.status == 200
+    })
+    .await;
 }
 
 #[tokio::test]

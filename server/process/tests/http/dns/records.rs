@@ -1,10 +1,11 @@
 //! Tests which records each name has.
 
+use coracle_test_support::wait;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType::{A, AAAA, NS, SOA, SRV, TXT};
 use serde_json::json;
 
-use super::{DnsServer, eventually, reason};
+use super::{DnsServer, reason};
 
 const NONE: [&str; 0] = [];
 
@@ -76,7 +77,7 @@ async fn answers_follow_the_list_of_healthy_instances() {
         let listed = healthy["items"].as_array().unwrap().iter().map(|it| it["address"].as_str().unwrap());
         let listed: Vec<_> = listed.collect();
         assert_eq!(listed.len(), count, "{line}");
-        eventually(line, async || dns.records("web.service.coracle", A).await == listed).await;
+        wait::until(line, async || dns.records("web.service.coracle", A).await == listed).await;
     }
 }
 
@@ -103,7 +104,7 @@ async fn a_service_can_disappear_and_return() {
         dns.register("web/a", json!({"address": address})).await;
         assert_eq!(dns.records("web.service.coracle", A).await, [address]);
         dns.anonymous.expect_ok("DELETE /v1/services/web/instances/a", "").await;
-        eventually("it is gone", async || dns.is_absent("web.service.coracle").await).await;
+        wait::until("it is gone", async || dns.is_absent("web.service.coracle").await).await;
     }
 }
 
@@ -192,5 +193,5 @@ async fn a_name_exists_only_if_something_is_at_or_below_it() {
         assert!(dns.is_absent(&format!("{name}.coracle")).await, "{name}");
     }
     dns.anonymous.expect_ok("DELETE /v1/services/a.b.api/instances/1", "").await;
-    eventually("the parent is gone", async || dns.is_absent("api.service.coracle").await).await;
+    wait::until("the parent is gone", async || dns.is_absent("api.service.coracle").await).await;
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use coracle_app::App;
 use coracle_dns::DnsListener;
 use coracle_server::Config;
+use coracle_test_support::wait;
 use futures::future::join_all;
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::DNSClass;
@@ -13,7 +14,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::{DnsServer, connect, eventually, exchange, framed, query, read_framed, receive, tcp, udp};
+use super::{DnsServer, connect, exchange, framed, query, read_framed, receive, tcp, udp};
 
 /// The service is large enough to be read on another thread.
 #[tokio::test]
@@ -43,7 +44,7 @@ async fn a_large_service_is_truncated_over_udp_and_complete_over_tcp() {
     let complete = over_tcp().await;
     assert_eq!((complete.truncation, complete.answers.len(), complete.additionals.len()), (false, 300, 300));
     register(300).await;
-    eventually("the new instance is served", async || over_tcp().await.answers.len() == 301).await;
+    wait::until("the new instance is served", async || over_tcp().await.answers.len() == 301).await;
 }
 
 /// dnsmasq and nginx would pass SERVFAIL on to their clients, although other nodes can answer.
@@ -122,7 +123,7 @@ async fn tcp_connections_are_limited_and_carry_several_queries() {
     assert!(dns.has_metric("connections_refused_total 1").await);
     assert!(dns.has_metric("open_connections 1").await);
     drop(first);
-    eventually("the slot is free", is_served).await;
+    wait::until("the slot is free", is_served).await;
 }
 
 #[tokio::test]

@@ -9,10 +9,10 @@ use coracle_app::etcd::{dump, kv};
 use coracle_server::Config;
 use coracle_store::etcd::{EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, RangeQuery};
 use coracle_store::{Key, ResourceType, Revision};
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::time::{Instant, timeout};
 
 use super::long_reads::{KEYS, all, caller, disturbed, put};
-use crate::support::client::PATIENCE;
 use crate::support::server::{TestServer, start};
 
 async fn without_tail() -> (TestServer, App) {
@@ -26,11 +26,10 @@ async fn without_tail_and(configure: impl FnOnce(&mut Config)) -> (TestServer, A
     })
     .await;
     let app = App::new(running.server.node().clone(), Config::default());
-    let end = Instant::now() + PATIENCE;
-    while running.server.node().read(|store| store.settings().history_memory()) > 0 {
-        assert!(Instant::now() < end, "the flag takes effect");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait::until("the flag takes effect", async || {
+        running.server.node().read(|store| store.settings().history_memory()) == 0
+    })
+    .await;
     (running, app)
 }
 
@@ -48,13 +47,13 @@ async fn a_lagging_watch_delays_progress_but_not_the_other_watches() {
     let mut watches = WatchSet::open(&app, None).unwrap();
     let lagging =
         WatcherOptions { from: Some(old[0]), max_batch_bytes: 1, ..WatcherOptions::all_of(&key(0)) };
-    watches.add(&caller(PATIENCE), 0, lagging).await.unwrap();
-    watches.add(&caller(PATIENCE), 1, WatcherOptions::all_of(&key(1))).await.unwrap();
+    watches.add(&caller(TIMEOUT), 0, lagging).await.unwrap();
+    watches.add(&caller(TIMEOUT), 1, WatcherOptions::all_of(&key(1))).await.unwrap();
     watches.request_progress();
     let mut received = Vec::new();
     let mut live = None;
     let progress = loop {
-        match timeout(PATIENCE, watches.next()).await.unwrap().unwrap() {
+        match timeout(TIMEOUT, watches.next()).await.unwrap().unwrap() {
             EtcdWatchUpdate::Events { events, .. } => received.extend(events.iter().map(|(at, _)| *at)),
             EtcdWatchUpdate::Progress { id: None, revision } => break revision,
             other => panic!("{other:?}"),
@@ -78,7 +77,7 @@ async fn a_transaction_reads_a_revision_that_is_archived_after_it_was_proposed()
         EtcdOp::Range(RangeQuery { at: Some(at), ..RangeQuery::all(key(0)) }),
         EtcdOp::Delete(key(1), false),
     ];
-    let transaction = kv::transact(&app, caller(PATIENCE), EtcdTxn { then, ..EtcdTxn::default() }, false);
+    let transaction = kv::transact(&app, caller(TIMEOUT), EtcdTxn { then, ..EtcdTxn::default() }, false);
     let (_, third, done) = futures::join!(put(&app, 0..1, b"second"), put(&app, 0..1, b"third"), transaction);
     let (done, revision) = done.unwrap();
     let [(_, EtcdOpResult::Range(found)), (_, EtcdOpResult::Delete(1, _))] = &done.results[..] else {
@@ -92,7 +91,7 @@ async fn a_long_read_continues_when_its_revision_leaves_memory() {
     let (_running, app) = without_tail().await;
     let filled = put(&app, 0..KEYS, b"old").await;
     let query = RangeQuery::all(all());
-    let caller = caller(PATIENCE);
+    let caller = caller(TIMEOUT);
     let (range, added) = disturbed(&app, false, kv::range(&app, &caller, &query, true)).await;
     let (found, revision) = range.unwrap();
     assert_eq!((found.count, revision, added >= 2), (KEYS, filled, true));
@@ -111,7 +110,7 @@ async fn a_long_read_continues_when_its_revision_leaves_memory() {
 #[ignore = "slow tier: archives many megabytes"]
 async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_their_values() {
     let (running, app) = without_tail().await;
-    let caller = caller(PATIENCE);
+    let caller = caller(TIMEOUT);
     let archive = running.server.node().archive();
     let mut at = Revision(0);
     for first in (0..KEYS).step_by(500) {
@@ -123,11 +122,7 @@ async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_th
     kv::transact(&app, caller.clone(), delete, false).await.unwrap();
     put(&app, 5000..8000, b"new").await;
     put(&app, 8999..9100, b"new").await;
-    let end = Instant::now() + PATIENCE;
-    while archive.stats().queued_bytes > 1 << 20 {
-        assert!(Instant::now() < end, "the changes are written");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait::until("the changes are written", async || archive.stats().queued_bytes <= 1 << 20).await;
 
     let part = EtcdKeyRange::Range(key(1).first().clone(), Some(key(7001).first().clone()));
     for (keys, limit, count) in [(all(), 10, KEYS), (all(), 0, KEYS), (part, 1, 3500)] {
@@ -153,7 +148,7 @@ async fn pages_of_archived_revisions_have_exact_counts_wherever_they_start() {
         for ((at, keys), end) in revisions.into_iter().flat_map(|it| [(it, 25), (it, 99)]) {
             let range = RangeQuery::all(EtcdKeyRange::Range(start.clone(), Some(name(end))));
             let query = RangeQuery { at: Some(at), limit: Some(5), ..range };
-            let (found, _) = kv::range(&app, &caller(PATIENCE), &query, true).await.unwrap();
+            let (found, _) = kv::range(&app, &caller(TIMEOUT), &query, true).await.unwrap();
             let count = end.min(keys).saturating_sub(first);
             assert_eq!((found.count, found.more), (count, count > 5), "{query:?}");
             assert!(found.items.into_iter().map(|(key, _)| key).eq((first..first + count.min(5)).map(name)));
@@ -167,7 +162,7 @@ async fn a_node_that_rejects_writes_because_it_cannot_write_history_is_not_ready
     let (running, app) = without_tail_and(|config| folder = Some(config.data.join("history"))).await;
     let folder = folder.unwrap();
     let failures = async || {
-        let checks = health::readiness(&app, Instant::now() + PATIENCE).await;
+        let checks = health::readiness(&app, Instant::now() + TIMEOUT).await;
         checks.into_iter().filter_map(|(name, failure)| failure.map(|_| name)).collect::<Vec<_>>()
     };
     std::fs::write(&folder, "not a folder").unwrap();
@@ -175,17 +170,13 @@ async fn a_node_that_rejects_writes_because_it_cannot_write_history_is_not_ready
     let value = Some(vec![0; 1 << 20].into());
     let write = EtcdOp::Put(EtcdPut { key, value, lease: None, keeps_lease: false, return_previous: false });
     let write = EtcdTxn { then: vec![write], ..EtcdTxn::default() };
-    let end = Instant::now() + PATIENCE;
-    while kv::transact(&app, caller(Duration::from_secs(1)), write.clone(), false).await.is_ok()
-        || !running.server.node().archive().is_behind()
-    {
-        assert!(Instant::now() < end, "writes are rejected");
-    }
+    wait::until("writes are rejected", async || {
+        kv::transact(&app, caller(Duration::from_secs(1)), write.clone(), false).await.is_err()
+            && running.server.node().archive().is_behind()
+    })
+    .await;
     assert_eq!(failures().await, ["space"]);
 
     std::fs::remove_file(&folder).unwrap();
-    while !failures().await.is_empty() {
-        assert!(Instant::now() < end, "the node becomes ready again");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait::until("the node is ready again", async || failures().await.is_empty()).await;
 }

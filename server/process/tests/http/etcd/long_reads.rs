@@ -12,10 +12,10 @@ use coracle_store::etcd::{
     EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, RangeQuery,
 };
 use coracle_store::{Key, Principal, ResourceType, Revision};
+use coracle_test_support::wait::TIMEOUT;
 use futures::FutureExt;
 use tokio::time::Instant;
 
-use crate::support::client::PATIENCE;
 use crate::support::server::{TestServer, start};
 
 pub(super) const KEYS: u64 = 4_500;
@@ -40,7 +40,7 @@ pub(super) async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8
         EtcdOp::Put(EtcdPut { key, value, lease: None, keeps_lease: false, return_previous: false })
     };
     let transaction = EtcdTxn { then: names.map(put).collect(), ..EtcdTxn::default() };
-    let revision = kv::transact(app, caller(PATIENCE), transaction, false).await.unwrap().1;
+    let revision = kv::transact(app, caller(TIMEOUT), transaction, false).await.unwrap().1;
     app.catch_up(revision).await.unwrap();
     revision
 }
@@ -55,7 +55,7 @@ async fn filled() -> (TestServer, App) {
 /// Reads while adding a key after each slice, and optionally discards history. Returns how many were added.
 pub(super) async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
     let mut read = pin!(read);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let mut more = 0;
     loop {
         if let Some(answer) = read.as_mut().now_or_never() {
@@ -64,7 +64,7 @@ pub(super) async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Ou
         assert!(Instant::now() < end, "it does not end");
         let revision = put(app, [KEYS + more].into_iter(), b"new").await;
         if compacts {
-            kv::compact(app, caller(PATIENCE), revision).await.unwrap();
+            kv::compact(app, caller(TIMEOUT), revision).await.unwrap();
         }
         more += 1;
     }
@@ -80,7 +80,7 @@ async fn a_read_only_transaction_yields_and_reads_one_revision() {
     };
     let transaction = EtcdTxn { compares: vec![are_old; 2], ..counts(3) };
     let before = app.revision();
-    let (read, more) = disturbed(&app, false, kv::transact(&app, caller(PATIENCE), transaction, true)).await;
+    let (read, more) = disturbed(&app, false, kv::transact(&app, caller(TIMEOUT), transaction, true)).await;
     let (done, revision) = read.unwrap();
     assert!(more >= 10, "five times three slices: {more}");
     assert_eq!((done.succeeded, done.results.len(), revision), (true, 3, before));
@@ -97,11 +97,8 @@ async fn a_read_only_transaction_has_time_and_size_limits() {
     assert_eq!(code(late), Some(ErrorCode::CommitTimeout));
     put(&app, 0..1, &vec![0; 1 << 20]).await;
     let ranges = |times| EtcdTxn { then: vec![EtcdOp::Range(RangeQuery::all(all())); times], ..counts(0) };
-    assert_eq!(code(kv::transact(&app, caller(PATIENCE), ranges(2), true).await), None);
-    assert_eq!(
-        code(kv::transact(&app, caller(PATIENCE), ranges(128), true).await),
-        Some(ErrorCode::TooLarge)
-    );
+    assert_eq!(code(kv::transact(&app, caller(TIMEOUT), ranges(2), true).await), None);
+    assert_eq!(code(kv::transact(&app, caller(TIMEOUT), ranges(128), true).await), Some(ErrorCode::TooLarge));
 }
 
 #[tokio::test]
@@ -112,7 +109,7 @@ async fn a_read_that_compaction_always_overtakes_ends() {
     config.request_timeout = short_timeout.into();
     let hurried = App::new(running.server.node().clone(), config);
     let query = RangeQuery::all(all());
-    let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(PATIENCE), &query, true)).await;
+    let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(TIMEOUT), &query, true)).await;
     assert_eq!(range.unwrap_err().code, ErrorCode::CommitTimeout);
     let (read, _) = disturbed(&app, true, kv::transact(&app, caller(short_timeout), counts(1), true)).await;
     assert_eq!(read.unwrap_err().code, ErrorCode::CommitTimeout);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::time::{sleep, timeout};
 
-use crate::support::client::{Client, Frames, PATIENCE, request};
+use crate::support::client::{Client, Frames, request};
 use crate::support::server::{TestServer, start};
 
 /// The key `a`.
@@ -20,7 +21,7 @@ async fn unsent_bytes(running: &TestServer) -> usize {
 async fn at_overload_watches_are_served_and_other_calls_wait() {
     let running = start(|config| {
         config.max_requests = 1;
-        config.request_timeout = PATIENCE.into();
+        config.request_timeout = TIMEOUT.into();
     })
     .await;
     let mut stalled = Client::connect(running.address).await;
@@ -36,11 +37,9 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
         let mut client = Client::connect(running.address).await;
         client.send(&request(method, path, &[], if method == "POST" { KEY } else { b"" })).await;
         let is_queued = async {
-            while unsent_bytes(&running).await <= before {
-                sleep(Duration::from_millis(5)).await;
-            }
+            wait::until("a response is held back", async || unsent_bytes(&running).await > before).await;
         };
-        timeout(PATIENCE, is_queued).await.expect(path);
+        timeout(TIMEOUT, is_queued).await.expect(path);
         queued.push(client);
     }
     stalled.send(b"x").await;

@@ -4,9 +4,10 @@ mod recorded;
 
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse, request};
+use crate::support::client::{Client, Frames, RawResponse, request};
 use crate::support::server::{TestServer, start};
 
 const FORM: &[(&str, &str)] = &[("content-type", "application/x-www-form-urlencoded; charset=UTF-8")];
@@ -23,11 +24,12 @@ fn index(answer: &RawResponse) -> u64 {
 
 async fn until_waiting(client: &mut Client, count: u64) {
     let there = async {
-        while client.get("/v2/stats/store").await.json()["watchers"] != count {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait::until(&format!("{count} watchers wait"), async || {
+            client.get("/v2/stats/store").await.json()["watchers"] == count
+        })
+        .await;
     };
-    tokio::time::timeout(PATIENCE, there).await.unwrap_or_else(|_| panic!("{count} shall wait"));
+    tokio::time::timeout(TIMEOUT, there).await.unwrap_or_else(|_| panic!("{count} shall wait"));
 }
 
 /// Sets the given number of keys in a directory, over several connections.

@@ -1,6 +1,8 @@
 //! Tests that errors reach ordinary clients and name their cause, and that clients can see a shutdown coming.
 
-use crate::support::client::{Client, Frames, PATIENCE, request};
+use coracle_test_support::wait::TIMEOUT;
+
+use crate::support::client::{Client, Frames, request};
 use crate::support::server::start;
 
 #[tokio::test]
@@ -36,7 +38,7 @@ async fn malformed_request_heads_are_explained() {
 
 #[tokio::test]
 async fn draining_is_reported_while_a_request_runs() {
-    let running = start(|config| config.shutdown_grace = PATIENCE.into()).await;
+    let running = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
     let mut slow = Client::connect(running.address).await;
     let mut idle = Client::connect(running.address).await;
     let put = request("PUT", "/v1/kv/a", &[("Expect", "100-continue")], b"x");

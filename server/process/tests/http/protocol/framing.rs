@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::support::client::{Client, PATIENCE, request};
+use crate::support::client::{Client, request};
 use crate::support::server::{TestServer, start};
 
 async fn healthy(running: &TestServer) {
@@ -24,7 +25,7 @@ async fn statuses(running: &TestServer, bytes: &[u8]) -> Vec<u16> {
     let _ = stream.write_all(bytes).await;
     let mut received = Vec::new();
     let _ =
-        timeout(PATIENCE, stream.read_buf(&mut received)).await.expect("a response or a closed connection");
+        timeout(TIMEOUT, stream.read_buf(&mut received)).await.expect("a response or a closed connection");
     while let Ok(Ok(1..)) = timeout(SILENCE, stream.read_buf(&mut received)).await {}
     let text = String::from_utf8_lossy(&received);
     let status = |(at, _): (usize, &str)| text.get(at + 9..at + 12)?.parse().ok();
@@ -99,7 +100,7 @@ async fn malformed_requests_get_at_most_one_error_and_change_nothing() {
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     stream.write_all(format!("{put}Content-Length: 100\r\n\r\nxyz").as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.expect("a closed connection");
+    let _ = timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await.expect("a closed connection");
     assert_eq!(running.expect(404, "GET", "/v1/kv/a", "").await.code(), "key_not_found");
 
     // RFC 9112 lets a server accept bare line feeds as line ends, but they must not make two requests.
@@ -299,15 +300,12 @@ async fn a_connection_over_the_limit_gets_an_error() {
     let answer = third.response(false).await;
     assert_eq!((answer.status, answer.code().as_str()), (503, "overloaded"));
     drop(second);
-    for _ in 0..100 {
+    wait::until("a new connection is served", async || {
         let mut next = Client::connect(running.address).await;
         next.send(&request("GET", "/version", &[], b"")).await;
-        if next.response(false).await.status == 200 {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("a place did not become free");
+        next.response(false).await.status == 200
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait::TIMEOUT;
 use tokio::time::{sleep, timeout};
 
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -193,12 +194,12 @@ async fn pings_do_not_extend_a_configured_idle_timeout() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, sent_away).await.unwrap();
+    timeout(TIMEOUT, sent_away).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_stop_delivers_the_whole_response_to_a_slow_reader() {
-    let running = start(|config| config.shutdown_grace = PATIENCE.into()).await;
+    let running = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
     running.expect(201, "PUT", "/v1/kv/large", vec![b'x'; 1_000_000]).await;
     let mut client = connect(&running, 1 << 30).await;
     client.send(&get(1, "/v1/kv/large?format=raw")).await;
@@ -252,7 +253,7 @@ async fn a_response_to_head_has_no_body() {
 async fn a_full_queue_does_not_abort_a_large_response() {
     let running = start(|config| {
         config.max_requests = 1;
-        config.request_timeout = PATIENCE.into();
+        config.request_timeout = TIMEOUT.into();
         config.max_unsent = Some("2MiB".parse().unwrap());
     })
     .await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use coracle_server::Config;
 use coracle_server::config::ClientAuth;
+use coracle_test_support::wait::TIMEOUT;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
@@ -17,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::support::client::{PATIENCE, request};
+use crate::support::client::request;
 use crate::support::server::{TestServer, start};
 
 /// A CA that signs server and client certificates.
@@ -318,7 +319,7 @@ async fn a_revoked_certificate_loses_its_connection_and_gets_no_new_one() {
 
     std::fs::write(&list, authority.revoke("ann")).unwrap();
     let mut rest = Vec::new();
-    let closed = tokio::time::timeout(PATIENCE, watch.read_to_end(&mut rest)).await;
+    let closed = tokio::time::timeout(TIMEOUT, watch.read_to_end(&mut rest)).await;
     assert!(closed.is_ok(), "the connection is still open");
     assert_eq!(ask(running.address, &ann, "GET", "/livez", b"").await, "");
 }

@@ -2,11 +2,12 @@
 
 use coracle_server::{Config, Server};
 use coracle_store::Store;
+use coracle_test_support::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start, start_in_real_time};
 
 /// No tail at all, and one of about twenty small changes.
@@ -15,11 +16,10 @@ const TAILS: [&str; 2] = ["0", "4KiB"];
 /// Starts a server, and waits until its tail is limited to `tail`.
 pub async fn start_with_tail(tail: &str) -> TestServer {
     let running = start_in_real_time(|config| config.history_memory = tail.parse().unwrap()).await;
-    let end = Instant::now() + PATIENCE;
-    while running.server.node().read(|store| store.settings().history_memory()) > 4096 {
-        assert!(Instant::now() < end, "the setting shall take effect");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    wait::until("the setting takes effect", async || {
+        running.server.node().read(|store| store.settings().history_memory()) <= 4096
+    })
+    .await;
     running
 }
 
@@ -104,7 +104,7 @@ async fn a_snapshot_keeps_its_revision_after_that_has_left_the_tail() {
     let (_, mut stream) = app.watch_keys(&caller, scope, begin, Freshness::default()).await.unwrap();
     let written = [put(&running, "a", "new").await, put(&running, "b", "new").await];
 
-    let quiet = Instant::now() + PATIENCE;
+    let quiet = Instant::now() + TIMEOUT;
     let Some(WatchFrame::Snapshot { items: SnapshotItems::Records(records), .. }) = stream.next(quiet).await
     else {
         panic!("a snapshot comes first");
@@ -140,7 +140,7 @@ async fn a_snapshot_has_the_same_parts_in_the_tail_and_in_the_archive() {
         }
         for expected in [256, 44] {
             let Some(WatchFrame::Snapshot { items: SnapshotItems::Records(records), .. }) =
-                stream.next(Instant::now() + PATIENCE).await
+                stream.next(Instant::now() + TIMEOUT).await
             else {
                 panic!("a snapshot comes first");
             };
@@ -306,7 +306,7 @@ async fn the_timeline_shows_who_held_a_lock_at_a_time_after_a_restart() {
             config.history_memory = tail.parse().unwrap();
             async {
                 let server = Server::start(config).await.unwrap();
-                server.node().read_barrier(Instant::now() + PATIENCE).await.unwrap();
+                server.node().read_barrier(Instant::now() + TIMEOUT).await.unwrap();
                 server
             }
         };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use tokio::time::Instant;
 
 use crate::support::client::Client;
@@ -21,18 +22,19 @@ pub async fn run(running: &TestServer, requests: &[&str]) {
 
 /// Waits until exactly these names need attention, in any order, and checks that the count agrees.
 async fn expect_attention(running: &TestServer, family: &str, expected: &[&str]) {
-    let deadline = Instant::now() + Duration::from_mins(1);
-    loop {
+    wait::until(&format!("{expected:?} need attention among the {family}"), async || {
         let listed = pages(running, &format!("/v1/{family}?attention=true&limit=2")).await;
         let counted = pages(running, &format!("/v1/{family}?attention=true&count_only=true")).await;
-        let mut found = (texts(&listed, "items", "name"), sum(&counted, "count"));
-        found.0.sort();
-        if found.0 == expected && found.1 == expected.len() {
-            return;
+        let mut names = texts(&listed, "items", "name");
+        names.sort();
+        let count = sum(&counted, "count");
+        if names == expected && count == expected.len() {
+            Ok(())
+        } else {
+            Err(format!("{names:?}, counted as {count}"))
         }
-        assert!(Instant::now() < deadline, "{family}: expected {expected:?}, found {found:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    })
+    .await;
 }
 
 /// Receives one message and sends it to the dead letters.
@@ -177,16 +179,12 @@ async fn a_stalled_session_needs_attention() {
 async fn a_session_that_is_not_renewed_needs_attention() {
     let running = start_in_real_time(|_| {}).await;
     run(&running, &["POST sessions?ttl=1h&name=fine"]).await;
-    let deadline = Instant::now() + Duration::from_mins(1);
     // A session is suspect only briefly before it expires, so there must always be another one.
-    loop {
+    wait::until("a session becomes suspect", async || {
         run(&running, &["POST sessions?ttl=1s&name=late"]).await;
         let names = texts(&pages(&running, "/v1/sessions?attention=true").await, "items", "name");
         assert!(names.iter().all(|name| name == "late"), "{names:?}");
-        if !names.is_empty() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "no session became suspect");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        !names.is_empty()
+    })
+    .await;
 }

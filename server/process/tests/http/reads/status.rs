@@ -1,6 +1,7 @@
 //! Tests that the status of queues, topics, subscriptions and schedules is right, and costs the same, at every size.
 
 use coracle_store::testing::work_counter;
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use crate::support::server::{TestServer, start_in_real_time};
@@ -168,11 +169,7 @@ async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
 
     // An expired message leaves a hole in the seqs.
     send(&running, "topics/t", &json!({"value": "x", "ttl": "1s"}), 1).await;
-    let deadline = tokio::time::Instant::now() + crate::support::client::PATIENCE;
-    while read(&running, "topics/t").await["messages"] != 10_002 {
-        assert!(tokio::time::Instant::now() < deadline, "the message has not expired");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    wait::until("the message expires", async || read(&running, "topics/t").await["messages"] == 10_002).await;
     assert_lag(&running, "all", 10_001, true).await;
 }
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::start;
 
 #[tokio::test]
@@ -107,11 +108,10 @@ async fn history_beyond_the_configured_count_is_compacted_automatically() {
     for n in 0..10 {
         assert_eq!(client.put(&format!("/v1/kv/k{n}"), b"x").await.status, 201);
     }
-    let deadline = Instant::now() + PATIENCE;
-    while client.get("/v1/cluster").await.json()["compact_revision"] != 5 {
-        assert!(Instant::now() < deadline, "the history was not compacted to five changes");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait::until("the history is compacted to five changes", async || {
+        client.get("/v1/cluster").await.json()["compact_revision"] == 5
+    })
+    .await;
     let mut watch = Frames::open(running.address, "GET", "/v1/kv?watch=true&after=1", &[]).await;
     assert_eq!(watch.frame().await, serde_json::json!({"type": "gap", "from": 1, "to": 5}));
 }

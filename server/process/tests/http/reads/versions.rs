@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use crate::support::pages::{pages, texts};
@@ -72,19 +73,19 @@ async fn long_keys_of_etcd_clients_are_versioned_and_paged() {
 async fn an_expired_key_leaves_a_version_that_expires_in_turn() {
     let running = versioned("&keep_deleted=1h").await;
     running.expect(201, "PUT", "/v1/kv/c/a?ttl=1s", "alive").await;
-    let until = async |count: usize| {
-        let deadline = tokio::time::Instant::now() + crate::support::client::PATIENCE;
-        loop {
+    let wait_for_versions = async |count: usize| {
+        wait::until(&format!("the key has {count} versions"), async || {
             let page = running.expect(200, "GET", "/v1/versions?key=c/a", "").await.json();
-            if page["items"].as_array().unwrap().len() == count {
-                return page;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "{page}");
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+            if page["items"].as_array().unwrap().len() == count { Ok(page) } else { Err(page) }
+        })
+        .await
     };
-    let deletion = until(2).await["items"][0].take();
+    let deletion = wait_for_versions(2).await["items"][0].take();
     assert_eq!((&deletion["cause"], &deletion["entry"]), (&json!("session_expired"), &Value::Null));
     running.expect(200, "PUT", "/v1/versions/policies?prefix=c/&keep_deleted=1s", "").await;
-    assert_eq!(until(0).await["policy"]["complete_since"], 0, "a key with a TTL does not limit rollbacks");
+    assert_eq!(
+        wait_for_versions(0).await["policy"]["complete_since"],
+        0,
+        "a key with a TTL does not limit rollbacks"
+    );
 }

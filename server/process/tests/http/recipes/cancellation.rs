@@ -17,9 +17,10 @@ use coracle_recipes::queue::{Message, QueueReceiveOptions, Receipt, Send};
 use coracle_server::Config;
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ContentType, Epoch, IdempotencyKey, Millis, Principal, Revision, Value};
+use coracle_test_support::wait::TIMEOUT;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 const TTL: Span = match Span::from_secs(60) {
@@ -90,11 +91,15 @@ async fn a_canceled_receive_holds_no_messages() {
             assert!(count > 1, "it was to wait");
             break;
         }
-        let end = Instant::now() + Duration::from_secs(10);
-        while client.get(&path).await.json()["ready"] != 1 {
-            assert!(Instant::now() < end, "gone after {count}: {}", client.get(&path).await.text());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        wait::within(
+            &format!("the message is ready after a disconnect at step {count}"),
+            Duration::from_secs(10),
+            async || {
+                let queue = client.get(&path).await.json();
+                if queue["ready"] == 1 { Ok(()) } else { Err(queue) }
+            },
+        )
+        .await;
     }
 }
 
@@ -151,11 +156,15 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
         if got.is_some() {
             break;
         }
-        let end = Instant::now() + Duration::from_secs(10);
-        while client.get(&path).await.status != 404 {
-            assert!(Instant::now() < end, "gone after {count}: {}", client.get(&path).await.text());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        wait::within(
+            &format!("{path} is gone after a disconnect at step {count}"),
+            Duration::from_secs(10),
+            async || {
+                let response = client.get(&path).await;
+                if response.status == 404 { Ok(()) } else { Err(response.text().to_owned()) }
+            },
+        )
+        .await;
     }
 }
 
@@ -181,7 +190,7 @@ async fn an_error_after_settling_receipts_does_not_report_no_effect() {
                 .call("DELETE", &format!("/v1/sessions/{}", session["id"].as_str().unwrap()), &[], b"")
                 .await;
         }
-        match tokio::time::timeout(PATIENCE, answer).await.expect("an answer") {
+        match tokio::time::timeout(TIMEOUT, answer).await.expect("an answer") {
             Ok(got) => assert_eq!(got, 1),
             Err(fault) => assert_eq!(fault.effect, Effect::Unknown, "after {count}: {fault:?}"),
         }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use coracle_api::Span;
+use coracle_test_support::wait::TIMEOUT;
 use serde_json::{Value, json};
 
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start};
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -34,7 +35,7 @@ fn time_left(body: &Value) -> Option<Duration> {
 
 #[track_caller]
 fn assert_nearly(left: Option<Duration>, timeout: Duration) {
-    assert!(left.is_some_and(|left| left <= timeout && left + PATIENCE > timeout), "{left:?} of {timeout:?}");
+    assert!(left.is_some_and(|left| left <= timeout && left + TIMEOUT > timeout), "{left:?} of {timeout:?}");
 }
 
 fn receipt(body: &Value) -> &str {
@@ -78,7 +79,7 @@ async fn a_replay_has_the_time_that_is_left_now() {
         let renew = format!("{source}/renew?receipt={}", receipt(&first));
         let replay =
             async { while time_left(&client.post(&receive, b"").await.json()) >= time_left(&first) {} };
-        tokio::time::timeout(PATIENCE, replay).await.expect("the time left decreases");
+        tokio::time::timeout(TIMEOUT, replay).await.expect("the time left decreases");
 
         let keyed_renew = format!("{renew}&idempotency_key=renew{key}");
         client.post(&keyed_renew, b"").await;

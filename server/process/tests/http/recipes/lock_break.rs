@@ -2,9 +2,9 @@
 
 use coracle_recipes::lock;
 use coracle_store::{Action, Command, Principal};
+use coracle_test_support::wait::TIMEOUT;
 use tokio::time::Instant;
 
-use crate::support::client::PATIENCE;
 use crate::support::server::start;
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn break_one_lock_of_two(lifetime: &str, status: u16) {
     let action = Action::One(operation.encode());
     let command =
         Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
-    let break_once = || running.server.node().propose(&command, Instant::now() + PATIENCE);
+    let break_once = || running.server.node().propose(&command, Instant::now() + TIMEOUT);
     let break_twice = async {
         running.until_parked(1).await;
         let (first, second) = tokio::join!(break_once(), break_once());

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use coracle_recipes::topic::{self, SubscriptionName};
+use coracle_test_support::wait;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start};
 
 /// A list reports the same lag for each subscription as a single read, also on pages of past revisions.
@@ -113,12 +114,14 @@ async fn a_waiting_receiver_keeps_its_cursor_ahead_of_retention() {
     let name = SubscriptionName { subject: "t".into(), name: "s".into() };
     let cursor =
         || running.server.node().read(|store| topic::subscription(store.view(), &name).unwrap().cursor.seq);
-    let deadline = Instant::now() + PATIENCE;
-    while cursor() < 1_200 {
-        assert!(Instant::now() < deadline, "the cursor stays at {}", cursor());
+    wait::until("the cursor passes the unrelated messages", async || {
+        if cursor() >= 1_200 {
+            return Ok(());
+        }
         running.expect(201, "POST", "/v1/topics/t/messages?key=bob", "x").await;
-        sleep(Duration::from_millis(100)).await;
-    }
+        Err(format!("it is at {}", cursor()))
+    })
+    .await;
     running.expect(201, "POST", "/v1/topics/t/messages?key=ann", "hello").await;
     assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
 }

@@ -11,22 +11,25 @@ use coracle_app::{ApiError, App, AppReply, Caller};
 use coracle_recipes::lock::{Acquire, Mode};
 use coracle_server::Config;
 use coracle_store::{Attach, Epoch, Principal, Revision, SessionId};
+use coracle_test_support::wait::TIMEOUT;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, Frames, PATIENCE, request};
+use crate::support::client::{Client, Frames, request};
 use crate::support::server::start;
 
 /// Repeats a request until the response is as expected.
-async fn until(client: &mut Client, path: &str, wanted: impl Fn(&serde_json::Value) -> bool) -> Duration {
+async fn wait_for_body(
+    client: &mut Client,
+    path: &str,
+    wanted: impl Fn(&serde_json::Value) -> bool,
+) -> Duration {
     let began = Instant::now();
-    loop {
-        let answer = client.get(path).await;
-        if wanted(&answer.json()) {
-            return began.elapsed();
-        }
-        assert!(began.elapsed() < PATIENCE, "{path}: {}", answer.text());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait::until(path, async || {
+        let body = client.get(path).await.json();
+        if wanted(&body) { Ok(()) } else { Err(body) }
+    })
+    .await;
+    began.elapsed()
 }
 
 #[tokio::test]
@@ -38,10 +41,12 @@ async fn a_disconnected_caller_leaves_the_wait_queue() {
     for who in ["ttl=60s".to_owned(), format!("session={session}")] {
         let mut gone = Client::connect(running.address).await;
         gone.send(&request("POST", &format!("/v1/locks/door/acquire?wait=60s&{who}"), &[], b"")).await;
-        until(&mut client, "/v1/locks/door", |lock| lock["waiters"].as_array().is_some_and(|w| w.len() == 1))
-            .await;
+        wait_for_body(&mut client, "/v1/locks/door", |lock| {
+            lock["waiters"].as_array().is_some_and(|w| w.len() == 1)
+        })
+        .await;
         drop(gone);
-        let took = until(&mut client, "/v1/locks/door", |lock| {
+        let took = wait_for_body(&mut client, "/v1/locks/door", |lock| {
             lock["waiters"].as_array().is_some_and(Vec::is_empty)
         })
         .await;
@@ -56,8 +61,10 @@ async fn a_disconnected_caller_leaves_the_wait_queue() {
         b"",
     ))
     .await;
-    until(&mut client, "/v1/locks/door", |lock| lock["waiters"].as_array().is_some_and(|w| w.len() == 1))
-        .await;
+    wait_for_body(&mut client, "/v1/locks/door", |lock| {
+        lock["waiters"].as_array().is_some_and(|w| w.len() == 1)
+    })
+    .await;
     drop(gone);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let free = format!("/v1/locks/door/release?session={}", held["session"].as_str().unwrap());
@@ -87,7 +94,7 @@ async fn a_private_claim_is_renewed_while_it_waits() {
         granted.text()
     );
     // Answered, it is the caller's to renew: it runs out.
-    until(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
+    wait_for_body(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
 }
 
 #[tokio::test]
@@ -105,7 +112,7 @@ async fn a_hold_ends_with_its_connection() {
     let lock = client.get("/v1/locks/door").await.json();
     assert_eq!(lock["holders"][0]["session"], acquired["session"]);
     drop(held);
-    let took = until(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
+    let took = wait_for_body(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
     assert!(took > Duration::from_millis(900), "{took:?}");
 
     // At once, if that is asked for.
@@ -113,7 +120,7 @@ async fn a_hold_ends_with_its_connection() {
     let mut held = Frames::open(running.address, "POST", path, &[]).await;
     assert_eq!(held.frame().await["type"], "acquired");
     drop(held);
-    let took = until(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
+    let took = wait_for_body(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
     assert!(took < Duration::from_secs(30), "{took:?}");
 
     // A key, a session.
@@ -122,7 +129,7 @@ async fn a_hold_ends_with_its_connection() {
     assert_eq!(held.frame().await["type"], "acquired");
     assert_eq!(client.get("/v1/kv/lease").await.status, 200);
     drop(held);
-    until(&mut client, "/v1/kv?prefix=lease&count_only=true", |count| count["count"] == 0).await;
+    wait_for_body(&mut client, "/v1/kv?prefix=lease&count_only=true", |count| count["count"] == 0).await;
 }
 
 #[tokio::test]
@@ -152,7 +159,7 @@ async fn waiting_for_an_unreached_revision_reports_it() {
     let mut client = Client::connect(running.address).await;
     // On a slow disk the write outlasts its request.
     client.put("/v1/kv/a", b"1").await;
-    running.server.node().wait_revision(Revision(1), Instant::now() + PATIENCE).await.unwrap();
+    running.server.node().wait_revision(Revision(1), Instant::now() + TIMEOUT).await.unwrap();
     for path in ["/v1/kv/a?min_revision=7", "/v1/kv?min_revision=7", "/v1/locks?min_revision=7"] {
         let answer = client.get(path).await;
         let body = answer.json();
@@ -181,7 +188,7 @@ async fn a_release_waiter_follows_a_recreated_queue() {
     assert_eq!(client.call("DELETE", "/v1/queues/news", &[], b"").await.status, 200);
     assert_eq!(client.put("/v1/queues/news", settings(1).as_bytes()).await.status, 201);
     assert_eq!(client.post("/v1/queues/news/messages", b"new").await.status, 201);
-    let got = tokio::time::timeout(PATIENCE, waiting.response(false)).await.expect("it is woken").json();
+    let got = tokio::time::timeout(TIMEOUT, waiting.response(false)).await.expect("it is woken").json();
     assert_eq!(got["items"][0]["value"], "new", "{got}");
 }
 
@@ -194,9 +201,9 @@ async fn a_disconnected_receiver_with_an_idempotency_key_blocks_no_message() {
     let path = "/v1/queues/jobs/receive?wait=1m";
     let mut gone = Client::connect(running.address).await;
     gone.send(&request("POST", path, &key, b"")).await;
-    until(&mut client, "/v1/queues/jobs", |queue| queue["waiting"] == 1).await;
+    wait_for_body(&mut client, "/v1/queues/jobs", |queue| queue["waiting"] == 1).await;
     drop(gone);
-    until(&mut client, "/v1/queues/jobs", |queue| queue["waiting"] != 1).await;
+    wait_for_body(&mut client, "/v1/queues/jobs", |queue| queue["waiting"] != 1).await;
     client.post("/v1/queues/jobs/messages", b"now").await;
     let got = client.call("POST", path, &key, b"").await.json();
     assert_eq!(got["items"][0]["value"], "now", "{got}");
@@ -321,7 +328,10 @@ async fn a_departed_waiter_is_not_given_another_claims_grant() {
     if let Poll::Ready(answer) = futures::poll!(&mut answer) {
         return assert_eq!(answer.err().map(|fault| fault.code), Some(ErrorCode::LockHeld));
     }
-    until(&mut client, "/v1/locks/door", |lock| lock["waiters"].as_array().is_some_and(Vec::is_empty)).await;
+    wait_for_body(&mut client, "/v1/locks/door", |lock| {
+        lock["waiters"].as_array().is_some_and(Vec::is_empty)
+    })
+    .await;
     client.post(&format!("/v1/locks/door/release?session={}", held["session"].as_str().unwrap()), b"").await;
     assert_eq!(
         client.post(&format!("/v1/locks/door/acquire?session={session}&claim=b"), b"").await.status,

@@ -5,18 +5,18 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::{find, object_items, read, until};
+use super::{find, object_items, read, wait_for_summary};
 use crate::reads::attention::{fail_one, run};
 use crate::support::client::Client;
 use crate::support::pages::{pages, texts};
 use crate::support::server::{TestServer, start, start_in_real_time};
 
 /// `--attention-after`, which is short so that the stepped clock passes it quickly.
-const PATIENCE: Duration = Duration::from_secs(4);
+const ATTENTION_AFTER: Duration = Duration::from_secs(4);
 const WAIT: &str = "ttl=1h&wait=1ms&keep=true";
 
 async fn start_impatient() -> TestServer {
-    start(|config| config.attention_after = PATIENCE.into()).await
+    start(|config| config.attention_after = ATTENTION_AFTER.into()).await
 }
 
 /// Checks the problems of a resource type, given as `KIND NAME` in the order of their rank, and returns them.
@@ -30,7 +30,7 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
     let of_family = |summary: &Value| -> Vec<Value> {
         summary["attention"].as_array().unwrap().iter().filter(|it| it["family"] == family).cloned().collect()
     };
-    until(running.address, |summary| of_family(summary) == *items).await;
+    wait_for_summary(running.address, |summary| of_family(summary) == *items).await;
     let selected = texts(&pages(running, &format!("/v1/{family}?attention=true")).await, "items", "name");
     let metrics = Client::connect(running.address).await.get("/metrics").await.text();
     for item in items {
@@ -45,7 +45,7 @@ async fn expect_problems(running: &TestServer, family: &str, expected: &[&str]) 
 #[ignore = "slow tier: waits for real deadlines"]
 async fn a_busy_cluster_that_makes_progress_has_no_problems() {
     // The rules use log time, which would outrun the stepped clock on a busy machine.
-    let running = start_in_real_time(|config| config.attention_after = PATIENCE.into()).await;
+    let running = start_in_real_time(|config| config.attention_after = ATTENTION_AFTER.into()).await;
     // This lock has a waiter but no holder.
     let holder = running.session().await;
     run(
@@ -91,12 +91,12 @@ async fn a_busy_cluster_that_makes_progress_has_no_problems() {
     .await;
     // The last waiters have waited for longer than the limit, but the lock keeps changing hands.
     for session in &sessions[..3] {
-        sleep(PATIENCE / 2).await;
+        sleep(ATTENTION_AFTER / 2).await;
         run(&running, &[&format!("DELETE sessions/{session}")]).await;
     }
     run(&running, &["POST queues/later/messages y", "POST topics/news/messages x"]).await;
     assert_eq!(running.expect(200, "GET", "/v1/queues/due", "").await.json()["ready"], 1);
-    let summary = until(running.address, |summary| summary["counted_at"].is_string()).await;
+    let summary = wait_for_summary(running.address, |summary| summary["counted_at"].is_string()).await;
     assert_eq!(object_items(&summary), [""; 0]);
 }
 
@@ -111,9 +111,9 @@ async fn stuck_queues_are_reported_with_their_causes_and_the_oldest_first() {
     run(&running, &["POST queues/paused/close", "POST queues/slow/receive?visibility=1h"]).await;
     run(&running, &[r#"PUT queues/full {"max_length":1}"#, "POST queues/full/messages?delay=1h x"]).await;
     expect_problems(&running, "queues", &["full full"]).await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     expect_problems(&running, "queues", &["full full", "no_consumer unread", "paused paused"]).await;
-    sleep(PATIENCE * 2).await;
+    sleep(ATTENTION_AFTER * 2).await;
     let expected = ["full full", "no_consumer unread", "paused paused", "backlog slow"];
     let problems = expect_problems(&running, "queues", &expected).await;
     assert_eq!(problems[0]["severity"], "critical", "{problems:#}");
@@ -136,7 +136,7 @@ async fn a_hung_delivery_is_reported_without_any_write_and_can_be_requeued() {
     run(&running, &[configure, "POST queues/q/messages x", "POST queues/q/receive?ttl=1h"]).await;
     run(&running, &["POST queues/q/messages y"]).await;
     expect_problems(&running, "queues", &[]).await;
-    sleep(PATIENCE * 4).await;
+    sleep(ATTENTION_AFTER * 4).await;
     expect_problems(&running, "queues", &["hung_delivery q"]).await;
 
     let listed = running.expect(200, "GET", "/v1/queues/q/messages", "").await.json();
@@ -167,7 +167,7 @@ async fn a_deadlock_with_a_semaphore_is_distinguished_from_a_long_wait() {
         }
     }
     expect_problems(&running, "locks", &[]).await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     for family in ["locks", "semaphores"] {
         expect_problems(&running, family, &["deadlock cycle", "waiters open"]).await;
     }
@@ -189,7 +189,7 @@ async fn a_service_is_reported_if_it_cannot_be_picked_or_has_failed_instances() 
     let expected =
         ["no_healthy_instance weightless", "unhealthy_instances degraded", "unhealthy_instances starting"];
     expect_problems(&running, "services", &expected[..2]).await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     expect_problems(&running, "services", &expected).await;
 }
 
@@ -201,7 +201,7 @@ async fn a_shared_dead_letter_queue_is_blamed_only_on_the_queue_that_failed() {
     }
     run(&running, &["POST queues/orders/messages x"]).await;
     fail_one(&running, "queues/orders").await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     let problems = expect_problems(&running, "queues", &["dead_letters orders"]).await;
     assert!(!problems.to_string().contains("redrive"), "{problems}");
 }
@@ -210,9 +210,9 @@ async fn a_shared_dead_letter_queue_is_blamed_only_on_the_queue_that_failed() {
 async fn a_queue_is_reported_while_it_drops_messages() {
     let running = start_impatient().await;
     run(&running, &[r#"PUT queues/q {"retention":"1s"}"#, "POST queues/q/messages x"]).await;
-    sleep(PATIENCE * 3 / 4).await;
+    sleep(ATTENTION_AFTER * 3 / 4).await;
     expect_problems(&running, "queues", &["dropped_messages q"]).await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     expect_problems(&running, "queues", &[]).await;
 }
 
@@ -226,7 +226,7 @@ async fn topics_are_reported_if_they_are_full_unread_or_have_dead_letters() {
     }
     fail_one(&running, "topics/failed/subscriptions/s").await;
     expect_problems(&running, "topics", &["full full", "dead_letters failed"]).await;
-    sleep(PATIENCE).await;
+    sleep(ATTENTION_AFTER).await;
     expect_problems(&running, "topics", &["full full", "no_consumer unread", "dead_letters failed"]).await;
 }
 

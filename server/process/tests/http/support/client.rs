@@ -3,11 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coracle_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// The timeout for any single step of these tests.
-pub const PATIENCE: Duration = Duration::from_mins(1);
 
 /// One HTTP/1.1 connection.
 pub struct Client {
@@ -139,7 +137,7 @@ impl Client {
     /// Reads more bytes into the buffer and returns their number, which is 0 at the end of the connection.
     pub async fn fill(&mut self) -> usize {
         let mut part = vec![0; 16 * 1024];
-        let read = tokio::time::timeout(PATIENCE, self.stream.read(&mut part)).await.expect("bytes in time");
+        let read = tokio::time::timeout(TIMEOUT, self.stream.read(&mut part)).await.expect("bytes in time");
         let read = read.unwrap_or(0);
         self.buffer.extend_from_slice(&part[..read]);
         read

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use coracle_server::{Config, Server};
 use coracle_store::Revision;
+use coracle_test_support::clock;
+use coracle_test_support::wait::{self, TIMEOUT};
 use tempfile::TempDir;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE, RawResponse};
+use crate::support::client::{Client, RawResponse};
 
 /// A running server and its directory.
 pub struct TestServer {
@@ -21,7 +23,7 @@ pub struct TestServer {
 /// Starts a single-node cluster with long timeouts. A single-threaded test also switches to the stepped clock.
 pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        crate::clock::start(1);
+        clock::start(1);
     }
     start_in_real_time(change).await
 }
@@ -38,7 +40,7 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
     if let Ok(size) = std::env::var("HISTORY_MEMORY") {
         config.history_memory = size.parse().unwrap();
     }
-    let long = (PATIENCE / 2).into();
+    let long = (TIMEOUT / 2).into();
     config.request_timeout = long;
     config.header_timeout = long;
     config.body_timeout = long;
@@ -83,14 +85,10 @@ impl TestServer {
 
     /// Waits until `count` requests are waiting.
     pub async fn until_parked(&self, count: u64) {
-        let end = Instant::now() + PATIENCE;
-        while self.parked().await < count {
-            assert!(Instant::now() < end, "{count} shall wait");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait::until(&format!("{count} requests wait"), async || self.parked().await >= count).await;
     }
 }
 
 async fn ready(server: &Server) {
-    server.node().read_barrier(Instant::now() + PATIENCE).await.expect("the node leads");
+    server.node().read_barrier(Instant::now() + TIMEOUT).await.expect("the node leads");
 }

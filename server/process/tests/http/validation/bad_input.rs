@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use coracle_test_support::wait;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::rejections::{all_are_rejected, bad};
 use crate::support::server::{TestServer, start};
 
@@ -328,11 +329,10 @@ async fn a_full_store_still_drains() {
     running.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
     let mut client = Client::connect(running.address).await;
     // The node proposes its quota after it has become the leader.
-    let deadline = Instant::now() + PATIENCE;
-    while client.get("/v1/limits").await.json()["quota_bytes"] != QUOTA {
-        assert!(Instant::now() < deadline, "the quota did not take effect");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait::until("the quota takes effect", async || {
+        client.get("/v1/limits").await.json()["quota_bytes"] == QUOTA
+    })
+    .await;
     let value = vec![7; 4 << 10];
     let mut stored = 0;
     let rejected = loop {

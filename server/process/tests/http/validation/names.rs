@@ -2,10 +2,11 @@
 
 use coracle_recipes::{Condition, counter};
 use coracle_store::{Action, Command, Principal};
+use coracle_test_support::wait::TIMEOUT;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::client::{Client, PATIENCE};
+use crate::support::client::Client;
 use crate::support::server::start;
 
 const ALIKE: [&str; 4] = ["cafe%CC%81", "caf%C3%A9", "%EF%BB%BFcaf%C3%A9%20", "caf%E2%80%8B%C3%A9"];
@@ -47,7 +48,7 @@ async fn objects_stored_under_other_spellings_stay_reachable() {
     let add_unfolded = async |guards| {
         let action = Action::One(counter::add(" old", 7, None, None).encode());
         let command = Command { principal: Principal("test".into()), idempotency: None, guards, action };
-        running.server.node().propose(&command, Instant::now() + PATIENCE).await.unwrap().result.is_ok()
+        running.server.node().propose(&command, Instant::now() + TIMEOUT).await.unwrap().result.is_ok()
     };
     let while_there =
         || vec![Condition::Exists { resource_type: "counters".into(), name: " old".into() }.encode()];

@@ -4,12 +4,13 @@
 
 use std::path::PathBuf;
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::lines;
 use crate::auth::matrix::furnish;
-use crate::auth::{ADMIN, TestPrincipal, eventually, start_with_auth_config};
+use crate::auth::{ADMIN, TestPrincipal, start_with_auth_config};
 use crate::openapi::{example, operations};
 use crate::support::server::TestServer;
 
@@ -50,7 +51,7 @@ impl AuditedNode {
     async fn take_lines(&self) -> Vec<Value> {
         self.admin.call("DELETE /v1/auth/roles/marker", "").await;
         let is_marked = |text: String| text.contains("roles/marker") && text.ends_with('\n');
-        eventually("the marker", async || std::fs::read_to_string(&self.log).is_ok_and(is_marked)).await;
+        wait::until("the marker", async || std::fs::read_to_string(&self.log).is_ok_and(is_marked)).await;
         let mut lines = lines(&self.log, 1).await;
         std::fs::remove_file(&self.log).unwrap();
         lines.pop();

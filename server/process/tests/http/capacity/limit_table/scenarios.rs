@@ -1,9 +1,10 @@
 //! Scenarios for the limits that one request cannot reach.
 
+use coracle_test_support::wait;
 use serde_json::Value;
 
 use super::{LimitRequest, all, barrier, list, names_the_limit, number, post, put, sent, text};
-use crate::support::client::{Client, Frames, PATIENCE, request};
+use crate::support::client::{Client, Frames, request};
 use crate::support::server::{TestServer, start};
 
 pub async fn a_page(client: &mut Client, most: u64) {
@@ -132,11 +133,10 @@ pub async fn a_full_store() {
     let running = start(|config| config.quota.0 = quota).await;
     let mut client = Client::connect(running.address).await;
     // The leader writes its settings into the log once it leads.
-    let end = tokio::time::Instant::now() + PATIENCE;
-    while client.get("/v1/limits").await.json()["quota_bytes"] != quota {
-        assert!(tokio::time::Instant::now() < end, "the quota is that of the node");
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    wait::until("the quota takes effect", async || {
+        client.get("/v1/limits").await.json()["quota_bytes"] == quota
+    })
+    .await;
     let live = async |client: &mut Client| -> u64 {
         let metrics = client.get("/metrics").await.text();
         let line = metrics.lines().find_map(|line| line.strip_prefix("coracle_state_bytes "));

@@ -12,10 +12,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::process::{Child, Command};
 
 use super::{FORM, index};
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
+use crate::support::client::{Client, Frames, RawResponse};
 use crate::support::server::start;
 
 const BEGIN: u64 = 10;
@@ -110,10 +111,8 @@ async fn etcd(program: &str, data: &Path) -> (Child, SocketAddr) {
     command.args(flags.split(' ')).current_dir(data).stderr(Stdio::null()).kill_on_drop(true);
     let child = command.spawn().unwrap();
     let listens = async {
-        while tokio::net::TcpStream::connect(address).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait::until("etcd listens", async || tokio::net::TcpStream::connect(address).await).await;
     };
-    tokio::time::timeout(PATIENCE, listens).await.expect("etcd listens");
+    tokio::time::timeout(TIMEOUT, listens).await.expect("etcd listens");
     (child, address)
 }

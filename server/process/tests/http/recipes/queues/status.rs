@@ -1,9 +1,10 @@
 //! Tests a queue's totals, the owners of its receivers, and that pausing keeps its configuration.
 
+use coracle_test_support::wait;
 use serde_json::{Value, json};
 
 use super::{call, column, get, post, send, settle_next, text};
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames};
 use crate::support::server::{TestServer, start};
 
 /// Returns the totals of a queue as `[sent, acked, failed, dead]`.
@@ -50,11 +51,7 @@ async fn a_batch_counts_as_its_items() {
     }
     settle_next(&server, "ack").await;
     // The items are removed by a later entry.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    while get(&server, "q").await["length"] != 0 {
-        assert!(tokio::time::Instant::now() < deadline, "the items are still in the queue");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    wait::until("the items leave the queue", async || get(&server, "q").await["length"] == 0).await;
     assert_eq!(totals(&server, "q").await, json!([2, 2, 0, 0]));
 }
 

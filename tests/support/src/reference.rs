@@ -1,8 +1,8 @@
 //! Compares the generated sections of the pages in `docs/reference` with the code. `REWRITE=1` rewrites them.
-//!
-//! The tests of the command line and of the etcd APIs include this file too.
 
 use std::path::Path;
+
+use crate::variables;
 
 const END: &str = "<!-- end generated -->";
 
@@ -21,7 +21,7 @@ pub fn assert_section(page: &str, section: &str, text: &str) {
     }
     let difference = committed.lines().zip(current.lines()).find(|(old, new)| old != new);
     assert!(
-        std::env::var_os("REWRITE").is_some(),
+        variables::should_rewrite(),
         "docs/reference/{page} is outdated; run this test with REWRITE=1 and review the diff.\n\
          First difference (committed, generated): {difference:#?}"
     );
@@ -29,6 +29,7 @@ pub fn assert_section(page: &str, section: &str, text: &str) {
 }
 
 /// Converts help text to one line of Markdown that fits in a table cell. Code spans are kept, and flags become code.
+#[must_use]
 pub fn inline(text: &str) -> String {
     let mut is_code = false;
     let mut words = Vec::new();

@@ -1,16 +1,18 @@
-//! Validates the client's requests against the OpenAPI document: every path, method and parameter must be in it.
+//! Validates a client's requests against the OpenAPI document: every path, method and parameter must be in it.
 
 use std::sync::LazyLock;
 
 use serde_json::Value;
 
+/// The committed `api/openapi.json`.
 pub static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../api/openapi.json");
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 });
 
 /// Returns why the request does not match the document, if it does not.
-pub fn fault(method: &str, target: &str) -> Option<String> {
+#[must_use]
+pub fn mismatch(method: &str, target: &str) -> Option<String> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let paths = DOCUMENT["paths"].as_object().unwrap();
     // A literal segment takes precedence over a parameter: `/v1/x/all` over `/v1/x/{name}`.
@@ -65,14 +67,14 @@ fn fits(template: &str, path: &str) -> bool {
 
 #[test]
 fn undocumented_request_is_detected() {
-    assert_eq!(fault("GET", "/v1/kv/a/b?revision=1"), None);
-    assert_eq!(fault("POST", "/v1/queues/q/break?reason=x&items=drop"), None);
-    let on_break = fault("POST", "/v1/queues/q/break?reason=x&on_break=drop");
+    assert_eq!(mismatch("GET", "/v1/kv/a/b?revision=1"), None);
+    assert_eq!(mismatch("POST", "/v1/queues/q/break?reason=x&items=drop"), None);
+    let on_break = mismatch("POST", "/v1/queues/q/break?reason=x&on_break=drop");
     assert_eq!(on_break.unwrap(), "POST /v1/queues/{name}/break does not take on_break");
-    assert!(fault("GET", "/v1/quees").is_some());
-    assert!(fault("PATCH", "/v1/kv/a").is_some());
+    assert!(mismatch("GET", "/v1/quees").is_some());
+    assert!(mismatch("PATCH", "/v1/kv/a").is_some());
     assert!(
-        fault("POST", "/v1/elections/e/proclaim?session=7587d8aa00000001")
+        mismatch("POST", "/v1/elections/e/proclaim?session=7587d8aa00000001")
             .unwrap()
             .ends_with("needs \"token\"")
     );

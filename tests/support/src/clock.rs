@@ -5,7 +5,7 @@
 //! paused clock does not suit these tests, because it skips to the next timer while a socket or a disk is busy.
 //!
 //! Only `tokio::time` on the test's runtime is affected. The wall clock, a node's log time and its disk threads follow
-//! real time. Test programs include this file by its path, and need tokio's `test-util` feature.
+//! real time.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
