@@ -66,7 +66,7 @@ test *filter:
 # Run one test program at its full size, such as recipes or http
 [group('Test')]
 test-program name *filter:
-    LONG=${LONG:-1} cargo test --workspace --test "$1" -- --include-ignored "${@:2}"
+    CORACLE_LONG=${CORACLE_LONG:-1} cargo test --workspace --test "$1" -- --include-ignored "${@:2}"
 
 # Run the slow tier: every Rust test, with real clusters, upgrades and examples
 [group('Test')]

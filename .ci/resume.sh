@@ -10,7 +10,7 @@ fingerprint() { # NAME
 			GIT_INDEX_FILE=$index git add --all &&
 			GIT_INDEX_FILE=$index git ls-files --stage -- .ci "${paths[@]}" &&
 			rustc --version &&
-			env | awk '/^(CORACLE_|PROPTEST_|SCHEMATHESIS_|LONG=|SEED=|SUBJECT=|REWRITE=|RUSTFLAGS=)/' | sort
+			env | awk '/^(CORACLE_|PROPTEST_|RUSTFLAGS=)/' | sort
 	} | git hash-object --stdin
 }
 

@@ -1,4 +1,4 @@
-//! Random choices of tests, repeatable from `SEED` (default 1).
+//! Random choices of tests, repeatable from `CORACLE_SEED` (default 1).
 //!
 //! A seed fixes the requests and faults of a test, not the timing of its processes. Values that only have to be unique, such
 //! as ports and serial numbers, do not come from here.
@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Range;
 
+use coracle_test_support::variables;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -14,18 +15,9 @@ thread_local! {
     /// The harness names each test's thread after the test, so a test's sequence does not depend on which others run.
     static GENERATOR: RefCell<StdRng> = {
         let mut hasher = DefaultHasher::new();
-        (of_run(), std::thread::current().name()).hash(&mut hasher);
+        (variables::seed(), std::thread::current().name()).hash(&mut hasher);
         RefCell::new(StdRng::seed_from_u64(hasher.finish()))
     };
-}
-
-/// The value of `SEED`, or 1.
-///
-/// # Panics
-/// If `SEED` is not a number.
-#[must_use]
-pub fn of_run() -> u64 {
-    std::env::var("SEED").map_or(1, |text| text.parse().expect("SEED is a number"))
 }
 
 /// The next number in this thread's sequence.

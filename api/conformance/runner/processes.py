@@ -12,14 +12,22 @@ DIE_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") 
 
 
 def environment(settings: dict[str, str]) -> dict[str, str]:
-    """Returns this process's environment, with `settings` as its only `CORACLE_*` variables."""
-    return {k: v for k, v in os.environ.items() if not k.startswith("CORACLE_")} | settings
+    """Returns this process's environment, with `settings` in place of its `CORACLE_*` variables.
+
+    `CORACLE_DRIVER_BIN` is kept, because the script that starts a driver reads it.
+    """
+    inherited = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("CORACLE_") or name == "CORACLE_DRIVER_BIN"
+    }
+    return inherited | settings
 
 
 async def spawn(
     command: list[str], settings: dict[str, str], **streams: Any
 ) -> asyncio.subprocess.Process:
-    """Starts a command in a new process group. `settings` are its only `CORACLE_*` variables."""
+    """Starts a command in a new process group, with the variables that `environment` returns."""
     return await asyncio.create_subprocess_exec(
         *DIE_WITH_PARENT, *command, env=environment(settings), start_new_session=True, **streams
     )

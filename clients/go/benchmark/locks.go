@@ -92,7 +92,7 @@ func startEtcd(ctx context.Context) (client *etcd.Client, stop func(), err error
 	if err != nil {
 		return nil, nil, err
 	}
-	server := exec.Command(os.Getenv("ETCD_BIN"), "--data-dir", directory, "--log-level", "error",
+	server := exec.Command(os.Getenv("CORACLE_ETCD_BIN"), "--data-dir", directory, "--log-level", "error",
 		"--listen-client-urls", urls[0], "--advertise-client-urls", urls[0], "--listen-peer-urls", urls[1],
 		"--initial-advertise-peer-urls", urls[1], "--initial-cluster", "default="+urls[1])
 	if err := server.Start(); err != nil {

@@ -21,8 +21,8 @@ import (
 const pairs = 5
 
 func main() {
-	if os.Getenv("ETCD_BIN") == "" {
-		log.Fatal("set ETCD_BIN to the etcd server")
+	if os.Getenv("CORACLE_ETCD_BIN") == "" {
+		log.Fatal("set CORACLE_ETCD_BIN to the etcd server")
 	}
 	server, err := coracletest.New()
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 )
 
 func TestTheNodeStopsWhenItsParentIsKilled(t *testing.T) {
-	if os.Getenv("IS_PARENT_OF_NODE") != "" {
+	if os.Getenv("CORACLE_TEST_IS_PARENT") != "" {
 		fmt.Println(coracletest.Start(t).URL)
 		io.Copy(io.Discard, os.Stdin)
 		return
 	}
 	parent := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-	parent.Env = append(os.Environ(), "IS_PARENT_OF_NODE=1")
+	parent.Env = append(os.Environ(), "CORACLE_TEST_IS_PARENT=1")
 	stdin, _ := parent.StdinPipe()
 	defer stdin.Close()
 	stdout, _ := parent.StdoutPipe()

@@ -105,7 +105,7 @@ def etcd_client() -> Iterator[etcd3.Etcd3Client]:
     url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
     with tempfile.TemporaryDirectory() as data:
         command = [
-            os.environ["ETCD_BIN"],
+            os.environ["CORACLE_ETCD_BIN"],
             f"--data-dir={data}",
             f"--listen-client-urls={url}",
             f"--advertise-client-urls={url}",

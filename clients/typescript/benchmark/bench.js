@@ -104,7 +104,7 @@ async function lockCycles(server) {
     'initial-cluster': `default=${peer}`,
   };
   const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
-  const etcdServer = spawn(process.env.ETCD_BIN, args, { stdio: 'ignore' });
+  const etcdServer = spawn(process.env.CORACLE_ETCD_BIN, args, { stdio: 'ignore' });
   process.on('exit', () => {
     etcdServer.kill('SIGKILL');
     rmSync(data, { recursive: true, force: true, maxRetries: 5 });

@@ -33,7 +33,7 @@ const PAGE = `<!doctype html>
 async function launch(t, url) {
   const profile = await mkdtemp(join(tmpdir(), 'coracle-chromium-'));
   const args = [...FLAGS, `--user-data-dir=${profile}`, url];
-  const browser = spawn(process.env.CHROMIUM ?? 'chromium', args, { stdio: 'ignore' });
+  const browser = spawn(process.env.CORACLE_CHROMIUM ?? 'chromium', args, { stdio: 'ignore' });
   const exited = once(browser, 'exit');
   t.after(async () => {
     browser.kill();

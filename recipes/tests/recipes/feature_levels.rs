@@ -1,6 +1,6 @@
 //! Replays recorded log entries at each released feature level, and checks that they still produce the same state.
 //!
-//! When a level is released, `REWRITE=1` writes its [`recording`] and its [`digests`], with newly generated entries. It
+//! When a level is released, `CORACLE_REWRITE=1` writes its [`recording`] and its [`digests`], with newly generated entries. It
 //! never replaces a recording.
 //!
 //! The fast tier replays the first and the last released level, which have the old and the new side of every rule. The
@@ -21,6 +21,7 @@ use coracle_store::command::{Condition as Guard, Precondition};
 use coracle_store::{
     Action, Command, FeatureLevel, Operation, Principal, Rejection, ResourceType, Store, Timestamp,
 };
+use coracle_test_support::variables;
 
 use crate::feature_levels::generator::Generator;
 use crate::feature_levels::recording::{Entry, added_entries, entries, file, runs};
@@ -51,7 +52,7 @@ fn record(level: FeatureLevel) {
 
 #[test]
 fn recorded_entries_of_released_levels_produce_the_same_state() {
-    if std::env::var_os("REWRITE").is_some() && !file(RELEASED, "hashes").exists() {
+    if variables::should_rewrite() && !file(RELEASED, "hashes").exists() {
         record(RELEASED);
     }
     check_recordings([1, RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)]);

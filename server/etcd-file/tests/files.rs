@@ -4,6 +4,7 @@
 use std::io::Cursor;
 
 use coracle_etcd_file::{Error, KeyEntry, Lease, SnapshotChunks, SnapshotContents, read};
+use coracle_test_support::variables;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -129,8 +130,8 @@ fn errors_describe_the_damage() {
 
 #[test]
 fn random_damage_never_panics_or_passes_the_checksum() {
-    let mut random = SmallRng::seed_from_u64(std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap()));
-    let rounds = 1500 * std::env::var("LONG").map_or(1, |times| times.parse().unwrap());
+    let mut random = SmallRng::seed_from_u64(variables::seed());
+    let rounds = 1500 * variables::long().unwrap_or(1);
     for whole in [ETCD_SNAPSHOT.to_vec(), written(all(ETCD_SNAPSHOT).unwrap())] {
         let mut refused = 0;
         for _ in 0..rounds {

@@ -9,6 +9,8 @@ use coracle_host::logging;
 use serde_json::Value;
 
 const NAME: &str = "panics_and_dropped_lines_are_logged_as_json_objects";
+/// Set in the child process that writes the log.
+const IS_CHILD: &str = "CORACLE_TEST_IS_CHILD";
 const FLOODED: &str = "flooded";
 
 fn log() {
@@ -26,11 +28,11 @@ fn log() {
 
 #[test]
 fn panics_and_dropped_lines_are_logged_as_json_objects() {
-    if std::env::var_os(NAME).is_some() {
+    if std::env::var_os(IS_CHILD).is_some() {
         return log();
     }
     let mut command = Command::new(std::env::current_exe().expect("a path"));
-    command.args([NAME, "--nocapture"]).env(NAME, "").env("RUST_BACKTRACE", "1");
+    command.args([NAME, "--nocapture"]).env(IS_CHILD, "").env("RUST_BACKTRACE", "1");
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().expect("this test");
     let mut out = BufReader::new(child.stdout.take().expect("a pipe")).lines();

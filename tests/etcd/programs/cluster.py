@@ -1,6 +1,6 @@
 """Three nodes on loopback, whose leader can be killed.
 
-They run CORACLE_BIN. With SUBJECT=etcd they run etcd, which shows whether a test's expectations are correct.
+They run CORACLE_BIN. With CORACLE_SUBJECT=etcd they run etcd, which shows whether a test's expectations are correct.
 """
 
 import fcntl
@@ -55,9 +55,9 @@ def reserve_port() -> int:
 
 
 def start_node(node: Node, members: list[Node]) -> None:
-    if os.environ.get("SUBJECT") == "etcd":
+    if os.environ.get("CORACLE_SUBJECT") == "etcd":
         peer = f"http://{node.peer}"
-        line = [f"{os.environ['ETCD_BIN']}/etcd", "--name", node.name, "--data-dir", node.name]
+        line = [f"{os.environ['CORACLE_ETCD_BIN']}/etcd", "--name", node.name, "--data-dir", node.name]
         line += ["--listen-client-urls", node.url, "--advertise-client-urls", node.url]
         line += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
         node.spawn(line + initial_cluster(members, "http://"))

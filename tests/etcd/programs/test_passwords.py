@@ -41,7 +41,7 @@ def closed(nodes: Cluster) -> Cluster:
 
 @pytest.fixture
 def with_v2(closed: Cluster) -> Cluster:
-    if os.environ.get("SUBJECT") == "etcd":
+    if os.environ.get("CORACLE_SUBJECT") == "etcd":
         pytest.skip("etcd has other users for version 2")
     rules = {"allow": ["read,write kv//team/*", "write v2/team/*"]}
     url, root = f"{closed.nodes[0].url}/v1/auth/roles/team", (ROOT["name"], ROOT["password"])

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use super::rotation::{NAME, Scenario, call_each};
 use super::{dig, free_address, installed, start};
 
-const INSIDE: &str = "DNS_TEST_IS_IN_NAMESPACE";
+const INSIDE: &str = "CORACLE_TEST_IS_IN_NAMESPACE";
 
 /// Starts a cluster, and returns it with its DNS addresses and a port for the instances.
 async fn cluster(nodes: usize) -> (Cluster, Vec<SocketAddr>, u16) {

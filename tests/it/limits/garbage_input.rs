@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use coracle_test_support::variables;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::raw;
-use coracle_tests::seed;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use tokio::io::AsyncWriteExt;
@@ -21,7 +21,7 @@ fn junk(random: &mut StdRng, longest: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn node_survives_garbage_on_both_ports() {
     let mut cluster = Cluster::start(3).await;
-    let seed = seed::of_run();
+    let seed = variables::seed();
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;

@@ -115,8 +115,8 @@ pub fn has_violation() -> bool {
 /// Captures the nodes' log lines and panics, including panics that a node catches.
 fn listen() {
     let mut ours = Targets::new().with_target("coracle", Level::INFO).with_target("openraft", Level::ERROR);
-    if let Ok(more) = std::env::var("SIM_LOG") {
-        ours.extend(more.parse::<Targets>().expect("SIM_LOG must be a list of TARGET=LEVEL"));
+    if let Ok(more) = std::env::var("CORACLE_SIM_LOG") {
+        ours.extend(more.parse::<Targets>().expect("CORACLE_SIM_LOG must be a list of TARGET=LEVEL"));
     }
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(ours).with(TraceLayer))
         .expect("no other tracing subscriber is installed");

@@ -1,4 +1,4 @@
-//! Compares the generated sections of the pages in `docs/reference` with the code. `REWRITE=1` rewrites them.
+//! Compares the generated sections of the pages in `docs/reference` with the code. `CORACLE_REWRITE=1` rewrites them.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub fn assert_section(page: &str, section: &str, text: &str) {
     let difference = committed.lines().zip(current.lines()).find(|(old, new)| old != new);
     assert!(
         variables::should_rewrite(),
-        "docs/reference/{page} is outdated; run this test with REWRITE=1 and review the diff.\n\
+        "docs/reference/{page} is outdated; run this test with CORACLE_REWRITE=1 and review the diff.\n\
          First difference (committed, generated): {difference:#?}"
     );
     std::fs::write(&path, current).unwrap();

@@ -23,12 +23,12 @@ export function launchBrowser() {
 }
 
 function findChromium() {
-  if (process.env.CHROMIUM) return process.env.CHROMIUM;
+  if (process.env.CORACLE_CHROMIUM) return process.env.CORACLE_CHROMIUM;
   const folders = (process.env.PATH ?? '').split(path.delimiter);
   const found = ['chromium', 'chromium-browser', 'google-chrome']
     .flatMap((name) => folders.map((folder) => path.resolve(folder, name)))
     .find(existsSync);
-  if (!found) throw new Error('Chromium is not on PATH; install it, or set CHROMIUM to its executable');
+  if (!found) throw new Error('Chromium is not on PATH; install it, or set CORACLE_CHROMIUM to its executable');
   return found;
 }
 

@@ -15,9 +15,9 @@ export function serverBinary() {
   return path.resolve(process.env.CORACLE_BIN);
 }
 
-/** Returns the server flags that serve the console from CONSOLE_DIR instead of the binary, if that is set. */
+/** Returns the server flags that serve the console from CORACLE_CONSOLE_DIR instead of the binary, if that is set. */
 export function consoleFlags() {
-  return process.env.CONSOLE_DIR ? ['--console-dir', path.resolve(process.env.CONSOLE_DIR)] : [];
+  return process.env.CORACLE_CONSOLE_DIR ? ['--console-dir', path.resolve(process.env.CORACLE_CONSOLE_DIR)] : [];
 }
 
 /** Starts the server binary with its output appended to the file `log`. `stop` resolves when it has exited. */

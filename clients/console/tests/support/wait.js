@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { setTimeout } from 'node:timers/promises';
 
-/** The deadline of every wait, in milliseconds. Lower CONSOLE_TEST_TIMEOUT to see a failure sooner. */
-export const DEADLINE = Number(process.env.CONSOLE_TEST_TIMEOUT ?? 60_000);
+/** The deadline of every wait, in milliseconds. Lower CORACLE_TEST_TIMEOUT to see a failure sooner. */
+export const DEADLINE = Number(process.env.CORACLE_TEST_TIMEOUT ?? 60_000);
 
 /** Calls `condition` until its result is truthy, and returns that result. `describe` words the failure. */
 export async function until(condition, describe = () => `timed out waiting for ${condition}`) {

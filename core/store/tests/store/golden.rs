@@ -1,11 +1,15 @@
-//! Runs the golden tests in `testdata`. With `REWRITE=1` it writes the current output to the files; review the diff.
+//! Runs the golden tests in `testdata`. With `CORACLE_REWRITE=1` it writes the current output to the files; review the diff.
+
+use coracle_test_support::golden;
 
 use crate::script::Script;
 
 fn replay(topic: &str) {
-    datadriven::walk(&format!("testdata/{topic}"), |file| {
-        let mut script = Script::new();
-        file.run(|case| script.answer(case));
+    golden::isolated(|| {
+        datadriven::walk(&format!("testdata/{topic}"), |file| {
+            let mut script = Script::new();
+            file.run(|case| script.answer(case));
+        });
     });
 }
 

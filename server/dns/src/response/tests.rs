@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use coracle_test_support::variables;
 use hickory_proto::op::{Message, MessageType, Query};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -169,8 +170,8 @@ fn assert_agrees_with_hickory(packet: &[u8], request: Option<&Request>) {
 
 #[test]
 fn mutated_queries_are_dropped_or_get_a_valid_response() {
-    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
-    println!("SEED={seed}");
+    let seed = variables::seed();
+    println!("CORACLE_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let zone = Zone::new("coracle").unwrap();
     let records = endpoints(12);

@@ -1,4 +1,4 @@
-//! Golden tests: runs each of `testdata/*.txt` against a new node. `REWRITE=1` records the actual responses.
+//! Golden tests: runs each of `testdata/*.txt` against a new node. `CORACLE_REWRITE=1` records the actual responses.
 //!
 //! A request is a line `METHOD PATH`, then headers, then body lines that begin with `> `. The response follows `----`.
 //! `bob: METHOD PATH` leaves the request running and `bob?` reads its response. `tail= METHOD PATH` opens a stream,
@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coracle_store::Revision;
+use coracle_test_support::variables;
 use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -86,12 +87,12 @@ fn run_file(name: &str) {
         talk.running.server.stop().await;
         out
     });
-    if std::env::var_os("REWRITE").is_some() {
+    if variables::should_rewrite() {
         std::fs::write(&path, actual).unwrap();
     } else if actual != text {
         let difference = actual.lines().zip(text.lines()).find(|(a, t)| a != t);
         panic!(
-            "{name} differs, first (actual, golden): {difference:#?}\n(REWRITE=1 writes it anew)\n{actual}"
+            "{name} differs, first (actual, golden): {difference:#?}\n(CORACLE_REWRITE=1 writes it anew)\n{actual}"
         );
     }
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 
 use coracle_api::ErrorCode;
+use coracle_test_support::variables;
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
@@ -94,7 +95,7 @@ pub fn operations() -> Vec<(String, &'static str, &'static Value)> {
 #[test]
 fn matches_the_committed_file() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../api/openapi.json");
-    if std::env::var_os("REWRITE").is_some() {
+    if variables::should_rewrite() {
         std::fs::write(&path, coracle_http::document()).unwrap();
     }
     let committed = std::fs::read_to_string(&path).unwrap_or_default();

@@ -34,14 +34,14 @@ func without(all, others []string) []string {
 }
 
 func TestGeneratedConfigurations(t *testing.T) {
-	credentials, seed := newCredentials(t), number(t, "SEED")
+	credentials, seed := newCredentials(t), number(t, "CORACLE_SEED")
 	var ran, served atomic.Int64
 	t.Cleanup(func() {
-		if t.Logf("SEED=%d: clients connected in %d of %d", seed, served.Load(), ran.Load()); served.Load() < ran.Load()/2 {
+		if t.Logf("CORACLE_SEED=%d: clients connected in %d of %d", seed, served.Load(), ran.Load()); served.Load() < ran.Load()/2 {
 			t.Error("too few configurations start to compare anything")
 		}
 	})
-	for index := range 60 * number(t, "LONG") {
+	for index := range 60 * number(t, "CORACLE_LONG") {
 		t.Run(strconv.FormatUint(index, 10), func(t *testing.T) {
 			t.Parallel()
 			g := generator{Rand: rand.New(rand.NewPCG(seed, index)), setup: newSetup(t, credentials)}

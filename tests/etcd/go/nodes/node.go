@@ -1,6 +1,6 @@
 // Package nodes runs Coracle and etcd as processes on loopback, for as long as a test lasts.
 //
-// CORACLE_BIN is the Coracle binary, and ETCD_BIN the directory with etcd and etcdctl. With SUBJECT=etcd, real etcd
+// CORACLE_BIN is the Coracle binary, and CORACLE_ETCD_BIN the directory with etcd and etcdctl. With CORACLE_SUBJECT=etcd, real etcd
 // replaces Coracle, so any failure is a bug in the test.
 package nodes
 
@@ -35,10 +35,10 @@ type Node struct {
 }
 
 // SubjectIsEtcd reports whether real etcd replaces Coracle.
-func SubjectIsEtcd() bool { return os.Getenv("SUBJECT") == "etcd" }
+func SubjectIsEtcd() bool { return os.Getenv("CORACLE_SUBJECT") == "etcd" }
 
 // Tool is the path of one of etcd's programs.
-func Tool(t testing.TB, name string) string { return filepath.Join(variable(t, "ETCD_BIN"), name) }
+func Tool(t testing.TB, name string) string { return filepath.Join(variable(t, "CORACLE_ETCD_BIN"), name) }
 
 func variable(t testing.TB, name string) string {
 	value := os.Getenv(name)

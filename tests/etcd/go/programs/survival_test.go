@@ -51,9 +51,9 @@ func concurrently(t *testing.T, count, goroutines int, call func(i int) error) {
 	}
 }
 
-// The client renews all leases that are due in one burst, with one HTTP/2 frame for each. LEASES sets their number.
+// The client renews all leases that are due in one burst, with one HTTP/2 frame for each. CORACLE_LEASES sets their number.
 func TestTenThousandLeasesOnOneClient(t *testing.T) {
-	count, err := strconv.Atoi(os.Getenv("LEASES"))
+	count, err := strconv.Atoi(os.Getenv("CORACLE_LEASES"))
 	if err != nil {
 		count = 10_000
 	}

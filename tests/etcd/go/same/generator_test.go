@@ -30,8 +30,8 @@ type generator struct {
 }
 
 func newGenerator(p *pair, keys []string) *generator {
-	seed := uint64(setting(p.t, "SEED", 1))
-	p.t.Logf("SEED=%d", seed)
+	seed := uint64(setting(p.t, "CORACLE_SEED", 1))
+	p.t.Logf("CORACLE_SEED=%d", seed)
 	// Each test and protocol has its own random sequence.
 	return &generator{Rand: rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE([]byte(p.t.Name()))))), p: p, keys: keys}
 }

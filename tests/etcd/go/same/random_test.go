@@ -19,7 +19,7 @@ func TestRandomRequestsOnManyKeys(t *testing.T) {
 
 func randomRequests(g *generator, steps int) {
 	p := g.p
-	steps *= setting(p.t, "LONG", 1)
+	steps *= setting(p.t, "CORACLE_LONG", 1)
 	for range steps {
 		switch n := g.IntN(100); {
 		case n < 1:
@@ -42,7 +42,7 @@ func randomRequests(g *generator, steps int) {
 func TestRandomWatches(t *testing.T) {
 	overBothTransports(t, func(p *pair) {
 		g, w := newGenerator(p, fewKeys), &watches{p: p}
-		for range 25 * setting(p.t, "LONG", 1) {
+		for range 25 * setting(p.t, "CORACLE_LONG", 1) {
 			for range 40 {
 				switch n := g.IntN(100); {
 				case n < 14:

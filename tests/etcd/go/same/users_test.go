@@ -129,7 +129,7 @@ func TestRandomRules(t *testing.T) {
 	p := newPair(t, byGRPC)
 	p.eachKeepingState("at random", addUser("root"), addUser("u0"), addUser("u1"), addRole("root"), grantRole("root", "root"), &pb.AuthEnableRequest{})
 	root, users := p.as("root"), []*pair{p.as("u0"), p.as("u1")}
-	random := rand.New(rand.NewPCG(uint64(setting(t, "SEED", 1)), 0))
+	random := rand.New(rand.NewPCG(uint64(setting(t, "CORACLE_SEED", 1)), 0))
 	// No two ranges start with the same key, because etcd lists those in arbitrary order.
 	spans := [][2]string{{"a", ""}, {"a/", "a0"}, {"a/1", "b"}, {"b", "c"}, {"c", "\x00"}, {"c/1", ""}, {"\x00", "\x00"}}
 	keys := []string{"a", "a/", "a/1", "a0", "b", "c", "c/1", "d"}

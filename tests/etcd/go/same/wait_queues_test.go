@@ -68,7 +68,7 @@ func TestRandomWaitQueues(t *testing.T) {
 		}
 		var line []*waiter
 		turns := 0
-		for range 300 * setting(p.t, "LONG", 1) {
+		for range 300 * setting(p.t, "CORACLE_LONG", 1) {
 			lease := pick(g, leases...)
 			place := slices.IndexFunc(line, func(w *waiter) bool { return w.lease == lease })
 			if place < 0 {

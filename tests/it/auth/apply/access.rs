@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use coracle_test_support::wait;
+use coracle_test_support::{variables, wait};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ async fn every_state_during_a_run_is_between_the_old_and_the_new_file() {
         &fixture,
         "for n in a b c; do c token generate >$n.token; admin role set $n --allow 'read kv/x'; done",
     );
-    let seed = coracle_tests::seed::of_run();
+    let seed = variables::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut states = 0;
     for _ in 0..FILES {

@@ -4,7 +4,7 @@
 //! Each step is something that an operator could type, and is chosen only if the guarantees let it succeed. After each
 //! step, every ready member has every acknowledged write exactly once, and all have the same state.
 //!
-//! `LONG=50 SEED=7 tests/slow scenarios::` runs fifty times as many scenarios, starting at that seed. A failed scenario
+//! `CORACLE_LONG=50 CORACLE_SEED=7 tests/slow scenarios::` runs fifty times as many scenarios, starting at that seed. A failed scenario
 //! prints the command to reproduce it.
 
 mod addresses;
@@ -14,6 +14,7 @@ mod operator;
 mod steps;
 mod writes;
 
+use coracle_test_support::variables;
 use operator::Operator;
 
 /// The default number of scenarios, and the steps in each.
@@ -22,8 +23,8 @@ const STEPS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_operator_scenarios_lose_no_write() {
-    let long: u64 = std::env::var("LONG").map_or(1, |text| text.parse().expect("LONG is a number"));
-    let first = coracle_tests::seed::of_run();
+    let long = variables::long().unwrap_or(1);
+    let first = variables::seed();
     for seed in first..first + LIVES * long {
         live(seed).await;
     }

@@ -177,7 +177,11 @@ async fn run(line: String) -> Result<(), String> {
 impl Drop for Operator {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("---- what was typed, in an empty folder (SEED={}) ----\n{}", self.seed, self.story());
+            eprintln!(
+                "---- what was typed, in an empty folder (CORACLE_SEED={}) ----\n{}",
+                self.seed,
+                self.story()
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Injects up to three faults at once while keys, locks, sessions, a queue and an election are in use.
 //!
 //! The checkers need the history from its first revision. A long run is therefore split into rounds of a few minutes,
-//! each with a new cluster and checked at its end. `SEED` reproduces the faults of the first round, but not their
+//! each with a new cluster and checked at its end. `CORACLE_SEED` reproduces the faults of the first round, but not their
 //! timing.
 
 mod injection;
@@ -9,14 +9,13 @@ mod injection;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coracle_test_support::wait;
+use coracle_test_support::{variables, wait};
 use coracle_tests::check;
 use coracle_tests::check::queues::SettleKind;
 use coracle_tests::load::elections::{ELECTION, ElectionLoad};
 use coracle_tests::load::queues::{QUEUE, QueueLoad};
 use coracle_tests::load::{Workload, WorkloadConfig};
 use coracle_tests::rounds::Rounds;
-use coracle_tests::seed;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -35,12 +34,12 @@ type Totals = BTreeMap<String, usize>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_violate_no_guarantee() {
-    let mut seed = seed::of_run();
+    let mut seed = variables::seed();
     let mut rounds = Rounds::of(1);
     let mut totals = Totals::new();
     let start = Instant::now();
     while rounds.another() {
-        println!("a stretch with SEED={seed}");
+        println!("a stretch with CORACLE_SEED={seed}");
         stretch(seed, &mut rounds, &mut totals).await;
         println!("no violation in {} s: {totals:?}", start.elapsed().as_secs());
         seed += 1;
@@ -104,7 +103,7 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
         election.violations(&log, ELECTION),
     ]
     .concat();
-    assert!(wrong.is_empty(), "{} violations with SEED={seed}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(wrong.is_empty(), "{} violations with CORACLE_SEED={seed}:\n{}", wrong.len(), wrong.join("\n"));
     check::assert_enough_work(&keys, 5);
     for node in &mut victims.cluster.nodes {
         let output = node.log();

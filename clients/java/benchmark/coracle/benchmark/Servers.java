@@ -26,7 +26,7 @@ final class Servers implements AutoCloseable {
         Runtime.getRuntime().addShutdownHook(new Thread(this::close));
         String peer = freeUrl();
         start(
-                System.getenv("ETCD_BIN"),
+                System.getenv("CORACLE_ETCD_BIN"),
                 "--data-dir",
                 data.resolve("etcd").toString(),
                 "--listen-client-urls",

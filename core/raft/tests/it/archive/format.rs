@@ -9,6 +9,7 @@ use std::path::Path;
 use coracle_raft::storage::archive::Excess;
 use coracle_store::checkpoint::chunk::encode_changes;
 use coracle_store::{Order, Revision, Selection, Timestamp};
+use coracle_test_support::variables;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -66,7 +67,7 @@ async fn the_files_match_the_golden_ones() {
             writeln!(text, "# trailer\n{extension} {}", hex(&file[end..])).unwrap();
         }
     }
-    if std::env::var_os("REWRITE").is_some() {
+    if variables::should_rewrite() {
         std::fs::write(GOLDEN, &text).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(Path::new(GOLDEN)).unwrap());

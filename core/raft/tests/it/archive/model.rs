@@ -1,5 +1,5 @@
 //! Runs random evictions, checkpoints, compactions, snapshots, backfills, crashes and disk faults, and compares all
-//! readers with the model after each. `SEED` selects other runs, and `LONG` multiplies their number.
+//! readers with the model after each. `CORACLE_SEED` selects other runs, and `CORACLE_LONG` multiplies their number.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -7,6 +7,7 @@ use std::io::ErrorKind;
 use coracle_raft::runtime::files::sim::{DataLoss, Operation};
 use coracle_raft::storage::archive::Excess;
 use coracle_store::Timestamp;
+use coracle_test_support::variables;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -151,9 +152,8 @@ async fn all_readers_agree_with_the_model_in_many_runs() {
 }
 
 async fn check_runs(count: u64) {
-    let setting = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let runs = count * setting("LONG").unwrap_or(1);
-    let first = setting("SEED").unwrap_or(0) * runs;
+    let runs = count * variables::long().unwrap_or(1);
+    let first = variables::read::<u64>("CORACLE_SEED").unwrap_or(0) * runs;
     for seed in first..first + runs {
         println!("run {seed}");
         let mut run = Run::new(seed);

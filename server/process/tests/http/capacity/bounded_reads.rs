@@ -1,7 +1,7 @@
 //! Tests that no read holds the state for more than a bounded number of rows, however many objects exist.
 //!
 //! No entry is applied while a read holds the state, not even a lock renewal. Every `GET` must therefore process at
-//! most [`ROWS`] rows at a time. `LOOKS=100000` runs the same test with that many objects and a 64 MB backlog, and
+//! most [`ROWS`] rows at a time. `CORACLE_OBJECTS=100000` runs the same test with that many objects and a 64 MB backlog, and
 //! prints how much repeated reads slow down puts (with `--include-ignored --nocapture`).
 
 mod agreement;
@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use coracle_raft::node::LongestRead;
 use coracle_store::limits;
+use coracle_test_support::variables;
 use coracle_test_support::wait::TIMEOUT;
 
 use crate::openapi;
@@ -341,7 +342,7 @@ async fn prepare(running: &TestServer, family: &str, receiver: &str) {
 
 /// Runs all reads of one resource type.
 async fn beside(family: &str) {
-    let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
+    let requested = variables::read("CORACLE_OBJECTS");
     let many = requested.unwrap_or(MANY);
     let running = start_in_real_time(|config| config.request_timeout = TIMEOUT.into()).await;
     let node = running.server.node().clone();

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use coracle_test_support::variables;
 use serde_json::Value;
 
 use super::{DOCUMENT, operations};
@@ -37,7 +38,7 @@ fn endpoint_tables_match_the_routes() {
         let (_, after) = rest.split_once(END).expect("an end of what is made");
         page = format!("{before}{begin}{}{END}{after}", made(family));
     }
-    if std::env::var_os("REWRITE").is_some() {
+    if variables::should_rewrite() {
         std::fs::write(&path, page).unwrap();
         return;
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use coracle_server::{Config, Server};
 use coracle_store::Revision;
-use coracle_test_support::clock;
 use coracle_test_support::wait::{self, TIMEOUT};
+use coracle_test_support::{clock, variables};
 use tempfile::TempDir;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
@@ -36,9 +36,9 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
     config.listen = "127.0.0.1:0".parse().unwrap();
     config.peer_listen = "127.0.0.1:0".parse().unwrap();
     config.segment_bytes = Some("1MiB".parse().unwrap());
-    // `HISTORY_MEMORY=0` makes every test read its history from the archive.
-    if let Ok(size) = std::env::var("HISTORY_MEMORY") {
-        config.history_memory = size.parse().unwrap();
+    // `CORACLE_TEST_HISTORY_MEMORY=0` makes every test read its history from the archive.
+    if let Some(size) = variables::read("CORACLE_TEST_HISTORY_MEMORY") {
+        config.history_memory = size;
     }
     let long = (TIMEOUT / 2).into();
     config.request_timeout = long;

@@ -1,5 +1,5 @@
 //! Replays `testdata/v2/*.txt`, which holds responses recorded from etcd 3.4.23. A node must return the same.
-//! `ETCD=PROGRAM` replays them against an etcd that has `--enable-v2`, and `REWRITE=1` then records its responses.
+//! `CORACLE_ETCD_V2=PROGRAM` replays them against an etcd that has `--enable-v2`, and `CORACLE_REWRITE=1` then records its responses.
 //!
 //! A request is a line `METHOD PATH FORM`. The next line is its response: status, `X-Etcd-Index`, body.
 //! `bob= GET PATH` starts a wait, and `bob?` reads its next result. Each conversation begins at index 10. TTLs are
@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use coracle_test_support::variables;
 use coracle_test_support::wait::{self, TIMEOUT};
 use tokio::process::{Child, Command};
 
@@ -28,11 +29,11 @@ async fn responses_match_those_recorded_from_etcd() {
     assert!(!files.is_empty());
     for file in files {
         let recorded = std::fs::read_to_string(&file).unwrap();
-        let played = if let Ok(program) = std::env::var("ETCD") {
+        let played = if let Some(program) = variables::read::<String>("CORACLE_ETCD_V2") {
             let data = tempfile::tempdir().unwrap();
             let (_etcd, address) = etcd(&program, data.path()).await;
             let played = play(address, &recorded).await;
-            if std::env::var_os("REWRITE").is_some() {
+            if variables::should_rewrite() {
                 std::fs::write(&file, played).unwrap();
                 continue;
             }
