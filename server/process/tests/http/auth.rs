@@ -41,8 +41,8 @@ pub struct TestPrincipal {
 }
 
 impl TestPrincipal {
-    pub fn anonymous(running: &TestServer) -> Self {
-        Self { address: running.address, authorization: None }
+    pub fn anonymous(server: &TestServer) -> Self {
+        Self { address: server.address, authorization: None }
     }
 
     fn with_authorization(&self, authorization: String) -> Self {
@@ -139,9 +139,9 @@ impl TestPrincipal {
 }
 
 async fn start_with_auth_config(change: impl FnOnce(&mut Config)) -> (TestServer, TestPrincipal) {
-    let running = start(change).await;
-    let admin = TestPrincipal::anonymous(&running).enable_auth().await;
-    (running, admin)
+    let server = start(change).await;
+    let admin = TestPrincipal::anonymous(&server).enable_auth().await;
+    (server, admin)
 }
 
 pub async fn start_with_auth() -> (TestServer, TestPrincipal) {

@@ -38,7 +38,7 @@ const HEADERS: [&str; 14] = [
 ];
 
 struct ConversationRunner {
-    running: TestServer,
+    server: TestServer,
     client: Client,
     sessions: Vec<String>,
     parked: BTreeMap<String, JoinHandle<RawResponse>>,
@@ -52,15 +52,15 @@ fn run_file(name: &str) {
     let text = std::fs::read_to_string(&path).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let actual = runtime.block_on(async {
-        let running = start(|config| {
+        let server = start(|config| {
             config.request_timeout = "5s".parse().unwrap();
             // A file that begins with streams leaves the connection below unused for a while.
             config.header_timeout = "2m".parse().unwrap();
         })
         .await;
-        let client = Client::connect(running.address).await;
+        let client = Client::connect(server.address).await;
         let mut talk = ConversationRunner {
-            running,
+            server,
             client,
             sessions: Vec::new(),
             parked: BTreeMap::new(),
@@ -84,7 +84,7 @@ fn run_file(name: &str) {
                 let _ = writeln!(out, "----\n{}", answer.join("\n"));
             }
         }
-        talk.running.server.stop().await;
+        talk.server.stop().await;
         out
     });
     if variables::should_rewrite() {
@@ -154,19 +154,19 @@ impl ConversationRunner {
             }
             Some((name, '=')) => {
                 let stream =
-                    Frames::open_with(self.running.address, method, path, &headers, body.as_bytes()).await;
+                    Frames::open_with(self.server.address, method, path, &headers, body.as_bytes()).await;
                 self.asked.insert(name.to_owned(), (method.to_owned(), path.to_owned()));
                 let head = self.shown(&stream.head.clone());
                 self.streams.insert(name.to_owned(), stream);
                 head
             }
             Some((name, _)) => {
-                let next = Revision(self.running.state().0.0 + 1);
-                let mut client = Client::connect(self.running.address).await;
+                let next = Revision(self.server.state().0.0 + 1);
+                let mut client = Client::connect(self.server.address).await;
                 client.send(&crate::support::client::request(method, path, &headers, body.as_bytes())).await;
                 // A send to a barrier queue counts as parked before it is committed.
                 if method == "POST" && path.contains("/messages?") {
-                    self.running.server.node().wait_revision(next, Instant::now() + TIMEOUT).await.unwrap();
+                    self.server.node().wait_revision(next, Instant::now() + TIMEOUT).await.unwrap();
                 }
                 let method = method.to_owned();
                 let path = path.to_owned();
@@ -186,7 +186,7 @@ impl ConversationRunner {
     async fn until_all_are_parked(&self) {
         let unanswered = || self.parked.values().filter(|request| !request.is_finished()).count() as u64;
         wait::until("each request is parked or answered", async || {
-            unanswered() <= self.running.parked().await
+            unanswered() <= self.server.parked().await
         })
         .await;
     }

@@ -36,10 +36,9 @@ impl DnsServer {
             change(config);
         })
         .await;
-        let address = SocketAddr::from(([127, 0, 0, 1], http.server.dns_address().unwrap().port()));
+        let address = SocketAddr::from(([127, 0, 0, 1], http.process.dns_address().unwrap().port()));
         let server = Self { anonymous: TestPrincipal::anonymous(&http), http, address };
-        wait::until("the node has caught up", async || server.http.server.node().staleness() < Duration::MAX)
-            .await;
+        wait::until("the node has caught up", async || server.http.node().staleness() < Duration::MAX).await;
         server
     }
 

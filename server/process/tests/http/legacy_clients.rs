@@ -9,8 +9,8 @@ const FORMER: &[(&str, &str)] = &[("user-agent", "coracle-client/0.1.0")];
 
 #[tokio::test]
 async fn json_files_are_returned_unchanged() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let typed = [("content-type", "application/json")];
     let alike = r#"{"key":"k","value":1,"exact_base64":"MQo="}"#;
     client.call("PUT", "/v1/kv/a", &typed, alike.as_bytes()).await;
@@ -19,7 +19,7 @@ async fn json_files_are_returned_unchanged() {
 
     let list = client.call("GET", "/v1/kv?prefix=", FORMER, b"").await;
     let received = client.call("POST", "/v1/queues/q/receive?wait=5s", FORMER, b"").await.json();
-    let mut watch = Frames::open(running.address, "GET", "/v1/kv/b?watch=true", FORMER).await;
+    let mut watch = Frames::open(server.address, "GET", "/v1/kv/b?watch=true", FORMER).await;
     let snapshot = watch.frame().await;
     for item in [&list.json()["items"][1], &received["items"][0], &snapshot["items"][0]] {
         assert_eq!(json!([item["value"], item["value_base64"]]), json!([null, "MQo="]), "{item}");
@@ -35,8 +35,8 @@ async fn json_files_are_returned_unchanged() {
 
 #[tokio::test]
 async fn json_files_are_unchanged_beside_large_escaped_values() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let text = "\u{1}".repeat(300_000);
     let file = format!("{}\n", json!("\u{2}".repeat(50_000)));
     client.call("PUT", "/v1/kv/a", &[("content-type", "text/plain")], text.as_bytes()).await;
@@ -51,8 +51,8 @@ async fn json_files_are_unchanged_beside_large_escaped_values() {
 
 #[tokio::test]
 async fn a_renewal_lists_a_lock_under_its_original_name() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let grant = client.call("POST", "/v1/locks/x%20/acquire?ttl=1h", FORMER, b"").await.json();
     assert_eq!(client.post("/v1/locks/x/acquire?ttl=1h", b"").await.code(), "lock_held");
     let renew = format!("/v1/sessions/{}/renew", grant["session"].as_str().unwrap());

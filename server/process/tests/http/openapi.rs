@@ -179,8 +179,8 @@ fn lists_every_problem_code() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn matches_the_routes() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut routed: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (method, path, _) in operations() {
         routed.entry(path).or_default().insert(method);
@@ -197,7 +197,7 @@ async fn matches_the_routes() {
             assert_eq!(!refused, methods.contains(method), "{method} {target}: {}", answer.text());
         }
     }
-    running.server.stop().await;
+    server.stop().await;
 }
 
 /// A request with everything that an operation requires, and one additional parameter.
@@ -260,23 +260,23 @@ async fn asked_alone(address: SocketAddr, method: &str, request: &Example) -> St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documented_parameters_are_the_accepted_ones() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
     // The first has no sample, which would be a token that everybody knows. The second needs a token.
     let is_callable = |path: &str| !matches!(path, "/v1/auth/init" | "/v1/auth/rotate");
     let checks =
         operations().into_iter().filter(|(_, path, _)| is_callable(path)).map(|(method, path, operation)| {
             let session = session.clone();
-            tokio::spawn(async move {
-                wrong_parameters(running.address, &session, &method, path, operation).await
-            })
+            tokio::spawn(
+                async move { wrong_parameters(server.address, &session, &method, path, operation).await },
+            )
         });
     let mut wrong = Vec::new();
     for check in checks.collect::<Vec<_>>() {
         wrong.extend(check.await.unwrap());
     }
-    running.server.stop().await;
+    server.stop().await;
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 

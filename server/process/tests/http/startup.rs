@@ -25,13 +25,13 @@ async fn refused(config: Config) -> String {
 
 #[tokio::test]
 async fn ports_and_directories_in_use_are_named() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let directory = tempfile::tempdir().unwrap();
     for port in ["clients", "peers"] {
         let mut taken = config(directory.path());
-        *(if port == "peers" { &mut taken.peer_listen } else { &mut taken.listen }) = running.address;
+        *(if port == "peers" { &mut taken.peer_listen } else { &mut taken.listen }) = server.address;
         let error = refused(taken).await;
-        let expected = format!("cannot listen for {port} on {}", running.address);
+        let expected = format!("cannot listen for {port} on {}", server.address);
         assert!(error.contains(&expected), "{error}");
         assert!(error.contains("in use"), "{error}");
     }
@@ -51,12 +51,12 @@ async fn ports_and_directories_in_use_are_named() {
 
 #[tokio::test]
 async fn a_new_node_reports_its_name_role_and_member_id() {
-    let running = start(|config| config.name = "n1".into()).await;
-    let status = running.expect(200, "GET", "/v1/cluster", "").await.json();
+    let server = start(|config| config.name = "n1".into()).await;
+    let status = server.expect(200, "GET", "/v1/cluster", "").await.json();
     assert_eq!(status["role"], "voter");
-    assert_eq!(running.expect(200, "GET", "/v1/members", "").await.json()["items"][0]["name"], "n1");
-    running.expect(201, "PUT", "/v1/kv/k", "x").await;
-    let read = running.expect(200, "GET", "/v1/kv/k", "").await;
+    assert_eq!(server.expect(200, "GET", "/v1/members", "").await.json()["items"][0]["name"], "n1");
+    server.expect(201, "PUT", "/v1/kv/k", "x").await;
+    let read = server.expect(200, "GET", "/v1/kv/k", "").await;
     assert_eq!(read.header("coracle-member"), Some(status["member_id"].as_str().unwrap()));
 }
 
@@ -184,14 +184,14 @@ async fn a_directory_with_a_mistyped_member_list_opens_with_an_advertised_addres
 
 #[tokio::test]
 async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it() {
-    let running = start(|_| ()).await;
-    running.expect(201, "PUT", "/v1/kv/k", "x").await;
-    let status = running.expect(200, "GET", "/v1/cluster", "").await.json();
+    let server = start(|_| ()).await;
+    server.expect(201, "PUT", "/v1/kv/k", "x").await;
+    let status = server.expect(200, "GET", "/v1/cluster", "").await.json();
     let id = status["cluster_id"].as_str().unwrap();
-    let missing = running.expect(404, "GET", "/v1/kv/missing", "").await;
+    let missing = server.expect(404, "GET", "/v1/kv/missing", "").await;
     let own = missing.header("coracle-cluster").unwrap();
     let incarnation = own.strip_prefix(&format!("{id}; epoch=0; incarnation=")).unwrap();
-    let metrics = running.expect(200, "GET", "/metrics", "").await;
+    let metrics = server.expect(200, "GET", "/metrics", "").await;
     let info = format!("coracle_cluster_info{{cluster_id=\"{id}\",incarnation=\"{incarnation}\"}} 1\n");
     assert!(metrics.text().contains(&info));
     assert!(metrics.text().contains("\ncoracle_epoch 0\n"));
@@ -201,10 +201,10 @@ async fn responses_and_metrics_identify_the_cluster_and_a_request_can_require_it
     for (sent, status) in
         [(own, 200), (id, 200), (&other_id, 410), (&other_incarnation, 410), ("production", 400)]
     {
-        let before = running.state();
-        let mut client = Client::connect(running.address).await;
+        let before = server.state();
+        let mut client = Client::connect(server.address).await;
         let answer = client.call("PUT", "/v1/kv/k", &[("Coracle-Cluster", sent)], b"y").await;
         assert_eq!((answer.status, answer.header("coracle-cluster")), (status, Some(own)), "{sent}");
-        assert_eq!(running.state() != before, status == 200, "{sent}");
+        assert_eq!(server.state() != before, status == 200, "{sent}");
     }
 }

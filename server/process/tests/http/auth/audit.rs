@@ -25,8 +25,8 @@ pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
 async fn records_denials_and_admin_changes_without_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let (server, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    let nobody = TestPrincipal::anonymous(&server);
     admin.allow("team", &["break locks/a.*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["team"],"password":"SECRET"}"#).await;
     let ann = basic(&nobody, "ann", "SECRET");
@@ -100,9 +100,9 @@ async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
     const RETRIES: usize = 600;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    let (server, admin) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
     let team = admin.token_with_rules("team", &[]).await;
-    let mut looping = crate::support::client::Client::connect(running.address).await;
+    let mut looping = crate::support::client::Client::connect(server.address).await;
     for retry in 1..=RETRIES {
         assert_eq!(looping.get("/v1/kv/loop").await.status, 401);
         if retry.is_multiple_of(RETRIES / 5) {
@@ -123,8 +123,8 @@ async fn a_retry_loop_is_folded_into_counts_and_hides_no_other_client() {
 async fn anonymous_clients_cause_only_short_lines() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, _) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
-    TestPrincipal::anonymous(&running)
+    let (server, _) = start_with_auth_config(|config| config.audit_log = Some(path.clone())).await;
+    TestPrincipal::anonymous(&server)
         .expect_error("invalid_argument", &format!("POST /v1/auth/login?reason={}", "x".repeat(30_000)), "x")
         .await;
     assert!(lines(&path, 2).await[1].to_string().len() < 2_000);

@@ -14,8 +14,8 @@ fn offers(response: &RawResponse, scheme: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_clients_other_than_browsers_get_a_basic_challenge() {
-    let (running, _) = start_with_auth().await;
-    let anonymous = TestPrincipal::anonymous(&running);
+    let (server, _) = start_with_auth().await;
+    let anonymous = TestPrincipal::anonymous(&server);
     for (header, is_browser) in [
         (("Coracle-Console", "1"), true),
         (("Sec-Fetch-Dest", "document"), true),
@@ -40,8 +40,8 @@ async fn only_clients_other_than_browsers_get_a_basic_challenge() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_uses_no_cookie_and_is_not_shared_with_other_origins() {
-    let (running, admin) = start_with_auth().await;
-    let anonymous = TestPrincipal::anonymous(&running);
+    let (server, admin) = start_with_auth().await;
+    let anonymous = TestPrincipal::anonymous(&server);
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"password":"right"}"#).await;
     let login =
         anonymous.call_with("POST /v1/auth/login", &[FIREFOX], r#"{"user":"ann","password":"right"}"#).await;

@@ -95,14 +95,14 @@ async fn likely_mistakes_in_roles_are_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn password_length_and_login_lifetime_are_settings_and_logins_are_listed() {
-    let (running, admin) = start_with_auth_config(|config| {
+    let (server, admin) = start_with_auth_config(|config| {
         config.min_password_length = 4;
         config.login_ttl = "30m".parse().unwrap();
     })
     .await;
     admin.expect_error("invalid_argument", "PUT /v1/auth/users/ann", r#"{"password":"äöü"}"#).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"password":"four"}"#).await;
-    let login = TestPrincipal::anonymous(&running)
+    let login = TestPrincipal::anonymous(&server)
         .expect_ok("POST /v1/auth/login", r#"{"user":"ann","password":"four"}"#)
         .await;
     assert_eq!(login["valid_for"], "30m");

@@ -22,8 +22,8 @@ async fn report(who: &TestPrincipal) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_credentials_and_permissions_are_recorded_once_per_request() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     nobody.expect_ok("PUT /v1/kv/a.x", "1").await;
     assert_eq!(nobody.expect_ok("GET /v1/auth/dry-run", "").await["active"], false);
     let team = nobody.token_with_rules("team", &["admin */a.*"]).await;
@@ -60,8 +60,8 @@ async fn missing_credentials_and_permissions_are_recorded_once_per_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_is_older_than_the_first_role_is_recorded() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let mut stream = nobody.stream("GET /v1/kv/k?watch=true").await;
     stream.line().await.unwrap();
     nobody.allow("r", &[]).await;

@@ -55,10 +55,10 @@ impl TestPrincipal {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_key_of_a_call_needs_its_permission() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["read,write kv/a.*", "read kv/r.*", "write kv/w.*"]).await;
     admin.v3_ok("lease/grant", &json!({"ID": 7, "TTL": 3600})).await;
-    let before = running.state();
+    let before = server.state();
     let read_only = key("r.x");
     let write_only = key("w.x");
     let range = json!({"request_range": {"key": write_only}});
@@ -90,13 +90,13 @@ async fn each_key_of_a_call_needs_its_permission() {
     let mut observed = team.v3_stream("election/observe", &json!({"name": write_only})).await;
     assert!(observed.head.status == 403 || observed.frame().await["error"]["code"] == 7);
     assert_eq!(team.range_stream_error(*b"w.x").await.unwrap(), "7");
-    assert_eq!(running.state(), before);
+    assert_eq!(server.state(), before);
 
     assert_eq!(team.range_stream_error(*b"r.x").await, None);
     team.v3_ok("kv/range", &json!({"key": read_only})).await;
     team.v3_ok("kv/put", &json!({"key": write_only})).await;
     assert_eq!(
-        TestPrincipal::anonymous(&running).v3("kv/range", &json!({"key": read_only})).await.status / 100,
+        TestPrincipal::anonymous(&server).v3("kv/range", &json!({"key": read_only})).await.status / 100,
         4
     );
 }
@@ -125,10 +125,10 @@ async fn a_watch_needs_read_permission_for_as_long_as_it_lasts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_discards_the_queued_fragments_of_a_watch() {
     // Changes on disk would be read one at a time, and not form one fragmented response.
-    let (running, admin) =
+    let (server, admin) =
         start_with_auth_config(|config| config.history_memory = "16MiB".parse().unwrap()).await;
     let team = admin.token_with_rules("team", &["read kv/a"]).await;
-    let from = running.state().0.next().0;
+    let from = server.state().0.next().0;
     // Each value becomes a fragment that is larger than the connection's buffers.
     for _ in 0..3 {
         admin.expect_ok("PUT /v1/kv/a", &"x".repeat(1 << 20)).await;
@@ -183,7 +183,7 @@ async fn the_keys_of_a_lease_are_listed_only_with_read_permission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_and_account_methods_need_more_than_access_to_all_keys() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["admin kv/*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", "{}").await;
     for (path, body) in [
@@ -206,7 +206,7 @@ async fn cluster_and_account_methods_need_more_than_access_to_all_keys() {
     for (who, sees_all) in [(&admin, true), (&team, false)] {
         assert_eq!(who.v3_ok("maintenance/status", &json!({})).await["raftIndex"].is_string(), sees_all);
     }
-    for (who, sees_peers) in [(&team, true), (&TestPrincipal::anonymous(&running), false)] {
+    for (who, sees_peers) in [(&team, true), (&TestPrincipal::anonymous(&server), false)] {
         let members = who.v3_ok("cluster/member/list", &json!({})).await;
         assert_eq!(members["members"][0]["peerURLs"][0].is_string(), sees_peers, "{members}");
     }
@@ -214,7 +214,7 @@ async fn cluster_and_account_methods_need_more_than_access_to_all_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn v2_paths_need_their_own_rules() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["read,write v2/top/a/*", "read v2/r/*", "admin kv/*"]).await;
     let call =
         async |who: &TestPrincipal, line: &str| who.send(line, &[], "").await.head().await.unwrap().status;
@@ -223,7 +223,7 @@ async fn v2_paths_need_their_own_rules() {
     {
         assert_eq!(call(&team, line).await, 401, "{line}");
     }
-    assert_eq!(call(&TestPrincipal::anonymous(&running), "GET /v2/keys/r").await, 401);
+    assert_eq!(call(&TestPrincipal::anonymous(&server), "GET /v2/keys/r").await, 401);
     // The error must not reveal that the unreadable parent is missing too.
     let missing = team.send("GET /v2/keys/top/a/x", &[], "").await.response(false).await;
     assert_eq!(missing.json()["cause"], "/top/a", "{}", missing.text());

@@ -42,9 +42,9 @@ impl GuardedEndpoint for StreamEndpoint {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frame_is_withheld_if_its_permission_ends_while_it_is_produced() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["read locks/a"]).await;
-    let app = App::new(running.server.node().clone(), Config::default());
+    let app = App::new(server.node().clone(), Config::default());
     let identity = Arc::new(ClientIdentity::new(None, &[], None, false));
     let credentials = RequestCredentials::parse(team.authorization.as_deref().map(str::as_bytes));
     let mut request = GuardedRequest::new(app, identity, StreamEndpoint);

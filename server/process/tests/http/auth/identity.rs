@@ -28,8 +28,8 @@ async fn principal(who: &TestPrincipal) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_logins_and_tokens_authenticate_until_revoked() {
-    let (running, admin) = start_with_auth().await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let (server, admin) = start_with_auth().await;
+    let nobody = TestPrincipal::anonymous(&server);
     admin.allow("readers", &["read kv/*"]).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"roles":["readers"],"password":"pä:ss"}"#).await;
     let first = login(&nobody, "ann", "pä:ss").await;
@@ -73,8 +73,8 @@ async fn passwords_logins_and_tokens_authenticate_until_revoked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_passwords_get_identical_errors_with_growing_delays() {
-    let (running, admin) = start_with_auth().await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let (server, admin) = start_with_auth().await;
+    let nobody = TestPrincipal::anonymous(&server);
     for user in ["ann", "bob"] {
         admin.expect_ok(&format!("PUT /v1/auth/users/{user}"), r#"{"password":"right"}"#).await;
         assert_eq!(principal(&basic(&nobody, user, "right")).await, format!("user:{user}"));
@@ -99,8 +99,8 @@ async fn wrong_passwords_get_identical_errors_with_growing_delays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_credentials_are_accepted_with_authentication_disabled() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     for round in 0..2 {
         for who in [
             basic(&nobody, "proxy", "x"),
@@ -117,8 +117,8 @@ async fn any_credentials_are_accepted_with_authentication_disabled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_administrator_cannot_be_removed() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     nobody.expect_error("last_admin", "PUT /v1/auth/status", r#"{"closed":true}"#).await;
     let admin = nobody.enable_auth().await;
     admin.enable_auth().await;
@@ -206,8 +206,8 @@ async fn setting_the_same_password_revokes_nothing() {
 
 #[tokio::test]
 async fn with_authentication_any_host_name_is_accepted() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let page = [("Host", "alias.example"), ("Origin", "http://alias.example")];
     assert_eq!(admin.call_with("PUT /v1/kv/a", &page, "x").await.status, 201);
-    assert_eq!(TestPrincipal::anonymous(&running).call_with("PUT /v1/kv/a", &page, "x").await.status, 401);
+    assert_eq!(TestPrincipal::anonymous(&server).call_with("PUT /v1/kv/a", &page, "x").await.status, 401);
 }

@@ -182,10 +182,10 @@ async fn rejected_deletes_are_counted_once() {
 
 #[tokio::test]
 async fn a_forbidden_key_is_denied_before_its_value_is_uploaded() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let token = admin.token_with_rules("reader", &["read kv/*"]).await.authorization.unwrap();
     for line in ["PUT /v1/kv/a", "PUT /v1/kv?key=a", "POST /v1/kv/a/", "POST /v1/kv?key=a/"] {
-        let mut client = crate::support::client::Client::connect(running.address).await;
+        let mut client = crate::support::client::Client::connect(server.address).await;
         let headers = "Host: localhost\r\nContent-Length: 1000\r\nExpect: 100-continue";
         client
             .send(format!("{line} HTTP/1.1\r\nAuthorization: {token}\r\n{headers}\r\n\r\n").as_bytes())

@@ -152,7 +152,7 @@ fn check_discretion(line: &str, answer: &RawResponse) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn anonymous_clients_reach_only_public_endpoints() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     furnish(&admin, "b.x", PLANTED).await;
     let revoked = admin.token_with_rules("revoked", &["admin *"]).await;
     admin.expect_ok("DELETE /v1/auth/tokens/revoked", "").await;
@@ -160,7 +160,7 @@ async fn anonymous_clients_reach_only_public_endpoints() {
     wait::until("it expires", async || expired.call("GET /v1/auth/me", "").await.status == 401).await;
     let unknown = admin.with_bearer(&super::ADMIN.replace('1', "2"));
     for who in [
-        TestPrincipal::anonymous(&running),
+        TestPrincipal::anonymous(&server),
         unknown,
         revoked,
         expired,

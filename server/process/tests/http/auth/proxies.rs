@@ -20,9 +20,9 @@ fn trust_loopback(config: &mut Config) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_logins_throttle_only_their_own_client_on_a_shared_connection() {
-    let (running, admin) = start_with_auth_config(trust_loopback).await;
+    let (server, admin) = start_with_auth_config(trust_loopback).await;
     admin.expect_ok("PUT /v1/auth/users/ann", r#"{"password":"right"}"#).await;
-    let proxy = tokio::sync::Mutex::new(Client::connect(running.address).await);
+    let proxy = tokio::sync::Mutex::new(Client::connect(server.address).await);
     let login = async |from: &str, password: &str| {
         let body = format!(r#"{{"user":"ann","password":"{password}"}}"#);
         proxy.lock().await.call("POST", "/v1/auth/login", &[(FOR, from)], body.as_bytes()).await.status
@@ -69,17 +69,17 @@ async fn only_the_configured_header_of_a_trusted_proxy_is_believed() {
 async fn the_etcd_protocols_use_the_forwarded_address() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit");
-    let (running, _) = start_with_auth_config(|config| {
+    let (server, _) = start_with_auth_config(|config| {
         trust_loopback(config);
         config.audit_log = Some(path.clone());
     })
     .await;
-    let mut proxy = Client::connect(running.address).await;
+    let mut proxy = Client::connect(server.address).await;
     let basic = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode("ann:wrong"));
     proxy.call("GET", "/v2/keys/k", &[(FOR, "192.0.2.1"), ("Authorization", &basic)], b"").await;
     proxy.call("POST", "/v3/kv/range", &[(FOR, "192.0.2.2")], br#"{"key":"aw=="}"#).await;
 
-    let tcp = TokioIo::new(tokio::net::TcpStream::connect(running.address).await.unwrap());
+    let tcp = TokioIo::new(tokio::net::TcpStream::connect(server.address).await.unwrap());
     let (mut grpc, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), tcp).await.unwrap();
     tokio::spawn(connection);
@@ -97,17 +97,17 @@ async fn the_etcd_protocols_use_the_forwarded_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_forwarded_host_is_checked_and_compared_with_the_origin() {
-    let running = start(|config| {
+    let server = start(|config| {
         trust_loopback(config);
         config.allowed_host = vec!["ops.example".parse().unwrap()];
     })
     .await;
     let untrusted = start(|_| {}).await;
     for (node, host, origin, status) in [
-        (&running, "ops.example:8443", "https://ops.example:8443", 200),
-        (&running, "ops.example", "http://ops.example", 200),
-        (&running, "ops.example", "http://other.example", 403),
-        (&running, "rebound.example", "http://rebound.example", 421),
+        (&server, "ops.example:8443", "https://ops.example:8443", 200),
+        (&server, "ops.example", "http://ops.example", 200),
+        (&server, "ops.example", "http://other.example", 403),
+        (&server, "rebound.example", "http://rebound.example", 421),
         (&untrusted, "ops.example", "http://ops.example", 403),
     ] {
         let headers =
@@ -120,22 +120,22 @@ async fn the_forwarded_host_is_checked_and_compared_with_the_origin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loopback_port_behind_a_proxy_counts_as_exposed() {
-    let running = start(trust_loopback).await;
-    let is_exposed = async || running.expect(200, "GET", "/", "").await.text().contains("WARNING");
+    let server = start(trust_loopback).await;
+    let is_exposed = async || server.expect(200, "GET", "/", "").await.text().contains("WARNING");
     assert!(is_exposed().await);
-    TestPrincipal::anonymous(&running).enable_auth().await;
+    TestPrincipal::anonymous(&server).enable_auth().await;
     assert!(!is_exposed().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_tell_the_proxy_not_to_buffer_them() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     for (method, target, body) in [
         ("GET", "/v1/events", ""),
         ("GET", "/v2/keys/k?wait=true&stream=true", ""),
         ("POST", "/v3/watch", r#"{"create_request":{"key":"aw=="}}"#),
     ] {
-        let stream = Frames::open_with(running.address, method, target, &[], body.as_bytes()).await;
+        let stream = Frames::open_with(server.address, method, target, &[], body.as_bytes()).await;
         assert_eq!(
             (stream.head.status, stream.head.header("x-accel-buffering")),
             (200, Some("no")),

@@ -110,8 +110,8 @@ async fn revoking_a_token_ends_waits_and_streams() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn enabling_authentication_ends_waits_and_streams() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let early = nobody.token_with_rules("early", &["read kv/stays"]).await;
     let mut surviving = early.stream("GET /v1/kv/stays?watch=true&initial=false").await;
     let beyond = early.stream("GET /v1/kv/other?watch=true").await;
@@ -127,7 +127,7 @@ async fn enabling_authentication_ends_waits_and_streams() {
 /// No revocation watcher observes a read that waits for `min_revision`, so only the check of its response protects it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_is_denied_if_its_permission_ends_before_its_response() {
-    let (running, admin) = start_with_auth().await;
+    let (server, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["read kv/a"]).await;
     let in_flight = async || {
         let metrics = admin.call("GET /metrics", "").await.text();
@@ -135,7 +135,7 @@ async fn a_read_is_denied_if_its_permission_ends_before_its_response() {
         count.unwrap().parse::<u64>().unwrap()
     };
     let idle = in_flight().await;
-    let after_both_writes = running.state().0.next().next();
+    let after_both_writes = server.state().0.next().next();
     let mut read = team.send(&format!("GET /v1/kv/a?min_revision={after_both_writes}"), &[], "").await;
     wait::until("the read is admitted", async || in_flight().await > idle).await;
     admin.allow("team", &["read kv/b"]).await;

@@ -76,8 +76,8 @@ async fn a_session_rule_does_not_extend_other_permissions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_from_before_authentication_continue_for_permitted_clients() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let id = nobody.session("ttl=1h").await;
     nobody.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
     let admin = nobody.enable_auth().await;
@@ -111,8 +111,8 @@ async fn waiting_on_another_session_does_not_reveal_its_holds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_renews_it() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let id = nobody.session("ttl=1h").await;
     let admin = nobody.enable_auth().await;
     let ann = admin.token_with_rules("ann", &["write locks/a.*"]).await;

@@ -109,8 +109,8 @@ async fn a_revoked_waiter_is_never_granted_anything() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn enabling_authentication_removes_only_anonymous_waiters() {
-    let running = start(|_| {}).await;
-    let nobody = TestPrincipal::anonymous(&running);
+    let server = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&server);
     let team = nobody.token_with_rules("team", &["admin */a.*"]).await;
     nobody.expect_ok("PUT /v1/barriers/a.other", r#"{"kind":"double","parties":2}"#).await;
     keep(&nobody, "POST /v1/barriers/a.other/enter?id=without-session", "").await;

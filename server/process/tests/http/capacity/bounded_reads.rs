@@ -323,20 +323,20 @@ async fn fill(crowd: &Dataset, family: &str) {
 }
 
 /// Makes the reads of a resource type as expensive as its settings and deliveries allow.
-async fn prepare(running: &TestServer, family: &str, receiver: &str) {
+async fn prepare(server: &TestServer, family: &str, receiver: &str) {
     let source = match family {
         "queues" => "/v1/queues/crowded",
         "topics" => "/v1/topics/crowded/subscriptions/all",
         "services" => {
-            return drop(running.expect(201, "PUT", "/v1/services/crowded", r#"{"protect":0.5}"#).await);
+            return drop(server.expect(201, "PUT", "/v1/services/crowded", r#"{"protect":0.5}"#).await);
         }
         _ => return,
     };
     if family == "topics" {
-        running.expect(201, "PUT", source, r#"{"from":"first"}"#).await;
+        server.expect(201, "PUT", source, r#"{"from":"first"}"#).await;
     }
     for _ in 0..limits::HOLDS / 100 {
-        running.expect(200, "POST", &format!("{source}/receive?max=100&session={receiver}"), "").await;
+        server.expect(200, "POST", &format!("{source}/receive?max=100&session={receiver}"), "").await;
     }
 }
 
@@ -344,17 +344,17 @@ async fn prepare(running: &TestServer, family: &str, receiver: &str) {
 async fn beside(family: &str) {
     let requested = variables::read("CORACLE_OBJECTS");
     let many = requested.unwrap_or(MANY);
-    let running = start_in_real_time(|config| config.request_timeout = TIMEOUT.into()).await;
-    let node = running.server.node().clone();
+    let server = start_in_real_time(|config| config.request_timeout = TIMEOUT.into()).await;
+    let node = server.node().clone();
     let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;
-    let receiver = running.session().await;
-    prepare(&running, family, &receiver).await;
+    let receiver = server.session().await;
+    prepare(&server, family, &receiver).await;
     let old = crowd.node.status().revision.0 / 2;
-    let queue = Client::connect(running.address).await.get("/v1/queues/heavy/messages?limit=1").await;
+    let queue = Client::connect(server.address).await.get("/v1/queues/heavy/messages?limit=1").await;
     let message = queue.json()["items"][0]["id"].as_str().unwrap_or_default().to_owned();
     let alone = if requested.is_some() {
-        Some(PutLatencies::during(running.address, put_latency::nothing()).await)
+        Some(PutLatencies::during(server.address, put_latency::nothing()).await)
     } else {
         None
     };
@@ -365,13 +365,11 @@ async fn beside(family: &str) {
             .replace("{old}", &old.to_string())
             .replace("{message}", &message)
             .replace("{receiver}", &receiver);
-        let LongestRead { rows, took } = look(&running, &crowd, &requested).await;
+        let LongestRead { rows, took } = look(&server, &crowd, &requested).await;
         if let Some(alone) = &alone {
-            let beside = PutLatencies::during(
-                running.address,
-                put_latency::looking(running.address, requested.clone()),
-            )
-            .await;
+            let beside =
+                PutLatencies::during(server.address, put_latency::looking(server.address, requested.clone()))
+                    .await;
             println!("{url:60} {rows:>8} rows {took:>9.1?} held · {}", beside.beside(alone));
         }
         if rows > ROWS {
@@ -382,9 +380,9 @@ async fn beside(family: &str) {
 }
 
 /// One read and its cost.
-async fn look(running: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
+async fn look(server: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
     let _ = crowd.node.longest_read();
-    let status = read_response(running.address, url).await;
+    let status = read_response(server.address, url).await;
     assert!([200, 304].contains(&status) || url.starts_with("/v1/auth/") && status == 404, "{url}: {status}");
     crowd.node.longest_read()
 }

@@ -138,7 +138,7 @@ const ROWS: &[(&str, LimitCheck)] = &[
             "fn full_wait_queue_advances_without_touching_later_waiters",
         ),
     ),
-    ("waiting_requests_max", Scenario(|running, client, most| Box::pin(waits(running, client, most)))),
+    ("waiting_requests_max", Scenario(|server, client, most| Box::pin(waits(server, client, most)))),
     (
         "instances_per_service_max",
         Elsewhere("recipes/tests/recipes/service/edge_cases.rs", "fn a_service_is_full_at_its_limit"),
@@ -312,12 +312,12 @@ const ROWS: &[(&str, LimitCheck)] = &[
     ("page_bytes_max", Elsewhere("tests/it/limits/request_cost/responses.rs", "fn pages")),
     ("transaction_response_bytes_max", Elsewhere("core/store/tests/store/cost.rs", "returns_up_to_its")),
     ("transaction_scan_keys_max", Elsewhere("core/store/tests/store/cost.rs", "scans_up_to_its")),
-    ("streams_max", Scenario(|running, _, most| Box::pin(streams(running, most)))),
+    ("streams_max", Scenario(|server, _, most| Box::pin(streams(server, most)))),
     ("quota_bytes", Scenario(|_, _, _| Box::pin(a_full_store()))),
 ];
 
 /// Lowers the limits for which a test would otherwise have to open very many things.
-async fn running() -> TestServer {
+async fn start_server() -> TestServer {
     start(|config| {
         config.max_streams = 3;
         config.max_waiters = 3;
@@ -355,8 +355,8 @@ async fn large_limits_are_enforced_exactly() {
 }
 
 async fn check_limits(is_selected: fn(&LimitCheck) -> bool) {
-    let running = running().await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_server().await;
+    let mut client = Client::connect(server.address).await;
     let limits = client.get("/v1/limits").await.json();
     for LimitRequest { method, path, body, .. } in [
         put("/v1/kv/there", "x"),
@@ -371,7 +371,7 @@ async fn check_limits(is_selected: fn(&LimitCheck) -> bool) {
             Max(made, code) => (made, limit + 1, code),
             Min(made, code) => (made, limit - 1, code),
             Scenario(story) | LongScenario(story) => {
-                story(&running, &mut client, limit).await;
+                story(&server, &mut client, limit).await;
                 continue;
             }
             Elsewhere(..) => continue,

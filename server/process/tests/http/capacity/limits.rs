@@ -7,8 +7,8 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn size_limits_are_enforced() {
-    let running = start(|config| config.max_value.0 = 2000).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_value.0 = 2000).await;
+    let mut client = Client::connect(server.address).await;
     let limits = client.get("/v1/limits").await.json();
     let of = |name: &str| usize::try_from(limits[name].as_u64().unwrap_or_else(|| panic!("{name}"))).unwrap();
 
@@ -35,7 +35,7 @@ async fn size_limits_are_enforced() {
     let large = client.response(false).await;
     assert_eq!((large.status, large.code().as_str()), (413, "too_large"));
 
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     let name = "n".repeat(512);
     assert_eq!(client.post(&format!("/v1/locks/{name}/acquire?ttl=5s"), b"").await.status, 200);
     assert_eq!(client.post(&format!("/v1/locks/{name}n/acquire?ttl=5s"), b"").await.status, 400);
@@ -58,8 +58,8 @@ async fn size_limits_are_enforced() {
 
 #[tokio::test]
 async fn service_limits_are_enforced() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let limits = client.get("/v1/limits").await.json();
     let of = |name: &str| usize::try_from(limits[name].as_u64().unwrap_or_else(|| panic!("{name}"))).unwrap();
     // The number of instances is tested with the recipe: so many requests take their time.
@@ -122,8 +122,8 @@ async fn service_limits_are_enforced() {
 
 #[tokio::test]
 async fn transaction_limits_are_enforced() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let txn = |part: &str, each: &dyn Fn(usize) -> String, count: usize| {
         let items: Vec<String> = (0..count).map(each).collect();
         format!(r#"{{"{part}":[{}]}}"#, items.join(","))
@@ -147,8 +147,8 @@ async fn transaction_limits_are_enforced() {
 
 #[tokio::test]
 async fn queue_limits_are_enforced() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let limits = client.get("/v1/limits").await.json();
     let of = |name: &str| usize::try_from(limits[name].as_u64().unwrap_or_else(|| panic!("{name}"))).unwrap();
     let list = |count: usize, item: &str| vec![item; count].join(",");
@@ -212,8 +212,8 @@ async fn queue_limits_are_enforced() {
 
 #[tokio::test]
 async fn pages_follow_their_cursor_at_one_revision() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for i in 0..25 {
         client.put(&format!("/v1/kv/p/{i:02}"), b"x").await;
     }
@@ -260,8 +260,8 @@ async fn pages_follow_their_cursor_at_one_revision() {
 
 #[tokio::test]
 async fn a_large_delete_runs_in_slices() {
-    let running = start(|config| config.request_timeout = "20s".parse().unwrap()).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.request_timeout = "20s".parse().unwrap()).await;
+    let mut client = Client::connect(server.address).await;
     // One more than a slice.
     for batch in 0..79 {
         let puts: Vec<String> = (0..128)
@@ -284,13 +284,13 @@ async fn a_large_delete_runs_in_slices() {
 
 #[tokio::test]
 async fn waiter_stream_and_request_limits_are_enforced() {
-    let running = start(|config| {
+    let server = start(|config| {
         config.max_waiters = 1;
         config.max_streams = 1;
     })
     .await;
-    let mut client = Client::connect(running.address).await;
-    let mut parked = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
+    let mut parked = Client::connect(server.address).await;
     parked.send(&request("GET", "/v1/kv/k?wait=20s", &[], b"")).await;
     let mut refused = None;
     for _ in 0..100 {
@@ -327,21 +327,21 @@ async fn waiter_stream_and_request_limits_are_enforced() {
     client.put("/v1/kv/k", b"x").await;
     assert_eq!(parked.response(false).await.status, 200);
 
-    let first = Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await;
+    let first = Frames::open(server.address, "GET", "/v1/kv?watch=true", &[]).await;
     assert_eq!(first.head.status, 200);
-    let second = Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await;
+    let second = Frames::open(server.address, "GET", "/v1/kv?watch=true", &[]).await;
     assert_eq!((second.head.status, second.head.header("retry-after")), (429, Some("1")));
     drop(first);
     wait::until("a new stream is accepted", async || {
-        Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]).await.head.status == 200
+        Frames::open(server.address, "GET", "/v1/kv?watch=true", &[]).await.head.status == 200
     })
     .await;
 }
 
 #[tokio::test]
 async fn releases_are_accepted_under_overload() {
-    let running = start(|config| config.max_requests = 0).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_requests = 0).await;
+    let mut client = Client::connect(server.address).await;
     let refused = client.put("/v1/kv/k", b"x").await;
     assert_eq!(
         (refused.status, refused.code().as_str(), refused.header("retry-after")),
@@ -356,8 +356,8 @@ async fn releases_are_accepted_under_overload() {
 
 #[tokio::test]
 async fn metrics_are_valid_prometheus_text() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/kv/secret-name", b"x").await;
     client.post("/v1/locks/secret-lock/acquire?ttl=30s", b"").await;
     let answer = client.get("/metrics").await;

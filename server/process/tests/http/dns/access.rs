@@ -31,7 +31,7 @@ async fn lookups_wait_while_a_new_cluster_is_enabling_authentication() {
     server.register("web/a", json!({"address": "10.0.0.1"})).await;
     server.anonymous.expect_ok("POST /v1/elections/web/campaign?ttl=1h", "10.0.0.1").await;
     // A real node is in this state only briefly, so the test sets the flag in an `App` of its own.
-    let app = App::new(server.http.server.node().clone(), Config::default());
+    let app = App::new(server.http.node().clone(), Config::default());
     let errors = async || {
         let client = server.address.ip();
         let service = dns::service(&app, client, "web", &Selector::default()).await;

@@ -58,7 +58,7 @@ async fn a_query_waits_for_a_starting_node() {
     socket.send(&query("web.service.coracle", A, None).to_vec().unwrap()).await.unwrap();
     // A response to the lookup would arrive before this one.
     assert_eq!(exchange(&socket, &query("coracle", SOA, None)).await.answers.len(), 1);
-    starting.attach(&App::new(dns.http.server.node().clone(), config));
+    starting.attach(&App::new(dns.http.node().clone(), config));
     assert_eq!(receive(&socket).await.answers[0].data.to_string(), "10.0.0.1");
 }
 

@@ -20,17 +20,17 @@ async fn without_tail() -> (TestServer, App) {
 }
 
 async fn without_tail_and(configure: impl FnOnce(&mut Config)) -> (TestServer, App) {
-    let running = start(|config| {
+    let server = start(|config| {
         config.history_memory = "0".parse().unwrap();
         configure(config);
     })
     .await;
-    let app = App::new(running.server.node().clone(), Config::default());
+    let app = App::new(server.node().clone(), Config::default());
     wait::until("the flag takes effect", async || {
-        running.server.node().read(|store| store.settings().history_memory()) == 0
+        server.node().read(|store| store.settings().history_memory()) == 0
     })
     .await;
-    (running, app)
+    (server, app)
 }
 
 fn key(name: u64) -> EtcdKeyRange {
@@ -109,9 +109,9 @@ async fn a_long_read_continues_when_its_revision_leaves_memory() {
 #[tokio::test]
 #[ignore = "slow tier: archives many megabytes"]
 async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_their_values() {
-    let (running, app) = without_tail().await;
+    let (server, app) = without_tail().await;
     let caller = caller(TIMEOUT);
-    let archive = running.server.node().archive();
+    let archive = server.node().archive();
     let mut at = Revision(0);
     for first in (0..KEYS).step_by(500) {
         at = put(&app, (first..first + 500).map(|name| 2 * name), &[0; 4096]).await;
@@ -159,7 +159,7 @@ async fn pages_of_archived_revisions_have_exact_counts_wherever_they_start() {
 #[tokio::test]
 async fn a_node_that_rejects_writes_because_it_cannot_write_history_is_not_ready() {
     let mut folder = None;
-    let (running, app) = without_tail_and(|config| folder = Some(config.data.join("history"))).await;
+    let (server, app) = without_tail_and(|config| folder = Some(config.data.join("history"))).await;
     let folder = folder.unwrap();
     let failures = async || {
         let checks = health::readiness(&app, Instant::now() + TIMEOUT).await;
@@ -172,7 +172,7 @@ async fn a_node_that_rejects_writes_because_it_cannot_write_history_is_not_ready
     let write = EtcdTxn { then: vec![write], ..EtcdTxn::default() };
     wait::until("writes are rejected", async || {
         kv::transact(&app, caller(Duration::from_secs(1)), write.clone(), false).await.is_err()
-            && running.server.node().archive().is_behind()
+            && server.node().archive().is_behind()
     })
     .await;
     assert_eq!(failures().await, ["space"]);

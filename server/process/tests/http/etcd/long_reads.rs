@@ -46,10 +46,10 @@ pub(super) async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8
 }
 
 async fn filled() -> (TestServer, App) {
-    let running = start(|_| {}).await;
-    let app = App::new(running.server.node().clone(), Config::default());
+    let server = start(|_| {}).await;
+    let app = App::new(server.node().clone(), Config::default());
     put(&app, 0..KEYS, b"old").await;
-    (running, app)
+    (server, app)
 }
 
 /// Reads while adding a key after each slice, and optionally discards history. Returns how many were added.
@@ -103,11 +103,11 @@ async fn a_read_only_transaction_has_time_and_size_limits() {
 
 #[tokio::test]
 async fn a_read_that_compaction_always_overtakes_ends() {
-    let (running, app) = filled().await;
+    let (server, app) = filled().await;
     let mut config = Config::default();
     let short_timeout = Duration::from_millis(200);
     config.request_timeout = short_timeout.into();
-    let hurried = App::new(running.server.node().clone(), config);
+    let hurried = App::new(server.node().clone(), config);
     let query = RangeQuery::all(all());
     let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(TIMEOUT), &query, true)).await;
     assert_eq!(range.unwrap_err().code, ErrorCode::CommitTimeout);

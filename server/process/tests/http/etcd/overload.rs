@@ -12,32 +12,32 @@ use crate::support::server::{TestServer, start};
 const KEY: &[u8] = br#"{"key":"YQ=="}"#;
 const WATCH: &[u8] = br#"{"create_request":{"key":"YQ=="}}"#;
 
-async fn unsent_bytes(running: &TestServer) -> usize {
-    let metrics = running.expect(200, "GET", "/metrics", "").await.text();
+async fn unsent_bytes(server: &TestServer) -> usize {
+    let metrics = server.expect(200, "GET", "/metrics", "").await.text();
     metrics.lines().find_map(|line| line.strip_prefix("coracle_unsent_bytes ")?.parse().ok()).unwrap()
 }
 
 #[tokio::test]
 async fn at_overload_watches_are_served_and_other_calls_wait() {
-    let running = start(|config| {
+    let server = start(|config| {
         config.max_requests = 1;
         config.request_timeout = TIMEOUT.into();
     })
     .await;
-    let mut stalled = Client::connect(running.address).await;
+    let mut stalled = Client::connect(server.address).await;
     let put = request("PUT", "/v1/kv/b", &[("Expect", "100-continue")], b"x");
     stalled.send(&put[..put.len() - 1]).await;
     stalled.fill().await;
 
-    let mut watch = Frames::open_with(running.address, "POST", "/v3/watch", &[], WATCH).await;
+    let mut watch = Frames::open_with(server.address, "POST", "/v3/watch", &[], WATCH).await;
     assert_eq!(watch.frame().await["result"]["created"], true);
     let mut queued = Vec::new();
     for (method, path) in [("POST", "/v3/kv/put"), ("POST", "/v3/kv/range"), ("GET", "/v2/keys/")] {
-        let before = unsent_bytes(&running).await;
-        let mut client = Client::connect(running.address).await;
+        let before = unsent_bytes(&server).await;
+        let mut client = Client::connect(server.address).await;
         client.send(&request(method, path, &[], if method == "POST" { KEY } else { b"" })).await;
         let is_queued = async {
-            wait::until("a response is held back", async || unsent_bytes(&running).await > before).await;
+            wait::until("a response is held back", async || unsent_bytes(&server).await > before).await;
         };
         timeout(TIMEOUT, is_queued).await.expect(path);
         queued.push(client);
@@ -47,12 +47,12 @@ async fn at_overload_watches_are_served_and_other_calls_wait() {
         assert_eq!(client.response(false).await.status, 200);
     }
     assert_eq!(watch.frame().await["result"]["events"][0]["kv"]["key"], "YQ==");
-    assert_eq!(unsent_bytes(&running).await, 0);
+    assert_eq!(unsent_bytes(&server).await, 0);
 }
 
 #[tokio::test]
 async fn a_full_node_gives_a_final_error_only_to_writes() {
-    let running = start(|config| {
+    let server = start(|config| {
         config.max_requests = 0;
         config.max_streams = 0;
         config.request_timeout = "100ms".parse().unwrap();
@@ -66,24 +66,24 @@ async fn a_full_node_gives_a_final_error_only_to_writes() {
         ("/v3/cluster/member/list", b"{}"),
         ("/v3/auth/authenticate", b"{}"),
     ] {
-        let error = running.expect(503, "POST", path, body).await.json();
+        let error = server.expect(503, "POST", path, body).await.json();
         // The Go client goes by the text if it is one of etcd's.
         assert_eq!(error["code"], 14, "{error}");
         assert!(error["message"].as_str().unwrap().starts_with("coracle: "), "{error}");
     }
-    let error = running.expect(429, "POST", "/v3/kv/put", KEY).await.json();
+    let error = server.expect(429, "POST", "/v3/kv/put", KEY).await.json();
     assert_eq!(error["message"], "etcdserver: too many requests");
 }
 
 #[tokio::test]
 async fn grpc_timeout_ends_waits_and_streams() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let lock = |lease| format!(r#"{{"name":"bA==","lease":{lease}}}"#);
     for lease in [1, 2] {
-        running.expect(200, "POST", "/v3/lease/grant", format!(r#"{{"ID":{lease},"TTL":600}}"#)).await;
+        server.expect(200, "POST", "/v3/lease/grant", format!(r#"{{"ID":{lease},"TTL":600}}"#)).await;
     }
-    running.expect(200, "POST", "/v3/lock/lock", lock(1)).await;
-    let mut client = Client::connect(running.address).await;
+    server.expect(200, "POST", "/v3/lock/lock", lock(1)).await;
+    let mut client = Client::connect(server.address).await;
     let deadline = [("grpc-timeout", "200m")];
     assert_eq!(client.call("POST", "/v3/lock/lock", &deadline, lock(2).as_bytes()).await.json()["code"], 4);
     let watched = client.call("POST", "/v3/watch", &deadline, WATCH).await.text();

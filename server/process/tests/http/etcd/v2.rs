@@ -13,9 +13,9 @@ use crate::support::server::{TestServer, start};
 const FORM: &[(&str, &str)] = &[("content-type", "application/x-www-form-urlencoded; charset=UTF-8")];
 
 async fn begin() -> (TestServer, Client) {
-    let running = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
-    let client = Client::connect(running.address).await;
-    (running, client)
+    let server = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
+    let client = Client::connect(server.address).await;
+    (server, client)
 }
 
 fn index(answer: &RawResponse) -> u64 {
@@ -33,9 +33,9 @@ async fn until_waiting(client: &mut Client, count: u64) {
 }
 
 /// Sets the given number of keys in a directory, over several connections.
-async fn fill(running: &TestServer, directory: &str, count: usize) {
+async fn fill(server: &TestServer, directory: &str, count: usize) {
     let some = |first| async move {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         for number in (first..count).step_by(20) {
             assert_eq!(client.put(&format!("/v2/keys/{directory}/{number:04}"), b"").await.status, 201);
         }
@@ -45,7 +45,7 @@ async fn fill(running: &TestServer, directory: &str, count: usize) {
 
 #[tokio::test]
 async fn chunked_forms_and_requests_pipelined_behind_a_wait_are_served() {
-    let (running, mut client) = begin().await;
+    let (server, mut client) = begin().await;
     client
         .send(
             &[request("GET", "/v2/keys/k?wait=true", &[], b""), request("GET", "/v2/keys/k?", &[], b"")]
@@ -57,7 +57,7 @@ async fn chunked_forms_and_requests_pipelined_behind_a_wait_are_served() {
         assert!(head.header(name).is_some(), "{name}");
     }
 
-    let mut other = Client::connect(running.address).await;
+    let mut other = Client::connect(server.address).await;
     let put = "PUT /v2/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-www-form-urlencoded\r\n\
                Transfer-Encoding: chunked\r\n\r\n9\r\nvalue=a%2\r\n2\r\n0b\r\n0\r\n\r\n";
     other.send(put.as_bytes()).await;
@@ -101,10 +101,10 @@ async fn input_that_etcd_misreads_is_parsed_or_rejected() {
 
 #[tokio::test]
 async fn a_wait_outlasts_event_retention_and_compaction() {
-    let (running, mut client) = begin().await;
+    let (server, mut client) = begin().await;
     let first = index(&client.put("/v2/keys/k", b"").await);
-    let mut quiet = Frames::open(running.address, "GET", "/v2/keys/k?wait=true", &[]).await;
-    fill(&running, "many", 1_100).await;
+    let mut quiet = Frames::open(server.address, "GET", "/v2/keys/k?wait=true", &[]).await;
+    fill(&server, "many", 1_100).await;
     assert_eq!(client.post("/v1/maintenance/compact?keep=0", b"").await.status, 200);
 
     let late = client.get(&format!("/v2/keys/k?wait=true&waitIndex={first}")).await;
@@ -122,24 +122,24 @@ async fn a_wait_outlasts_event_retention_and_compaction() {
 
 #[tokio::test]
 async fn a_stream_replays_history_then_follows_until_shutdown() {
-    let (running, mut client) = begin().await;
+    let (server, mut client) = begin().await;
     let first = index(&client.put("/v2/keys/d/a", b"").await);
     client.put("/v2/keys/d/_hidden", b"").await;
     client.put("/v2/keys/d/b", b"").await;
     let path = format!("/v2/keys/d?wait=true&recursive=true&stream=true&waitIndex={first}");
-    let mut stream = Frames::open(running.address, "GET", &path, &[]).await;
-    fill(&running, "d", 200).await;
+    let mut stream = Frames::open(server.address, "GET", &path, &[]).await;
+    fill(&server, "d", 200).await;
     for index in [first].into_iter().chain(first + 2..first + 203) {
         assert_eq!(stream.frame().await["node"]["modifiedIndex"], index);
     }
-    let ((), last) = tokio::join!(running.server.stop(), stream.line());
+    let ((), last) = tokio::join!(server.stop(), stream.line());
     assert_eq!(last, None);
 }
 
 #[tokio::test]
 async fn calls_are_counted_and_changes_appear_in_the_event_stream() {
-    let (running, mut client) = begin().await;
-    let mut events = Frames::open(running.address, "GET", "/v1/events?family=v2&prefix=/d", &[]).await;
+    let (server, mut client) = begin().await;
+    let mut events = Frames::open(server.address, "GET", "/v1/events?family=v2&prefix=/d", &[]).await;
     assert_eq!(events.frame().await["type"], "synced");
     for path in ["other", "d/k?value=1", "d/k?prevValue=2", "d/k?prevValue=1", "d/k?prevExist=false"] {
         client.put(&format!("/v2/keys/{path}"), b"").await;
@@ -153,7 +153,7 @@ async fn calls_are_counted_and_changes_appear_in_the_event_stream() {
         );
     }
 
-    let waiter = Frames::open(running.address, "GET", "/v2/keys/k?wait=true", &[]).await;
+    let waiter = Frames::open(server.address, "GET", "/v2/keys/k?wait=true", &[]).await;
     let counted = client.get("/v2/stats/store").await.json();
     let counted = counted.as_object().unwrap().iter().filter(|(_, count)| **count != 0);
     assert_eq!(

@@ -54,8 +54,8 @@ async fn store(client: &mut Client, name: &str, content_type: &str) -> [String; 
 
 #[tokio::test]
 async fn only_a_load_by_a_browser_loses_an_active_content_type() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let types = [
         "text/javascript",
         "Application/X-ECMAScript ;charset=utf-16",
@@ -89,8 +89,8 @@ async fn only_a_load_by_a_browser_loses_an_active_content_type() {
 
 #[tokio::test]
 async fn a_browser_gets_passive_content_types_unless_it_imports_them() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for stored in [
         "image/png",
         "application/vnd.shop.subscription+json",
@@ -113,8 +113,8 @@ async fn a_browser_gets_passive_content_types_unless_it_imports_them() {
 
 #[tokio::test]
 async fn no_response_to_a_browser_can_be_sniffed_or_embedded_by_another_origin() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/kv/k", b"alert(1)").await;
     client.put("/v2/keys/k?value=alert(1)", b"").await;
     for url in [

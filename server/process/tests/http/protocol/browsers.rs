@@ -8,8 +8,8 @@ const EVENTS: (&str, &str) = ("Accept", "text/event-stream");
 
 #[tokio::test]
 async fn the_home_page_shows_status_and_working_links() {
-    let running = start(|config| config.name = "<i>n".to_owned()).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.name = "<i>n".to_owned()).await;
+    let mut client = Client::connect(server.address).await;
     let text = client.get("/").await.text();
     assert!(text.contains(env!("CARGO_PKG_VERSION")), "{text}");
     assert!(text.contains("The leader is <i>n."), "{text}");
@@ -24,8 +24,8 @@ async fn the_home_page_shows_status_and_working_links() {
 
 #[tokio::test]
 async fn links_stay_within_the_prefix_of_a_proxy() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (path, up) in [
         ("/docs", ""),
         ("/docs?q=a/b", ""),
@@ -45,8 +45,8 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
 
 #[tokio::test]
 async fn last_event_id_overrides_the_url() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for _ in 0..3 {
         client.put("/v1/kv/a", b"x").await;
     }
@@ -67,15 +67,15 @@ async fn a_rejected_event_source_can_reconnect() {
     let full = start(|config| config.max_streams = 0).await;
     let busy = start(|config| config.max_requests = 0).await;
     let sound = start(|config| config.request_timeout = "500ms".parse().unwrap()).await;
-    for (running, code) in [(&full, "too_many_streams"), (&busy, "overloaded"), (&sound, "not_ready")] {
+    for (server, code) in [(&full, "too_many_streams"), (&busy, "overloaded"), (&sound, "not_ready")] {
         let path = "/v1/kv/a?watch=true&min_revision=9";
         let headers = [EVENTS, ("Last-Event-ID", "7")];
-        let answer = Client::connect(running.address).await.call("GET", path, &headers, b"").await;
+        let answer = Client::connect(server.address).await.call("GET", path, &headers, b"").await;
         assert_eq!((answer.status, answer.header("content-type")), (200, Some(EVENTS.1)));
         let text = answer.text();
         let data = text.strip_prefix("retry: 1000\nevent: error\nid: 7\ndata: ").unwrap();
         assert_eq!(serde_json::from_str::<serde_json::Value>(data).unwrap()["problem"]["code"], code);
-        assert_eq!(Client::connect(running.address).await.get(path).await.code(), code);
+        assert_eq!(Client::connect(server.address).await.get(path).await.code(), code);
     }
     let wrong = Client::connect(sound.address).await.call("GET", "/v1/kv/a?typo=1", &[EVENTS], b"").await;
     assert_eq!(wrong.status, 400, "what cannot pass ends it");
@@ -84,9 +84,9 @@ async fn a_rejected_event_source_can_reconnect() {
 #[tokio::test]
 async fn an_event_source_over_the_connection_limit_is_closed_without_a_status() {
     use std::io::{Read, Write};
-    let running = start(|config| config.max_connections = 0).await;
+    let server = start(|config| config.max_connections = 0).await;
     // The server shares this thread, so the request is there before it looks.
-    let mut tcp = std::net::TcpStream::connect(running.address).unwrap();
+    let mut tcp = std::net::TcpStream::connect(server.address).unwrap();
     tcp.write_all(&request("GET", "/v1/events", &[EVENTS], b"")).unwrap();
     assert_eq!(tokio::task::spawn_blocking(move || tcp.read(&mut [0])).await.unwrap().unwrap(), 0);
 }

@@ -7,17 +7,17 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn an_error_reaches_a_client_that_sends_its_whole_body_first() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let body = vec![b'x'; 40 << 20];
     for (path, status) in [("/v1/kv/a", 413), ("/v1/nothing", 404), ("/v1/kv/a>", 400)] {
-        let answer = Client::connect(running.address).await.put(path, &body).await;
+        let answer = Client::connect(server.address).await.put(path, &body).await;
         assert_eq!((answer.status, answer.header("connection")), (status, Some("close")));
     }
 }
 
 #[tokio::test]
 async fn malformed_request_heads_are_explained() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let get = |path| request("GET", path, &[], b"");
     for (head, words) in [
         (get("/v1/topics/orders.>/messages"), "the URL contains the character >; escape it as %3E"),
@@ -27,7 +27,7 @@ async fn malformed_request_heads_are_explained() {
         (request("GET", "/", &[("A", "b"); 100], b""), "limit=headers max=100"),
         (request("GET", "/", &[("A", &"b".repeat(1 << 20))], b""), "limit=head_bytes"),
     ] {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         assert_eq!(client.call("GET", "/version", &[("A", "b"); 99], b"").await.status, 200);
         client.send(&head).await;
         let answer = client.response(false).await;
@@ -38,19 +38,19 @@ async fn malformed_request_heads_are_explained() {
 
 #[tokio::test]
 async fn draining_is_reported_while_a_request_runs() {
-    let running = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
-    let mut slow = Client::connect(running.address).await;
-    let mut idle = Client::connect(running.address).await;
+    let server = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
+    let mut slow = Client::connect(server.address).await;
+    let mut idle = Client::connect(server.address).await;
     let put = request("PUT", "/v1/kv/a", &[("Expect", "100-continue")], b"x");
     slow.send(&put[..put.len() - 1]).await;
     slow.fill().await;
     assert_eq!(idle.get("/readyz").await.status, 200);
-    let stopped = tokio::spawn(running.server.stop());
+    let stopped = tokio::spawn(server.stop());
     assert_eq!(idle.fill().await, 0);
-    assert_eq!(Client::connect(running.address).await.get("/readyz").await.status, 503);
-    let late = Client::connect(running.address).await.put("/v1/kv/b", b"x").await;
+    assert_eq!(Client::connect(server.address).await.get("/readyz").await.status, 503);
+    let late = Client::connect(server.address).await.put("/v1/kv/b", b"x").await;
     assert_eq!((late.status, late.header("connection")), (201, Some("close")));
-    let hold = Client::connect(running.address).await.post("/v1/locks/a/acquire?hold=true", b"").await;
+    let hold = Client::connect(server.address).await.post("/v1/locks/a/acquire?hold=true", b"").await;
     assert_eq!(hold.code(), "shutting_down");
     slow.send(b"x").await;
     assert_eq!(slow.response(false).await.status, 201);
@@ -59,11 +59,11 @@ async fn draining_is_reported_while_a_request_runs() {
 
 #[tokio::test]
 async fn only_readiness_fails_during_the_shutdown_delay() {
-    let running = start(|config| config.shutdown_delay = "1h".parse().unwrap()).await;
-    let mut watch = Frames::open(running.address, "GET", "/v1/events", &[]).await;
+    let server = start(|config| config.shutdown_delay = "1h".parse().unwrap()).await;
+    let mut watch = Frames::open(server.address, "GET", "/v1/events", &[]).await;
     assert_eq!(watch.next_non_progress().await["type"], "synced");
-    tokio::spawn(running.server.stop());
-    assert_eq!(Client::connect(running.address).await.get("/readyz").await.status, 503);
-    assert_eq!(Client::connect(running.address).await.put("/v1/kv/a", b"x").await.status, 201);
+    tokio::spawn(server.stop());
+    assert_eq!(Client::connect(server.address).await.get("/readyz").await.status, 503);
+    assert_eq!(Client::connect(server.address).await.put("/v1/kv/a", b"x").await.status, 201);
     assert_eq!(watch.next_non_progress().await["type"], "change");
 }

@@ -13,9 +13,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_gets_the_embedded_page_without_credentials() {
-    let running = start(|_| {}).await;
-    TestPrincipal::anonymous(&running).enable_auth().await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    TestPrincipal::anonymous(&server).enable_auth().await;
+    let mut client = Client::connect(server.address).await;
     let page = client.call("GET", "/?from=a-link", &[HTML], b"").await;
     assert_eq!(page.text(), include_str!("../../../../../clients/console/src/index.html"));
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
@@ -33,8 +33,8 @@ async fn console_dir_is_read_for_each_request_and_revalidated() {
     for (name, text) in [("index.html", "page"), ("live/worker.js", "first"), ("style.css", "")] {
         fs::write(folder.path().join(name), text).unwrap();
     }
-    let running = start(|config| config.console_dir = Some(folder.path().into())).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.console_dir = Some(folder.path().into())).await;
+    let mut client = Client::connect(server.address).await;
     assert_eq!(client.call("GET", "/", &[HTML], b"").await.text(), "page");
     let style = client.call("GET", "/console/style.css", &[("Sec-Fetch-Dest", "style")], b"").await;
     assert_eq!(style.header("content-type"), Some("text/css; charset=utf-8"));
@@ -65,8 +65,8 @@ async fn console_dir_serves_no_hidden_file_and_none_outside_it() {
     for name in ["private", "src/index.html", "src/.hidden"] {
         fs::write(outer.path().join(name), "x").unwrap();
     }
-    let running = start(|config| config.console_dir = Some(folder)).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.console_dir = Some(folder)).await;
+    let mut client = Client::connect(server.address).await;
     let absolute = outer.path().join("private").display().to_string();
     let long = "a".repeat(5000);
     for name in [

@@ -10,17 +10,17 @@ use tokio::time::{Instant, timeout};
 use crate::support::client::{Client, request};
 use crate::support::server::{TestServer, start};
 
-async fn healthy(running: &TestServer) {
-    let answer = Client::connect(running.address).await.put("/v1/kv/health", b"good").await;
+async fn healthy(server: &TestServer) {
+    let answer = Client::connect(server.address).await.put("/v1/kv/health", b"good").await;
     assert!(matches!(answer.status, 200 | 201), "{answer:?}");
-    running.expect(200, "GET", "/readyz", "").await;
+    server.expect(200, "GET", "/readyz", "").await;
 }
 
 /// Sends the bytes on a new connection and returns the status of each response, until the server closes the connection
 /// or is silent after a response.
-async fn statuses(running: &TestServer, bytes: &[u8]) -> Vec<u16> {
+async fn statuses(server: &TestServer, bytes: &[u8]) -> Vec<u16> {
     const SILENCE: Duration = Duration::from_millis(400);
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     // The server may close the connection before it has read everything.
     let _ = stream.write_all(bytes).await;
     let mut received = Vec::new();
@@ -33,21 +33,21 @@ async fn statuses(running: &TestServer, bytes: &[u8]) -> Vec<u16> {
 }
 
 /// Checks that each request gets at most one response, with an `allowed` status, and that none changes the state.
-async fn all_are_rejected(running: &TestServer, requests: &[String], allowed: impl Fn(u16) -> bool) {
-    let state = running.state();
+async fn all_are_rejected(server: &TestServer, requests: &[String], allowed: impl Fn(u16) -> bool) {
+    let state = server.state();
     let results =
-        futures::future::join_all(requests.iter().map(|bad| statuses(running, bad.as_bytes()))).await;
+        futures::future::join_all(requests.iter().map(|bad| statuses(server, bad.as_bytes()))).await;
     for (bad, statuses) in requests.iter().zip(results) {
         let excerpt = &bad[..bad.len().min(200)];
         assert!(statuses.len() <= 1, "{excerpt:?} {statuses:?}");
         assert!(statuses.iter().all(|s| allowed(*s)), "{excerpt:?} {statuses:?}");
     }
-    assert_eq!(running.state(), state, "a rejected request changed the state");
+    assert_eq!(server.state(), state, "a rejected request changed the state");
 }
 
 #[tokio::test]
 async fn malformed_requests_get_at_most_one_error_and_change_nothing() {
-    let running = start(|config| config.max_value.0 = 2000).await;
+    let server = start(|config| config.max_value.0 = 2000).await;
     let put = "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\n";
     let chunked = format!("{put}Transfer-Encoding: chunked\r\n\r\n");
     let smuggled = "PUT /v1/kv/smuggled HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx";
@@ -94,26 +94,26 @@ async fn malformed_requests_get_at_most_one_error_and_change_nothing() {
         "PUT * HTTP/1.1\r\nHost: localhost\r\n\r\n".to_owned(),
         "\0\0\0\0\r\n\r\n".to_owned(),
     ];
-    all_are_rejected(&running, &requests, |status| (400..500).contains(&status)).await;
+    all_are_rejected(&server, &requests, |status| (400..500).contains(&status)).await;
 
     // The client closes the connection before it has sent the announced length.
-    let mut stream = TcpStream::connect(running.address).await.unwrap();
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(format!("{put}Content-Length: 100\r\n\r\nxyz").as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
     let _ = timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await.expect("a closed connection");
-    assert_eq!(running.expect(404, "GET", "/v1/kv/a", "").await.code(), "key_not_found");
+    assert_eq!(server.expect(404, "GET", "/v1/kv/a", "").await.code(), "key_not_found");
 
     // RFC 9112 lets a server accept bare line feeds as line ends, but they must not make two requests.
-    let bare = statuses(&running, b"PUT /v1/kv/lf HTTP/1.1\nHost: localhost\nContent-Length: 1\n\nx").await;
+    let bare = statuses(&server, b"PUT /v1/kv/lf HTTP/1.1\nHost: localhost\nContent-Length: 1\n\nx").await;
     assert!(bare.len() <= 1, "{bare:?}");
-    let count = running.expect(200, "GET", "/v1/kv?count_only=true", "").await.json()["count"].as_u64();
+    let count = server.expect(200, "GET", "/v1/kv?count_only=true", "").await.json()["count"].as_u64();
     assert!(matches!(count, Some(0 | 1)), "{count:?}");
-    healthy(&running).await;
+    healthy(&server).await;
 }
 
 #[tokio::test]
 async fn request_smuggling_is_rejected_or_parsed_unambiguously() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let put = "PUT /v1/kv/smuggled HTTP/1.1\r\nHost: localhost\r\n";
     // A length and a transfer coding, in either order, and no host at all.
     let length = "Content-Length: 3\r\n";
@@ -123,31 +123,31 @@ async fn request_smuggling_is_rejected_or_parsed_unambiguously() {
         format!("{put}{coding}{length}\r\n1\r\nx\r\n0\r\n\r\n"),
         "PUT /v1/kv/smuggled HTTP/1.1\r\nContent-Length: 1\r\n\r\nx".to_owned(),
     ] {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         client.send(bad.as_bytes()).await;
         assert_eq!(client.response(false).await.status, 400, "{bad:?}");
     }
     // Nothing that follows on such a connection is a request.
     let smuggled = String::from_utf8(request("PUT", "/v1/kv/smuggled", &[], b"x")).unwrap();
     for headers in [format!("{coding}{length}"), format!("{length}{coding}")] {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         client.send(format!("{put}{headers}\r\n1\r\nx\r\n0\r\n\r\n{smuggled}").as_bytes()).await;
         assert_eq!(client.response(false).await.status, 400);
         assert!(client.head().await.is_none(), "the connection ends");
     }
     // What is no request at all gets a problem too.
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     client.send(b"GET /v1/kv/a b HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     let answer = client.response(false).await;
     assert_eq!((answer.status, answer.code().as_str()), (400, "invalid_argument"));
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     assert_eq!(client.get("/v1/kv/smuggled").await.status, 404, "nothing was written");
-    healthy(&running).await;
+    healthy(&server).await;
 }
 
 #[tokio::test]
 async fn oversized_heads_are_rejected() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let long = "x".repeat(128 * 1024);
     let many: Vec<String> = (0..10_000).map(|i| format!("p{i}=1")).collect();
     let requests = [
@@ -157,16 +157,16 @@ async fn oversized_heads_are_rejected() {
         format!("GET /v1/kv/a?{} HTTP/1.1\r\nHost: localhost\r\n\r\n", many.join("&")),
         format!("GET /v1/kv?{} HTTP/1.1\r\nHost: localhost\r\n\r\n", many.join("&").replace("=1", "")),
     ];
-    all_are_rejected(&running, &requests, |status| matches!(status, 400 | 414 | 431)).await;
-    healthy(&running).await;
+    all_are_rejected(&server, &requests, |status| matches!(status, 400 | 414 | 431)).await;
+    healthy(&server).await;
 }
 
 #[tokio::test]
 async fn fragmented_bodies_and_following_requests_are_read_completely() {
     for max_requests in [4096, 0] {
-        let running = start(|config| config.max_requests = max_requests).await;
+        let server = start(|config| config.max_requests = max_requests).await;
         let statuses = if max_requests > 0 { [200, 201] } else { [503, 503] };
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         let put = "PUT /v1/kv/pieces HTTP/1.1\r\nHost: localhost\r\n";
         let piece = "x".repeat(1000);
         let counted =
@@ -199,7 +199,7 @@ async fn fragmented_bodies_and_following_requests_are_read_completely() {
 #[tokio::test]
 async fn random_bytes_leave_the_server_healthy() {
     use rand::{Rng, SeedableRng};
-    let running = start(|config| config.header_timeout = "1s".parse().unwrap()).await;
+    let server = start(|config| config.header_timeout = "1s".parse().unwrap()).await;
     let mut random = rand::rngs::StdRng::seed_from_u64(7);
     for round in 0..60 {
         let mut bytes = vec![0; random.random_range(1..2000)];
@@ -210,30 +210,30 @@ async fn random_bytes_leave_the_server_healthy() {
         if round % 3 == 1 {
             bytes.splice(..0, *b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         }
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         client.send(&bytes).await;
         client.send(b"\r\n\r\n").await;
     }
-    healthy(&running).await;
+    healthy(&server).await;
 }
 
 #[tokio::test]
 async fn slow_and_silent_clients_are_disconnected() {
-    let running = start(|config| {
+    let server = start(|config| {
         config.header_timeout = "300ms".parse().unwrap();
         config.body_timeout = "300ms".parse().unwrap();
         config.idle_timeout = "1s".parse().unwrap();
     })
     .await;
     let began = Instant::now();
-    let mut silent = Client::connect(running.address).await;
-    let mut slow_head = Client::connect(running.address).await;
+    let mut silent = Client::connect(server.address).await;
+    let mut slow_head = Client::connect(server.address).await;
     slow_head.send(b"GET /v1/kv/a HTTP/1.1\r\nHost: loc").await;
-    let mut preface = Client::connect(running.address).await;
+    let mut preface = Client::connect(server.address).await;
     preface.send(b"PRI * HT").await;
-    let mut slow_body = Client::connect(running.address).await;
+    let mut slow_body = Client::connect(server.address).await;
     slow_body.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nabc").await;
-    let mut idle = Client::connect(running.address).await;
+    let mut idle = Client::connect(server.address).await;
     assert_eq!(idle.get("/v1/kv/none").await.status, 404);
 
     let refused = slow_body.response(false).await;
@@ -245,13 +245,13 @@ async fn slow_and_silent_clients_are_disconnected() {
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
     assert_eq!(idle.get("/v1/kv/none").await.status, 404, "idle is not slow");
     assert_eq!(idle.fill().await, 0);
-    healthy(&running).await;
+    healthy(&server).await;
 }
 
 #[tokio::test]
 async fn stalled_requests_time_out_and_do_not_block_other_clients() {
     const LIMIT: Duration = Duration::from_secs(8);
-    let running = start(|config| {
+    let server = start(|config| {
         config.header_timeout = "1s".parse().unwrap();
         config.body_timeout = "1s".parse().unwrap();
         config.idle_timeout = "2s".parse().unwrap();
@@ -265,15 +265,15 @@ async fn stalled_requests_time_out_and_do_not_block_other_clients() {
         "PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nxy",
     ] {
         for _ in 0..20 {
-            let mut client = Client::connect(running.address).await;
+            let mut client = Client::connect(server.address).await;
             client.send(beginning.as_bytes()).await;
             stalled.push(client);
         }
     }
-    running.expect(201, "PUT", "/v1/kv/quick", "x").await;
+    server.expect(201, "PUT", "/v1/kv/quick", "x").await;
 
     // Sending one byte at a time does not extend the header timeout.
-    let mut trickle = TcpStream::connect(running.address).await.unwrap();
+    let mut trickle = TcpStream::connect(server.address).await.unwrap();
     let deadline = Instant::now() + LIMIT;
     while trickle.write_all(b"X").await.is_ok() {
         if let Ok(Ok(0) | Err(_)) = timeout(Duration::from_millis(100), trickle.read(&mut [0; 1024])).await {
@@ -286,22 +286,22 @@ async fn stalled_requests_time_out_and_do_not_block_other_clients() {
         let received = String::from_utf8_lossy(&client.buffer);
         assert!(!received.contains("HTTP/1.1 2"), "{received}");
     }
-    assert_eq!(running.expect(404, "GET", "/v1/kv/slow", "").await.code(), "key_not_found");
+    assert_eq!(server.expect(404, "GET", "/v1/kv/slow", "").await.code(), "key_not_found");
 }
 
 #[tokio::test]
 async fn a_connection_over_the_limit_gets_an_error() {
-    let running = start(|config| config.max_connections = 2).await;
-    let mut first = Client::connect(running.address).await;
-    let mut second = Client::connect(running.address).await;
+    let server = start(|config| config.max_connections = 2).await;
+    let mut first = Client::connect(server.address).await;
+    let mut second = Client::connect(server.address).await;
     assert_eq!(first.get("/version").await.status, 200);
     assert_eq!(second.get("/version").await.status, 200);
-    let mut third = Client::connect(running.address).await;
+    let mut third = Client::connect(server.address).await;
     let answer = third.response(false).await;
     assert_eq!((answer.status, answer.code().as_str()), (503, "overloaded"));
     drop(second);
     wait::until("a new connection is served", async || {
-        let mut next = Client::connect(running.address).await;
+        let mut next = Client::connect(server.address).await;
         next.send(&request("GET", "/version", &[], b"")).await;
         next.response(false).await.status == 200
     })
@@ -310,8 +310,8 @@ async fn a_connection_over_the_limit_gets_an_error() {
 
 #[tokio::test]
 async fn expect_continue_is_answered_before_the_body_comes() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client
         .send(
             b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n",
@@ -321,7 +321,7 @@ async fn expect_continue_is_answered_before_the_body_comes() {
     assert!(client.fill().await > 0);
     client.send(b"blue").await;
     assert_eq!(client.response(false).await.status, 201);
-    let mut large = Client::connect(running.address).await;
+    let mut large = Client::connect(server.address).await;
     large.send(b"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 2000000\r\n\r\n").await;
     let refused = large.response(false).await;
     assert_eq!((refused.status, refused.code().as_str()), (413, "too_large"));

@@ -3,41 +3,41 @@
 use crate::support::client::{Client, RawResponse};
 use crate::support::server::{TestServer, start};
 
-async fn by_alias(running: &TestServer, line: &str, headers: &[(&str, &str)]) -> RawResponse {
+async fn by_alias(server: &TestServer, line: &str, headers: &[(&str, &str)]) -> RawResponse {
     let (method, path) = line.split_once(' ').unwrap();
     let body = if method == "POST" { &br#"{"key":"YQ=="}"#[..] } else { b"" };
     let headers = [&[("Host", "etcd.example:2379")], headers].concat();
-    Client::connect(running.address).await.call(method, path, &headers, body).await
+    Client::connect(server.address).await.call(method, path, &headers, body).await
 }
 
 #[tokio::test]
 async fn etcd_clients_may_use_any_name_but_web_pages_may_not() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let python = [("User-Agent", "python-requests/2.32"), ("Accept-Encoding", "gzip, deflate")];
     let origin = [("Origin", "http://etcd.example:2379")];
     for (line, field) in [("POST /v3/kv/range", "message"), ("PUT /v2/keys/a?value=1", "cause")] {
-        assert!(by_alias(&running, line, &python).await.status < 300, "{line}");
-        let rejected = by_alias(&running, line, &origin).await;
+        assert!(by_alias(&server, line, &python).await.status < 300, "{line}");
+        let rejected = by_alias(&server, line, &origin).await;
         assert_eq!(rejected.status, 421);
         assert!(rejected.json()[field].as_str().unwrap().contains("--allowed-host etcd.example "), "{line}");
     }
     for path in ["/v2/keys/a", "/v2/machines", "/version", "/health", "/metrics", "/readyz", "/livez/stopped"]
     {
         let line = format!("GET {path}");
-        assert_eq!(by_alias(&running, &line, &python).await.status, 200, "{path}");
+        assert_eq!(by_alias(&server, &line, &python).await.status, 200, "{path}");
         // A page's same-origin GET has no `SettingOrigin`, and the page may have replaced the user agent.
         for header in
             [("Accept-Language", ""), ("User-Agent", "Mozilla/5.0"), ("Referer", "http://etcd.example/")]
         {
-            assert_eq!(by_alias(&running, &line, &[header]).await.status, 421, "{path} {header:?}");
+            assert_eq!(by_alias(&server, &line, &[header]).await.status, 421, "{path} {header:?}");
         }
     }
-    assert_eq!(by_alias(&running, "GET /v1/kv/a", &python).await.code(), "host_not_allowed");
+    assert_eq!(by_alias(&server, "GET /v1/kv/a", &python).await.code(), "host_not_allowed");
 }
 
 #[tokio::test]
 async fn etcds_health_checks_are_served_by_name() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     for (path, status, text) in [
         ("/livez/serializable_read", 200, "ok\n"),
         ("/readyz/serializable_read", 200, "ok\n"),
@@ -47,15 +47,15 @@ async fn etcds_health_checks_are_served_by_name() {
         ("/readyz/nothing", 404, "/readyz?verbose"),
         ("/readyz?verbose&exclude=linearizable_read&exclude=data_corruption", 200, "[+]hash excluded"),
     ] {
-        let response = running.expect(status, "GET", path, "").await.text();
+        let response = server.expect(status, "GET", path, "").await.text();
         assert!(response.contains(text), "{path}: {response}");
     }
 }
 
 #[tokio::test]
 async fn metrics_ignore_the_query_and_honor_weights() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let classic = "text/plain";
     let open = "application/openmetrics-text";
     for (accept, expected) in [

@@ -56,8 +56,8 @@ struct Frame {
 }
 
 /// A connection with this receive window for each stream, and an unlimited one for all together.
-async fn connect(running: &TestServer, window: u32) -> Client {
-    let mut client = Client::connect(running.address).await;
+async fn connect(server: &TestServer, window: u32) -> Client {
+    let mut client = Client::connect(server.address).await;
     let settings = frame(SETTINGS, 0, 0, &[&[0, 4][..], &window.to_be_bytes()].concat());
     client
         .send(&[PREFACE, &settings, &frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes())].concat())
@@ -101,8 +101,8 @@ async fn still_serves(client: &mut Client, stream: u32) -> Vec<Frame> {
 
 #[tokio::test]
 async fn a_full_window_of_keep_alives_is_answered() {
-    let running = start(|_| {}).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|_| {}).await;
+    let mut client = connect(&server, 1 << 30).await;
     let count = STREAM_WINDOW / RENEWAL.len();
     let burst = frame(DATA, 0, 1, RENEWAL).repeat(count);
     client.send(&[grpc(1, KEEP_ALIVE), burst, frame(DATA, END_STREAM, 1, b"")].concat()).await;
@@ -127,13 +127,13 @@ async fn a_full_window_of_keep_alives_is_answered() {
 #[ignore = "slow tier: sends a million frames"]
 async fn unread_one_byte_frames_fill_the_windows_and_get_no_more() {
     // A million frames take long on a busy machine, and no deadline is under test here.
-    let running = start(|config| {
+    let server = start(|config| {
         config.body_timeout = "10m".parse().unwrap();
         config.request_timeout = "10m".parse().unwrap();
     })
     .await;
     // The client takes no responses, so the node stops reading requests.
-    let mut client = connect(&running, 0).await;
+    let mut client = connect(&server, 0).await;
     let streams = (1..).step_by(2).take(CONNECTION_WINDOW / STREAM_WINDOW);
     for stream in streams {
         client.send(&grpc(stream, KEEP_ALIVE)).await;
@@ -149,8 +149,8 @@ async fn unread_one_byte_frames_fill_the_windows_and_get_no_more() {
 
 #[tokio::test]
 async fn bodies_that_arrive_after_their_rejection_leave_the_connection_open() {
-    let running = start(|_| {}).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|_| {}).await;
+    let mut client = connect(&server, 1 << 30).await;
     let ids = || (1..).step_by(2).take(3_000);
     client
         .send(&ids().flat_map(|id| head(0, id, "PUT", "/v1/nothing", "localhost", &[])).collect::<Vec<_>>())
@@ -165,8 +165,8 @@ async fn bodies_that_arrive_after_their_rejection_leave_the_connection_open() {
 
 #[tokio::test]
 async fn every_advertised_stream_may_be_canceled_at_once() {
-    let running = start(|_| {}).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|_| {}).await;
+    let mut client = connect(&server, 1 << 30).await;
     let request = |id| frame(HEADERS, END_STREAM | END_HEADERS, id, b"\x82\x86\x84\x01\x09localhost");
     let canceled = |id| [request(id), frame(RESET, 0, id, &[0, 0, 0, 8])].concat();
     client.send(&(1..).step_by(2).take(16_384).flat_map(canceled).collect::<Vec<_>>()).await;
@@ -175,19 +175,19 @@ async fn every_advertised_stream_may_be_canceled_at_once() {
 
 #[tokio::test]
 async fn a_connection_without_a_request_outlives_the_header_timeout() {
-    let running = start(|config| config.header_timeout = "300ms".parse().unwrap()).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|config| config.header_timeout = "300ms".parse().unwrap()).await;
+    let mut client = connect(&server, 1 << 30).await;
     // These connections are younger, and each is closed by the header timeout.
     for _ in 0..3 {
-        assert_eq!(Client::connect(running.address).await.fill().await, 0);
+        assert_eq!(Client::connect(server.address).await.fill().await, 0);
     }
     still_serves(&mut client, 1).await;
 }
 
 #[tokio::test]
 async fn pings_do_not_extend_a_configured_idle_timeout() {
-    let running = start(|config| config.idle_timeout = "300ms".parse().unwrap()).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|config| config.idle_timeout = "300ms".parse().unwrap()).await;
+    let mut client = connect(&server, 1 << 30).await;
     let sent_away = async {
         while next(&mut client).await.kind != GOAWAY {
             client.send(&frame(PING, 0, 0, &[0; 8])).await;
@@ -199,12 +199,12 @@ async fn pings_do_not_extend_a_configured_idle_timeout() {
 
 #[tokio::test]
 async fn a_stop_delivers_the_whole_response_to_a_slow_reader() {
-    let running = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
-    running.expect(201, "PUT", "/v1/kv/large", vec![b'x'; 1_000_000]).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|config| config.shutdown_grace = TIMEOUT.into()).await;
+    server.expect(201, "PUT", "/v1/kv/large", vec![b'x'; 1_000_000]).await;
+    let mut client = connect(&server, 1 << 30).await;
     client.send(&get(1, "/v1/kv/large?format=raw")).await;
     while next(&mut client).await.kind != HEADERS {}
-    let stopped = tokio::spawn(running.server.stop());
+    let stopped = tokio::spawn(server.stop());
     let mut received = 0;
     loop {
         match next(&mut client).await {
@@ -227,8 +227,8 @@ async fn a_stop_delivers_the_whole_response_to_a_slow_reader() {
 
 #[tokio::test]
 async fn an_invalid_authority_is_named_unless_the_request_is_grpc() {
-    let running = start(|_| {}).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|_| {}).await;
+    let mut client = connect(&server, 1 << 30).await;
     client.send(&head(END_STREAM, 1, "GET", "/v1/kv/a", "a:1,b:2", &[])).await;
     let body = loop {
         if let Frame { kind: DATA, payload, .. } = next_served(&mut client).await {
@@ -240,8 +240,8 @@ async fn an_invalid_authority_is_named_unless_the_request_is_grpc() {
 
 #[tokio::test]
 async fn a_response_to_head_has_no_body() {
-    let running = start(|_| {}).await;
-    let mut client = connect(&running, 1 << 30).await;
+    let server = start(|_| {}).await;
+    let mut client = connect(&server, 1 << 30).await;
     for (stream, path) in [(1, "/health"), (3, "/readyz/linearizable_read"), (5, "/v3/kv/range")] {
         client.send(&head(END_STREAM, stream, "HEAD", path, "localhost", &[])).await;
         let response = next_of(&mut client, |id| id == stream).await;
@@ -251,22 +251,22 @@ async fn a_response_to_head_has_no_body() {
 
 #[tokio::test]
 async fn a_full_queue_does_not_abort_a_large_response() {
-    let running = start(|config| {
+    let server = start(|config| {
         config.max_requests = 1;
         config.request_timeout = TIMEOUT.into();
         config.max_unsent = Some("2MiB".parse().unwrap());
     })
     .await;
-    running.expect(201, "PUT", "/v1/kv/k", vec![b'x'; 400_000]).await;
+    server.expect(201, "PUT", "/v1/kv/k", vec![b'x'; 400_000]).await;
     let range = |stream, key| {
         let message = frame(DATA, END_STREAM, stream, &[0, 0, 0, 0, 3, 0x0a, 1, key]);
         [grpc(stream, "/etcdserverpb.KV/Range"), message].concat()
     };
-    let mut client = connect(&running, 1_000).await;
+    let mut client = connect(&server, 1_000).await;
     client.send(&range(1, b'k')).await;
     while next_of(&mut client, |id| id == 1).await.kind != DATA {}
 
-    let mut stalled = Client::connect(running.address).await;
+    let mut stalled = Client::connect(server.address).await;
     let put = crate::support::client::request("PUT", "/v1/kv/b", &[("Expect", "100-continue")], b"x");
     stalled.send(&put[..put.len() - 1]).await;
     stalled.fill().await;

@@ -5,8 +5,8 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn route_labels_contain_no_client_chosen_names() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let routes: [(&str, u16, &[&str]); 6] = [
         ("/v1/locks/{name}", 404, &["/v1/locks/chosen", "/v1/locks/chosen%2Fx"]),
         ("/v1/locks/{name}/acquire", 405, &["/v1/locks/chosen/acquire"]),
@@ -31,8 +31,8 @@ async fn route_labels_contain_no_client_chosen_names() {
 
 #[tokio::test]
 async fn method_not_allowed_lists_the_allowed_methods() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (method, path, allowed) in [
         ("DELETE", "/v1/locks/a/acquire", "POST"),
         ("POST", "/v1/locks/a", "GET, HEAD, PUT, DELETE"),
@@ -46,8 +46,8 @@ async fn method_not_allowed_lists_the_allowed_methods() {
 
 #[tokio::test]
 async fn a_key_and_a_range_have_their_own_parameters() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for path in ["/v1/kv/a/b?prefix=a", "/v1/kv?key=a&prefix=a", "/v1/kv?prefix=a&if_match=1"] {
         assert_eq!(client.call("DELETE", path, &[], b"").await.code(), "unknown_parameter", "{path}");
     }
@@ -73,16 +73,16 @@ fn claims_and_receives_are_the_acquiring_routes() {
 
 #[tokio::test]
 async fn the_committed_document_is_served() {
-    let running = start(|_| {}).await;
-    let response = Client::connect(running.address).await.get("/openapi.json").await;
+    let server = start(|_| {}).await;
+    let response = Client::connect(server.address).await.get("/openapi.json").await;
     assert_eq!(response.header("content-type"), Some("application/json"));
     assert!(response.text() == include_str!("../../../../../api/openapi.json"));
 }
 
 #[tokio::test]
 async fn every_embedded_file_of_the_console_is_served() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     assert!(coracle_manual::console_file("index.html").is_some());
     for (name, content) in coracle_manual::CONSOLE {
         assert!(client.get(&format!("/console/{name}")).await.body == *content, "{name}");

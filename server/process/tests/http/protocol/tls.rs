@@ -124,10 +124,9 @@ async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Resu
 /// certificate, and the other presents that of the user `ann`.
 pub async fn behind_proxies(directory: &Path) -> (TestServer, [SocketAddr; 2]) {
     let authority = TestCa::new();
-    let running =
-        secure_with(&authority, directory, ClientAuth::Optional, |it| it.tls_client_cn = true).await;
+    let server = secure_with(&authority, directory, ClientAuth::Optional, |it| it.tls_client_cn = true).await;
     let (certificate, key) = authority.sign("ann");
-    let node = running.address;
+    let node = server.address;
     let proxy = async |connector: TlsConnector| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -141,7 +140,7 @@ pub async fn behind_proxies(directory: &Path) -> (TestServer, [SocketAddr; 2]) {
         address
     };
     let nobody = proxy(authority.connector(None, &[])).await;
-    (running, [nobody, proxy(authority.connector(Some((&certificate, &key)), &[])).await])
+    (server, [nobody, proxy(authority.connector(Some((&certificate, &key)), &[])).await])
 }
 
 /// Sends one HTTP/1.1 request. Returns the whole response as text, which is empty if the server rejected the client.
@@ -159,13 +158,13 @@ async fn ask(address: SocketAddr, connector: &TlsConnector, method: &str, path: 
 async fn certificates_are_optional_and_name_the_principal() {
     let authority = TestCa::new();
     let directory = tempfile::tempdir().unwrap();
-    let running = secure(&authority, directory.path(), ClientAuth::Optional).await;
+    let server = secure(&authority, directory.path(), ClientAuth::Optional).await;
     let (certificate, key) = authority.sign("ann");
     let ann = authority.connector(Some((&certificate, &key)), &[]);
     let (certificate, key) = authority.sign("bob");
     let bob = authority.connector(Some((&certificate, &key)), &[]);
     let nobody = authority.connector(None, &[]);
-    let put = |connector, value: &'static [u8]| ask(running.address, connector, "PUT", "/v1/kv/k", value);
+    let put = |connector, value: &'static [u8]| ask(server.address, connector, "PUT", "/v1/kv/k", value);
     assert!(put(&ann, b"1").await.starts_with("HTTP/1.1 201"));
     // Idempotency keys belong to who sends them: the same key of another principal is another call.
     assert!(put(&nobody, b"2").await.starts_with("HTTP/1.1 200"));
@@ -176,7 +175,7 @@ async fn certificates_are_optional_and_name_the_principal() {
     assert!(again.starts_with("HTTP/1.1 201"), "{again}");
     assert!(again.contains("idempotency-replayed: true"), "{again}");
     assert!(put(&ann, b"3").await.starts_with("HTTP/1.1 422"));
-    assert!(ask(running.address, &ann, "GET", "/v1/kv/k", b"").await.ends_with("\r\n\r\nbob"));
+    assert!(ask(server.address, &ann, "GET", "/v1/kv/k", b"").await.ends_with("\r\n\r\nbob"));
 }
 
 #[tokio::test]
@@ -189,7 +188,7 @@ async fn client_certificates_are_checked_according_to_the_mode() {
         [("none", ClientAuth::None), ("optional", ClientAuth::Optional), ("required", ClientAuth::Required)]
     {
         let directory = tempfile::tempdir().unwrap();
-        let running = secure(&authority, directory.path(), auth).await;
+        let server = secure(&authority, directory.path(), auth).await;
         // A client sends its certificate only if the server requests one.
         let ignored = auth == ClientAuth::None;
         for (case, connector, accepted) in [
@@ -198,7 +197,7 @@ async fn client_certificates_are_checked_according_to_the_mode() {
             ("another CA", presenting(foreign.sign("eve")), ignored),
             ("expired", presenting(authority.sign_until("old", 2001)), ignored),
         ] {
-            let answer = ask(running.address, &connector, "GET", "/livez", b"").await;
+            let answer = ask(server.address, &connector, "GET", "/livez", b"").await;
             assert_eq!(answer.starts_with("HTTP/1.1 200"), accepted, "{mode}, {case}: {answer}");
         }
     }
@@ -219,18 +218,18 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
     let uri = |it: &str| SanType::URI(it.try_into().unwrap());
     for common_counts in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let running = secure_with(&authority, directory.path(), ClientAuth::Optional, |it| {
+        let server = secure_with(&authority, directory.path(), ClientAuth::Optional, |it| {
             it.tls_client_cn = common_counts;
         })
         .await;
         let nobody = authority.connector(None, &[]);
         for user in ["ann", "web.example", "bob@example.org", "spiffe:%2F%2Fa%2Fb", "127.0.0.1", "localhost"]
         {
-            ask(running.address, &nobody, "PUT", &format!("/v1/auth/users/{user}"), b"").await;
+            ask(server.address, &nobody, "PUT", &format!("/v1/auth/users/{user}"), b"").await;
         }
         let init = format!(r#"{{"token":"cor_{}"}}"#, "a".repeat(43));
         assert!(
-            ask(running.address, &nobody, "POST", "/v1/auth/init", init.as_bytes())
+            ask(server.address, &nobody, "POST", "/v1/auth/init", init.as_bytes())
                 .await
                 .starts_with("HTTP/1.1 201")
         );
@@ -248,7 +247,7 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
             (client("x", &[SanType::IpAddress([127, 0, 0, 1].into())]), "HTTP/1.1 401"),
             (nobody, "HTTP/1.1 401"),
         ] {
-            let answer = ask(running.address, &connector, "GET", "/v1/auth/me", b"").await;
+            let answer = ask(server.address, &connector, "GET", "/v1/auth/me", b"").await;
             assert!(answer.contains(expected_text), "{expected_text}: {answer}");
         }
     }
@@ -258,17 +257,17 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
 async fn the_certificate_of_a_trusted_proxy_does_not_identify_its_clients() {
     let authority = TestCa::new();
     let directory = tempfile::tempdir().unwrap();
-    let running = secure_with(&authority, directory.path(), ClientAuth::Required, |config| {
+    let server = secure_with(&authority, directory.path(), ClientAuth::Required, |config| {
         config.tls_client_cn = true;
         config.trusted_proxy = "127.0.0.1".parse().unwrap();
     })
     .await;
     let (certificate, key) = authority.sign("ann");
     let proxy = authority.connector(Some((&certificate, &key)), &[]);
-    ask(running.address, &proxy, "PUT", "/v1/auth/users/ann", b"").await;
-    assert!(ask(running.address, &proxy, "GET", "/v1/auth/me", b"").await.contains("\"user:ann\""));
+    ask(server.address, &proxy, "PUT", "/v1/auth/users/ann", b"").await;
+    assert!(ask(server.address, &proxy, "GET", "/v1/auth/me", b"").await.contains("\"user:ann\""));
     for client in ["192.0.2.1", "unknown"] {
-        let mut stream = connect(running.address, &proxy).await.unwrap();
+        let mut stream = connect(server.address, &proxy).await.unwrap();
         let mut response = Vec::new();
         let headers = [("Connection", "close"), ("X-Forwarded-For", client)];
         stream.write_all(&request("GET", "/v1/auth/me", &headers, b"")).await.unwrap();
@@ -283,19 +282,19 @@ async fn required_certificates_are_required() {
     let authority = TestCa::new();
     let foreign = TestCa::new();
     let directory = tempfile::tempdir().unwrap();
-    let running = secure(&authority, directory.path(), ClientAuth::Required).await;
+    let server = secure(&authority, directory.path(), ClientAuth::Required).await;
     let (certificate, key) = authority.sign("ann");
     let ann = authority.connector(Some((&certificate, &key)), &[]);
-    assert!(ask(running.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
+    assert!(ask(server.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
     let (certificate, key) = foreign.sign("ann");
     for refused in [authority.connector(None, &[]), authority.connector(Some((&certificate, &key)), &[])] {
-        assert_eq!(ask(running.address, &refused, "GET", "/version", b"").await, "");
+        assert_eq!(ask(server.address, &refused, "GET", "/version", b"").await, "");
     }
     // Plain HTTP on the TLS port is told so, and hurts nobody.
-    let mut plain = crate::support::client::Client::connect(running.address).await;
+    let mut plain = crate::support::client::Client::connect(server.address).await;
     plain.send(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     assert!(plain.head().await.is_some());
-    assert!(ask(running.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
+    assert!(ask(server.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
@@ -305,12 +304,12 @@ async fn a_revoked_certificate_loses_its_connection_and_gets_no_new_one() {
     let list = directory.path().join("ca.crl");
     std::fs::write(&list, authority.revoke("bob")).unwrap();
     let with_list = |config: &mut Config| config.tls_client_crl = Some(list.clone());
-    let running = secure_with(&authority, directory.path(), ClientAuth::Required, with_list).await;
+    let server = secure_with(&authority, directory.path(), ClientAuth::Required, with_list).await;
     let (certificate, key) = authority.sign("ann");
     // It keeps the tickets with which it could resume a TLS session without showing the certificate.
     let ann = authority.connector(Some((&certificate, &key)), &[]);
-    assert!(ask(running.address, &ann, "GET", "/livez", b"").await.starts_with("HTTP/1.1 200"));
-    let mut watch = connect(running.address, &ann).await.unwrap();
+    assert!(ask(server.address, &ann, "GET", "/livez", b"").await.starts_with("HTTP/1.1 200"));
+    let mut watch = connect(server.address, &ann).await.unwrap();
     assert_eq!(watch.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
     watch.write_all(&request("GET", "/v1/kv/a?watch=true", &[], b"")).await.unwrap();
     let mut status = [0; 12];
@@ -321,7 +320,7 @@ async fn a_revoked_certificate_loses_its_connection_and_gets_no_new_one() {
     let mut rest = Vec::new();
     let closed = tokio::time::timeout(TIMEOUT, watch.read_to_end(&mut rest)).await;
     assert!(closed.is_ok(), "the connection is still open");
-    assert_eq!(ask(running.address, &ann, "GET", "/livez", b"").await, "");
+    assert_eq!(ask(server.address, &ann, "GET", "/livez", b"").await, "");
 }
 
 #[tokio::test]
@@ -373,12 +372,12 @@ async fn over_h2(
 
 #[tokio::test]
 async fn http2_works_on_both_ports() {
-    let running = start(|_| {}).await;
-    over_h2(TcpStream::connect(running.address).await.unwrap(), 421).await;
+    let server = start(|_| {}).await;
+    over_h2(TcpStream::connect(server.address).await.unwrap(), 421).await;
     let authority = TestCa::new();
     let directory = tempfile::tempdir().unwrap();
-    let running = secure(&authority, directory.path(), ClientAuth::None).await;
-    let stream = connect(running.address, &authority.connector(None, &[b"h2"])).await.unwrap();
+    let server = secure(&authority, directory.path(), ClientAuth::None).await;
+    let stream = connect(server.address, &authority.connector(None, &[b"h2"])).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     over_h2(stream, 200).await;
 }

@@ -32,10 +32,10 @@ fn chunked(bytes: usize) -> String {
 
 /// Sends each early request with `body`. Checks and returns whether each response announced a close.
 async fn announced_closes(requests: &[(&str, &str, u16)], body: &str) -> Vec<bool> {
-    let running = start(|_| {}).await;
-    TestPrincipal::anonymous(&running).enable_auth().await;
+    let server = start(|_| {}).await;
+    TestPrincipal::anonymous(&server).enable_auth().await;
     let exchange = async |(line, header, status): &(&str, &str, u16)| {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         client.send(format!("{line} HTTP/1.1\r\nHost: localhost\r\n{header}{body}").as_bytes()).await;
         client.fill().await;
         assert!(!client.buffer.starts_with(b"HTTP/1.1 100"), "{line} asked for a body that it does not need");
@@ -83,8 +83,8 @@ async fn a_partly_read_body_is_drained_or_the_close_is_announced() {
 /// These responses start before their request body is read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_of_requests_keeps_its_connection() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for body in [r#"{"ID":1}"#.to_owned(), r#"{"ID":[]}"#.repeat(50_000)] {
         let response = client.post("/v3/lease/keepalive", body.as_bytes()).await;
         assert_eq!((response.status, response.header("connection")), (200, None));

@@ -17,61 +17,61 @@ async fn frame_of_type(frames: &mut Frames, kind: &str) -> Value {
 
 #[tokio::test]
 async fn holds_report_why_they_were_lost() {
-    let running = start_with_tail("0").await;
-    let mut lock = Frames::open(running.address, "POST", "/v1/locks/a/acquire?hold=true&ttl=1m", &[]).await;
+    let server = start_with_tail("0").await;
+    let mut lock = Frames::open(server.address, "POST", "/v1/locks/a/acquire?hold=true&ttl=1m", &[]).await;
     frame_of_type(&mut lock, "acquired").await;
-    running.expect(200, "DELETE", "/v1/locks/a?reason=stuck", "").await;
+    server.expect(200, "DELETE", "/v1/locks/a?reason=stuck", "").await;
     let lost = frame_of_type(&mut lock, "lost").await;
     assert_eq!((&lost["reason"], &lost["detail"]), (&json!("broken"), &json!("stuck")));
 
-    let mut session = Frames::open(running.address, "POST", "/v1/sessions?hold=true&ttl=1m", &[]).await;
+    let mut session = Frames::open(server.address, "POST", "/v1/sessions?hold=true&ttl=1m", &[]).await;
     let opened = session.frame().await;
-    running.expect(200, "DELETE", &format!("/v1/sessions/{}", opened["session"].as_str().unwrap()), "").await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{}", opened["session"].as_str().unwrap()), "").await;
     assert_eq!(frame_of_type(&mut session, "lost").await["reason"], "session_closed");
 }
 
 #[tokio::test]
 async fn an_ended_session_or_instance_differs_from_an_unknown_one() {
-    let running = start_with_tail("0").await;
-    let session = running.session().await;
+    let server = start_with_tail("0").await;
+    let session = server.session().await;
     let path = format!("/v1/services/web/instances/web-1?session={session}");
-    running.expect(201, "PUT", &path, r#"{"address":"10.0.0.7"}"#).await;
-    running.expect(200, "DELETE", "/v1/services/web/instances/web-1", "").await;
-    running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+    server.expect(201, "PUT", &path, r#"{"address":"10.0.0.7"}"#).await;
+    server.expect(200, "DELETE", "/v1/services/web/instances/web-1", "").await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
 
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     for (id, code) in [(&*session, "session_expired"), ("00000000000000ff", "session_not_found")] {
         assert_eq!(client.get(&format!("/v1/sessions/{id}")).await.code(), code);
     }
     for (id, ended) in [("web-1", json!("deregistered")), ("web-2", Value::Null)] {
         let response =
-            running.expect(404, "POST", &format!("/v1/services/web/instances/{id}/renew"), "").await;
+            server.expect(404, "POST", &format!("/v1/services/web/instances/{id}/renew"), "").await;
         assert_eq!(response.json()["ended"], ended);
     }
 }
 
 #[tokio::test]
 async fn a_gate_that_was_open_for_a_moment_lets_its_waiter_pass() {
-    let running = start_with_tail("0").await;
-    let before = running.state().0;
-    running.expect(200, "POST", "/v1/barriers/gate/open", "").await;
-    running.expect(200, "POST", "/v1/barriers/gate/close", "").await;
-    running.expect(200, "POST", &format!("/v1/barriers/gate/await?wait=0s&after={before}"), "").await;
-    let path = format!("/v1/barriers/gate/await?wait=0s&after={}", running.state().0);
+    let server = start_with_tail("0").await;
+    let before = server.state().0;
+    server.expect(200, "POST", "/v1/barriers/gate/open", "").await;
+    server.expect(200, "POST", "/v1/barriers/gate/close", "").await;
+    server.expect(200, "POST", &format!("/v1/barriers/gate/await?wait=0s&after={before}"), "").await;
+    let path = format!("/v1/barriers/gate/await?wait=0s&after={}", server.state().0);
     assert_eq!(
-        Client::connect(running.address).await.call("POST", &path, &[], b"").await.code(),
+        Client::connect(server.address).await.call("POST", &path, &[], b"").await.code(),
         "barrier_waiting"
     );
 }
 
 #[tokio::test]
 async fn a_waiter_learns_that_the_limit_was_lowered() {
-    let running = start_with_tail("0").await;
-    running.expect(201, "PUT", "/v1/semaphores/pool", r#"{"limit":3}"#).await;
-    running.expect(200, "POST", "/v1/semaphores/pool/acquire?ttl=1h", "").await;
+    let server = start_with_tail("0").await;
+    server.expect(201, "PUT", "/v1/semaphores/pool", r#"{"limit":3}"#).await;
+    server.expect(200, "POST", "/v1/semaphores/pool/acquire?ttl=1h", "").await;
     let path = "/v1/semaphores/pool/acquire?permits=3&hold=true&ttl=1m";
-    let mut waiter = Frames::open(running.address, "POST", path, &[]).await;
+    let mut waiter = Frames::open(server.address, "POST", path, &[]).await;
     assert_eq!(waiter.frame().await["type"], "waiting");
-    running.expect(200, "PUT", "/v1/semaphores/pool", r#"{"limit":2}"#).await;
+    server.expect(200, "PUT", "/v1/semaphores/pool", r#"{"limit":2}"#).await;
     assert_eq!(frame_of_type(&mut waiter, "lost").await["reason"], "limit_mismatch");
 }

@@ -18,11 +18,11 @@ use crate::support::client::Client;
 use crate::support::server::{TestServer, start};
 
 async fn follow(
-    running: &TestServer,
+    server: &TestServer,
     snapshot: WatchSnapshotKind,
     begin: WatchStart,
 ) -> (Revision, WatchStream<KeySource>) {
-    let app = App::new(running.server.node().clone(), Config::default());
+    let app = App::new(server.node().clone(), Config::default());
     let selection = Selection::Prefix([&[ResourceType::KV.0], &b"app/"[..]].concat());
     let caller = anybody(&app);
     app.watch_keys(&caller, WatchScope { selection, snapshot }, begin, Freshness::default()).await.unwrap()
@@ -39,9 +39,9 @@ async fn put(client: &mut Client, key: &str) -> u64 {
 
 #[tokio::test]
 async fn requested_progress_is_immediate_and_follows_earlier_changes() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    let (_, mut stream) = follow(&running, WatchSnapshotKind::Nothing, WatchStart::default()).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
+    let (_, mut stream) = follow(&server, WatchSnapshotKind::Nothing, WatchStart::default()).await;
     assert!(matches!(stream.next(Instant::now()).await, Some(WatchFrame::Synced { .. })));
     for wait in 0..50 {
         // Whoever stops waiting misses nothing.
@@ -63,13 +63,13 @@ async fn requested_progress_is_immediate_and_follows_earlier_changes() {
 
 #[tokio::test]
 async fn a_resumed_stream_sends_the_same_frames() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for n in 0..300 {
         put(&mut client, &format!("app/{n:03}")).await;
     }
     let begin = WatchStart { snapshot: true, ..WatchStart::default() };
-    let (at, mut stream) = follow(&running, WatchSnapshotKind::Records, begin).await;
+    let (at, mut stream) = follow(&server, WatchSnapshotKind::Records, begin).await;
     put(&mut client, "app/000").await;
     let mut received = Vec::new();
     while received.len() < 4 {
@@ -97,9 +97,9 @@ async fn a_resumed_stream_sends_the_same_frames() {
 
 #[tokio::test]
 async fn a_change_after_an_already_known_one_is_not_missed() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    let app = App::new(running.server.node().clone(), Config::default());
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
+    let app = App::new(server.node().clone(), Config::default());
     let selection = Selection::Key(Key::new(ResourceType::KV, b"app/color"));
     let poll = LongPoll { wait: "2s".parse().unwrap(), after: None };
     let caller = anybody(&app);
@@ -114,9 +114,9 @@ async fn a_change_after_an_already_known_one_is_not_missed() {
 
 #[tokio::test]
 async fn a_stream_from_now_always_starts_with_synced() {
-    let running = start(|_| {}).await;
-    let (at, mut stream) = follow(&running, WatchSnapshotKind::Records, WatchStart::default()).await;
-    put(&mut Client::connect(running.address).await, "app/color").await;
+    let server = start(|_| {}).await;
+    let (at, mut stream) = follow(&server, WatchSnapshotKind::Records, WatchStart::default()).await;
+    put(&mut Client::connect(server.address).await, "app/color").await;
     assert!(
         matches!(stream.next(Instant::now()).await, Some(WatchFrame::Synced { after, .. }) if after == at.0)
     );

@@ -25,8 +25,8 @@ const CREATE: &[(&str, &str, &str, &str)] = &[
 
 #[tokio::test]
 async fn every_recipe_is_filtered_and_counted() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     assert_eq!(CREATE.len() + 1, coracle_recipes::RECIPE_NAMES.len(), "all but the keys of etcd's v2 API");
     for (family, method, rest, body) in CREATE {
         for name in ["a-Deploy", "a-deploy-eu", "a-other", "b-DEPLOY", "b-%C3%9Cber"] {
@@ -34,7 +34,7 @@ async fn every_recipe_is_filtered_and_counted() {
                 client.call(method, &format!("/v1/{family}/{name}{rest}"), &[], body.as_bytes()).await;
             assert!(created.status < 300, "{family}: {}", created.text());
         }
-        let all = pages(&running, &format!("/v1/{family}?limit=9")).await;
+        let all = pages(&server, &format!("/v1/{family}?limit=9")).await;
         assert!(all[0].get("scanned").is_none(), "{family}");
         for (query, scanned, expected) in [
             ("contains=dEp", 5, &[0, 1, 3][..]),
@@ -44,12 +44,12 @@ async fn every_recipe_is_filtered_and_counted() {
         ] {
             let expected: Vec<_> = expected.iter().map(|number| &all[0]["items"][number]["name"]).collect();
             for limit in [1, 2, 100] {
-                let found = pages(&running, &format!("/v1/{family}?{query}&limit={limit}")).await;
+                let found = pages(&server, &format!("/v1/{family}?{query}&limit={limit}")).await;
                 assert_eq!(json!(texts(&found, "items", "name")), json!(expected), "{family}?{query}");
                 assert!(found.iter().all(|page| page["items"].as_array().unwrap().len() <= limit));
                 assert_eq!(sum(&found, "scanned"), scanned, "{family}?{query}");
             }
-            let counted = pages(&running, &format!("/v1/{family}?{query}&count_only=true&limit=1")).await;
+            let counted = pages(&server, &format!("/v1/{family}?{query}&count_only=true&limit=1")).await;
             assert_eq!((sum(&counted, "count"), sum(&counted, "scanned")), (expected.len(), scanned));
         }
     }
@@ -57,22 +57,22 @@ async fn every_recipe_is_filtered_and_counted() {
 
 #[tokio::test]
 async fn the_leftovers_of_a_deleted_object_are_not_counted() {
-    let running = start_in_real_time(|_| {}).await;
+    let server = start_in_real_time(|_| {}).await;
     for (family, limit) in [("locks", ""), ("semaphores", "&limit=1")] {
-        running.expect(200, "POST", &format!("/v1/{family}/a/acquire?ttl=1h{limit}"), "").await;
+        server.expect(200, "POST", &format!("/v1/{family}/a/acquire?ttl=1h{limit}"), "").await;
         // The reason is stored under the object's name for a moment, and the revision of the break still has it.
-        let broken = running.expect(200, "DELETE", &format!("/v1/{family}/a?reason=stuck"), "").await.json();
+        let broken = server.expect(200, "DELETE", &format!("/v1/{family}/a?reason=stuck"), "").await.json();
         let path = format!("/v1/{family}?count_only=true&revision={}", broken["revision"]);
-        let counted = pages(&running, &path).await;
+        let counted = pages(&server, &path).await;
         assert_eq!((sum(&counted, "count"), sum(&counted, "scanned")), (0, 1), "{family}");
     }
 }
 
 #[tokio::test]
 async fn sessions_match_by_name_or_id_and_can_be_brief() {
-    let running = start_in_real_time(|_| {}).await;
+    let server = start_in_real_time(|_| {}).await;
     let open = async |name: &str| {
-        let opened = running.expect(201, "POST", &format!("/v1/sessions?ttl=1h&name={name}"), "").await;
+        let opened = server.expect(201, "POST", &format!("/v1/sessions?ttl=1h&name={name}"), "").await;
         opened.json()["id"].as_str().unwrap().to_owned()
     };
     let busy = open("Worker-7").await;
@@ -83,22 +83,22 @@ async fn sessions_match_by_name_or_id_and_can_be_brief() {
         (200, "POST", format!("/v1/locks/a/acquire?session={busy}")),
         (200, "POST", format!("/v1/locks/b/acquire?session={busy}")),
     ] {
-        running.expect(status, method, &path, "").await;
+        server.expect(status, method, &path, "").await;
     }
     for number in 0..4 {
-        running.expect(201, "PUT", &format!("/v1/kv/k{number}?session={busy}"), "").await;
+        server.expect(201, "PUT", &format!("/v1/kv/k{number}?session={busy}"), "").await;
     }
     for number in 0..3 {
-        running.expect(201, "PUT", &format!("/v1/groups/g{number}/members/m?session={busy}"), "").await;
+        server.expect(201, "PUT", &format!("/v1/groups/g{number}/members/m?session={busy}"), "").await;
     }
     for (text, expected) in [("WORKER", &busy), (&other[4..].to_uppercase(), &other)] {
-        let found = pages(&running, &format!("/v1/sessions?contains={text}")).await;
+        let found = pages(&server, &format!("/v1/sessions?contains={text}")).await;
         assert_eq!(texts(&found, "items", "id"), [expected.as_str()]);
     }
-    assert_eq!(sum(&pages(&running, "/v1/sessions?count_only=true").await, "count"), 2);
+    assert_eq!(sum(&pages(&server, "/v1/sessions?count_only=true").await, "count"), 2);
 
-    let mut full = pages(&running, "/v1/sessions?contains=worker").await[0]["items"][0].take();
-    let brief = pages(&running, "/v1/sessions?contains=worker&brief=true").await[0]["items"][0].take();
+    let mut full = pages(&server, "/v1/sessions?contains=worker").await[0]["items"][0].take();
+    let brief = pages(&server, "/v1/sessions?contains=worker&brief=true").await[0]["items"][0].take();
     let fields = full.as_object_mut().unwrap();
     fields.retain(|_, value| !value.is_array());
     fields.insert("counts".into(), json!({"holds": 2, "waits": 1, "items": 3, "keys": 4}));
@@ -109,8 +109,8 @@ async fn sessions_match_by_name_or_id_and_can_be_brief() {
 
 #[tokio::test]
 async fn keys_are_filtered_before_they_are_grouped_into_folders() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut keys: Vec<String> =
         ["a", "a/", "a/X", "a/y/x", "b/", "c/", "c/y", "cx", "x/", "x/a", "z"].map(Into::into).into();
     // This folder is too large to step over.
@@ -121,7 +121,7 @@ async fn keys_are_filtered_before_they_are_grouped_into_folders() {
     }
     for text in ["", "x", "y", "/", "none"] {
         let matching: Vec<_> = keys.iter().filter(|key| key.to_lowercase().contains(text)).cloned().collect();
-        let counted = pages(&running, &format!("/v1/kv?contains={text}&count_only=true&delimiter=/")).await;
+        let counted = pages(&server, &format!("/v1/kv?contains={text}&count_only=true&delimiter=/")).await;
         assert_eq!((sum(&counted, "count"), sum(&counted, "scanned")), (matching.len(), keys.len()));
         for (order, limit) in [("asc", 1), ("asc", 2), ("asc", 100), ("desc", 1), ("desc", 100)] {
             let mut expected = matching.clone();
@@ -129,12 +129,12 @@ async fn keys_are_filtered_before_they_are_grouped_into_folders() {
                 expected.reverse();
             }
             let path = format!("/v1/kv?contains={text}&order={order}&limit={limit}");
-            assert_eq!(texts(&pages(&running, &path).await, "items", "key"), expected, "{path}");
+            assert_eq!(texts(&pages(&server, &path).await, "items", "key"), expected, "{path}");
 
             let mut folders: Vec<_> =
                 expected.iter().filter_map(|key| Some(&key[..=key.find('/')?])).collect();
             folders.dedup();
-            let grouped = pages(&running, &format!("{path}&delimiter=/")).await;
+            let grouped = pages(&server, &format!("{path}&delimiter=/")).await;
             assert_eq!(texts(&grouped, "prefixes", "prefix"), folders, "{path}");
             expected.retain(|key| !key.contains('/'));
             assert_eq!(texts(&grouped, "items", "key"), expected, "{path}");
@@ -146,8 +146,8 @@ async fn keys_are_filtered_before_they_are_grouped_into_folders() {
 
 #[tokio::test]
 async fn a_filter_is_never_ignored() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for list in [
         "locks?contains=a",
         "locks?attention=true",
@@ -171,7 +171,7 @@ async fn a_filter_is_never_ignored() {
     assert_eq!(client.get(&format!("/v1/locks?contains={}", "a".repeat(513))).await.status, 400);
 
     for name in ["ab", "ac"] {
-        running.expect(200, "POST", &format!("/v1/locks/{name}/acquire?ttl=1h"), "").await;
+        server.expect(200, "POST", &format!("/v1/locks/{name}/acquire?ttl=1h"), "").await;
     }
     let first = client.get("/v1/locks?contains=a&limit=1").await.json();
     let cursor = first["next_cursor"].as_str().unwrap();

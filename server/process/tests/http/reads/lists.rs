@@ -47,8 +47,8 @@ fn timeless(mut items: Vec<Value>) -> Vec<Value> {
 
 #[tokio::test]
 async fn locks_and_sessions_page_at_one_revision_while_they_change() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut holders = Vec::new();
     for i in 0..10 {
         let held = client.post(&format!("/v1/locks/l{i}/acquire?ttl=1m&owner=o{i}"), b"").await.json();
@@ -87,8 +87,8 @@ async fn locks_and_sessions_page_at_one_revision_while_they_change() {
 
 #[tokio::test]
 async fn a_cursor_expires_with_its_revision_and_fits_only_its_list() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for i in 0..3 {
         assert_eq!(client.post(&format!("/v1/locks/l{i}/acquire?ttl=1m"), b"").await.status, 200);
     }
@@ -116,8 +116,8 @@ async fn a_cursor_expires_with_its_revision_and_fits_only_its_list() {
 
 #[tokio::test]
 async fn sessions_are_listed_by_id_prefix() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut ids = Vec::new();
     for _ in 0..20 {
         ids.push(client.post("/v1/sessions", b"").await.json()["id"].as_str().unwrap().to_owned());
@@ -133,7 +133,7 @@ async fn sessions_are_listed_by_id_prefix() {
     }
     // A watch shows the same, and what happens to the same.
     let path = format!("/v1/sessions?prefix={}&watch=true", ids[3]);
-    let mut watch = Frames::open(running.address, "GET", &path, &[]).await;
+    let mut watch = Frames::open(server.address, "GET", &path, &[]).await;
     let snapshot = watch.frame().await;
     assert_eq!(snapshot["items"].as_array().unwrap().len(), 1);
     assert_eq!(watch.frame().await["type"], "synced");
@@ -146,8 +146,8 @@ async fn sessions_are_listed_by_id_prefix() {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
-    let running = start_in_real_time(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start_in_real_time(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for i in 0..600 {
         let path = format!("/v1/locks/l{i:03}/acquire?ttl=1m");
         assert_eq!(client.post(&path, b"").await.status, 200);
@@ -156,7 +156,7 @@ async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
     for (family, count) in [("locks", 600), ("sessions", 600), ("locks?prefix=l1", 100), ("locks/l100", 1)] {
         let mark = if family.contains('?') { '&' } else { '?' };
         let path = format!("/v1/{family}{mark}watch=true");
-        let mut frames = Frames::open(running.address, "GET", &path, &[]).await;
+        let mut frames = Frames::open(server.address, "GET", &path, &[]).await;
         let mut items = Vec::new();
         let mut chunks = 0;
         let mut revision = None;
@@ -189,20 +189,20 @@ async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
 
 #[tokio::test]
 async fn locks_with_escaped_names_are_listed_in_order_and_watched_by_name() {
-    let running = start_in_real_time(|_| {}).await;
-    let session = running.session().await;
+    let server = start_in_real_time(|_| {}).await;
+    let session = server.session().await;
     let post = async |path: &str| {
-        running.expect(200, "POST", &format!("/v1/locks/{path}?session={session}"), "").await;
+        server.expect(200, "POST", &format!("/v1/locks/{path}?session={session}"), "").await;
     };
     for name in ["%61", "b%2Fc", "%C3%BC%20%C3%B6", "z%25zz"] {
         post(&format!("{name}/acquire")).await;
     }
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     let listed = items(&pages(&mut client, "/v1/locks?limit=2", &mut |_| Vec::new()).await);
     let names: Vec<_> = listed.iter().map(|lock| lock["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["a", "b/c", "z%zz", "ü ö"]);
 
-    let mut watch = Frames::open(running.address, "GET", "/v1/locks/a?watch=true", &[]).await;
+    let mut watch = Frames::open(server.address, "GET", "/v1/locks/a?watch=true", &[]).await;
     assert_eq!(watch.frame().await["items"][0]["holders"][0]["session"], session);
     assert_eq!(watch.frame().await["type"], "synced");
     post("b%2Fc/release").await;

@@ -32,8 +32,8 @@ const LISTS: &[&str] = &[
 ];
 
 /// Sends requests, each written as `METHOD PATH [BODY]` with the path after `/v1/`.
-async fn run(running: &TestServer, requests: impl IntoIterator<Item = String>) {
-    let mut client = Client::connect(running.address).await;
+async fn run(server: &TestServer, requests: impl IntoIterator<Item = String>) {
+    let mut client = Client::connect(server.address).await;
     for request in requests {
         let words: Vec<_> = request.splitn(3, ' ').collect();
         let body = words.get(2).copied().unwrap_or_default();
@@ -43,11 +43,11 @@ async fn run(running: &TestServer, requests: impl IntoIterator<Item = String>) {
 }
 
 /// Creates or changes objects of every resource type. Returns the sessions that hold them.
-async fn write_everything(running: &TestServer, tag: &str, count: usize) -> Vec<String> {
+async fn write_everything(server: &TestServer, tag: &str, count: usize) -> Vec<String> {
     let mut sessions = Vec::new();
     for n in 0..count {
-        let holder = running.session().await;
-        let waiter = running.session().await;
+        let holder = server.session().await;
+        let waiter = server.session().await;
         let requests = [
             format!("PUT kv/{n}/ {tag}"),
             format!("PUT kv/{n}/b {tag}"),
@@ -68,7 +68,7 @@ async fn write_everything(running: &TestServer, tag: &str, count: usize) -> Vec<
             format!("POST topics/t{n}/messages {tag}"),
             format!(r#"PUT services/v{n}/instances/{tag}?session={holder} {{"address":"10.0.0.7"}}"#),
         ];
-        run(running, requests).await;
+        run(server, requests).await;
         sessions.extend([holder, waiter]);
     }
     sessions
@@ -93,10 +93,10 @@ fn contents(pages: &[Value]) -> Vec<Value> {
 }
 
 /// Reads all pages of a list as of a revision.
-async fn pages_at(running: &TestServer, path: &str, revision: u64) -> Vec<Value> {
-    let mut all = vec![running.expect(200, "GET", &format!("{path}&revision={revision}"), "").await.json()];
+async fn pages_at(server: &TestServer, path: &str, revision: u64) -> Vec<Value> {
+    let mut all = vec![server.expect(200, "GET", &format!("{path}&revision={revision}"), "").await.json()];
     if let Some(cursor) = all[0]["next_cursor"].as_str().map(str::to_owned) {
-        all.extend(pages_from(running, path, Some(&cursor)).await);
+        all.extend(pages_from(server, path, Some(&cursor)).await);
     }
     assert!(all.iter().all(|page| page["revision"] == revision), "{path}");
     all
@@ -104,48 +104,48 @@ async fn pages_at(running: &TestServer, path: &str, revision: u64) -> Vec<Value>
 
 #[tokio::test]
 async fn every_list_shows_an_archived_revision_while_writes_continue() {
-    let running = start_with_tail("0").await;
-    let sessions = write_everything(&running, "old", 5).await;
+    let server = start_with_tail("0").await;
+    let sessions = write_everything(&server, "old", 5).await;
     let paths: Vec<_> = LISTS.iter().map(|list| format!("/v1/{list}&limit=2")).collect();
-    let revision = running.state().0.0;
+    let revision = server.state().0.0;
     let mut expected = Vec::new();
     for path in &paths {
-        expected.push(contents(&pages(&running, path).await));
+        expected.push(contents(&pages(&server, path).await));
         assert!(expected.last().unwrap().len() > 2, "{path} must have several pages");
     }
-    run(&running, sessions.iter().map(|id| format!("DELETE sessions/{id}"))).await;
-    run(&running, ["DELETE kv?prefix=1/", "DELETE queues/q1", "DELETE topics/t1"].map(str::to_owned)).await;
-    write_everything(&running, "new", 7).await;
-    assert!(running.server.node().read(|store| store.tail_start().0) > revision);
+    run(&server, sessions.iter().map(|id| format!("DELETE sessions/{id}"))).await;
+    run(&server, ["DELETE kv?prefix=1/", "DELETE queues/q1", "DELETE topics/t1"].map(str::to_owned)).await;
+    write_everything(&server, "new", 7).await;
+    assert!(server.node().read(|store| store.tail_start().0) > revision);
 
     let write = async {
         for n in 0.. {
-            run(&running, [format!("PUT kv/{}/b {n}", n % 9), format!("POST queues/q0/messages old{n}")])
+            run(&server, [format!("PUT kv/{}/b {n}", n % 9), format!("POST queues/q0/messages old{n}")])
                 .await;
         }
     };
     let read = async {
         for (path, expected) in paths.iter().zip(expected) {
-            assert_eq!(contents(&pages_at(&running, path, revision).await), expected, "{path}");
+            assert_eq!(contents(&pages_at(&server, path, revision).await), expected, "{path}");
         }
         for (list, count) in [("kv", 15), ("locks", 5), ("queues", 5), ("sessions", 10)] {
             let path = format!("/v1/{list}?prefix=&count_only=true");
-            assert_eq!(sum(&pages_at(&running, &path, revision).await, "count"), count, "{path}");
+            assert_eq!(sum(&pages_at(&server, &path, revision).await, "count"), count, "{path}");
         }
         for key in ["0/b", "1/b", "2/old"] {
-            let response = running.expect(200, "GET", &format!("/v1/kv/{key}?revision={revision}"), "").await;
+            let response = server.expect(200, "GET", &format!("/v1/kv/{key}?revision={revision}"), "").await;
             assert_eq!(response.text(), "old");
         }
-        running.expect(404, "GET", &format!("/v1/kv/0/new?revision={revision}"), "").await;
+        server.expect(404, "GET", &format!("/v1/kv/0/new?revision={revision}"), "").await;
     };
     tokio::select! {
         () = write => unreachable!(),
         () = read => {}
     }
 
-    run(&running, [format!("POST maintenance/compact?revision={}", revision + 1)]).await;
+    run(&server, [format!("POST maintenance/compact?revision={}", revision + 1)]).await;
     for path in paths.iter().map(String::as_str).chain(["/v1/kv/0/b?format=raw"]) {
-        let response = running.expect(410, "GET", &format!("{path}&revision={revision}"), "").await;
+        let response = server.expect(410, "GET", &format!("{path}&revision={revision}"), "").await;
         assert_eq!(response.code(), "compacted", "{path}");
     }
 }
@@ -153,25 +153,25 @@ async fn every_list_shows_an_archived_revision_while_writes_continue() {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn a_large_object_is_read_from_the_archive() {
-    let running = start_with_tail("0").await;
-    let session = running.session().await;
-    run(&running, (0..600).map(|n| format!("PUT groups/crowd/members/m{n}?session={session}"))).await;
-    let revision = running.state().0.0;
-    let expected = pages(&running, "/v1/groups?prefix=").await;
-    run(&running, [format!("DELETE sessions/{session}")]).await;
-    assert_eq!(contents(&pages_at(&running, "/v1/groups?prefix=", revision).await), contents(&expected));
+    let server = start_with_tail("0").await;
+    let session = server.session().await;
+    run(&server, (0..600).map(|n| format!("PUT groups/crowd/members/m{n}?session={session}"))).await;
+    let revision = server.state().0.0;
+    let expected = pages(&server, "/v1/groups?prefix=").await;
+    run(&server, [format!("DELETE sessions/{session}")]).await;
+    assert_eq!(contents(&pages_at(&server, "/v1/groups?prefix=", revision).await), contents(&expected));
 }
 
 #[tokio::test]
 #[ignore = "slow tier: archives many megabytes"]
 async fn a_page_holds_a_bounded_size_of_archived_values() {
-    let running = start_with_tail("0").await;
+    let server = start_with_tail("0").await;
     let value = "x".repeat(1 << 20);
-    run(&running, (0..24).map(|n| format!("PUT kv/{n:02} {value}"))).await;
-    let revision = running.state().0.0;
-    run(&running, (0..24).map(|n| format!("DELETE kv/{n:02}"))).await;
-    let listed = pages_at(&running, "/v1/kv?prefix=&keys_only=true", revision).await;
+    run(&server, (0..24).map(|n| format!("PUT kv/{n:02} {value}"))).await;
+    let revision = server.state().0.0;
+    run(&server, (0..24).map(|n| format!("DELETE kv/{n:02}"))).await;
+    let listed = pages_at(&server, "/v1/kv?prefix=&keys_only=true", revision).await;
     assert_eq!(texts(&listed, "items", "key"), (0..24).map(|n| format!("{n:02}")).collect::<Vec<_>>());
     assert_eq!(listed.len(), 2);
-    assert_eq!(sum(&pages_at(&running, "/v1/kv?prefix=&count_only=true", revision).await, "count"), 24);
+    assert_eq!(sum(&pages_at(&server, "/v1/kv?prefix=&count_only=true", revision).await, "count"), 24);
 }

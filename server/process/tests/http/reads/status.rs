@@ -6,16 +6,16 @@ use serde_json::{Value, json};
 
 use crate::support::server::{TestServer, start_in_real_time};
 
-pub async fn read(running: &TestServer, path: &str) -> Value {
-    running.expect(200, "GET", &format!("/v1/{path}"), "").await.json()
+pub async fn read(server: &TestServer, path: &str) -> Value {
+    server.expect(200, "GET", &format!("/v1/{path}"), "").await.json()
 }
 
 /// Reads one object, and checks that its entry in the list has the same fields.
-pub async fn status(running: &TestServer, path: &str) -> Value {
+pub async fn status(server: &TestServer, path: &str) -> Value {
     let (list, name) = path.rsplit_once('/').unwrap();
     let query = if list.contains('/') { String::new() } else { format!("?prefix={name}") };
-    let one = read(running, path).await;
-    let page = read(running, &format!("{list}{query}")).await;
+    let one = read(server, path).await;
+    let page = read(server, &format!("{list}{query}")).await;
     let listed = page["items"].as_array().unwrap().iter().find(|it| it["name"] == name);
     assert_includes(&one, listed.expect(path), path);
     one
@@ -44,18 +44,18 @@ fn assert_includes(one: &Value, listed: &Value, path: &str) {
     }
 }
 
-pub async fn metric(running: &TestServer, series: &str) -> u64 {
-    let text = running.expect(200, "GET", "/metrics", "").await.text();
+pub async fn metric(server: &TestServer, series: &str) -> u64 {
+    let text = server.expect(200, "GET", "/metrics", "").await.text();
     let value = text.lines().find_map(|line| line.strip_prefix(&format!("coracle_{series} ")));
     value.expect(series).parse().unwrap()
 }
 
 /// The rows that a read visits. The node shares this thread, so the minimum leaves out its background work.
-pub async fn rows(running: &TestServer, path: &str) -> u64 {
+pub async fn rows(server: &TestServer, path: &str) -> u64 {
     let mut least = u64::MAX;
     for _ in 0..3 {
         let before = work_counter::taken().rows;
-        running.expect(200, "GET", path, "").await;
+        server.expect(200, "GET", path, "").await;
         least = least.min(work_counter::taken().rows - before);
     }
     assert!(least > 0, "{path} was not measured");
@@ -67,23 +67,23 @@ fn assert_no_growth(costs: &[[u64; 4]], name: &str) {
     assert!(costs[0].iter().zip(costs[1]).all(|(small, large)| large < small + 200), "{name}: {costs:?}");
 }
 
-async fn send(running: &TestServer, target: &str, message: &Value, count: usize) {
+async fn send(server: &TestServer, target: &str, message: &Value, count: usize) {
     for items in vec![message; count].chunks(100) {
         let path = format!("/v1/{target}/messages?batch=true");
-        running.expect(201, "POST", &path, json!({ "items": items }).to_string()).await;
+        server.expect(201, "POST", &path, json!({ "items": items }).to_string()).await;
     }
 }
 
-async fn dead_letter(running: &TestServer, source: &str) {
-    let received = running.expect(200, "POST", &format!("/v1/{source}/receive"), "").await.json();
+async fn dead_letter(server: &TestServer, source: &str) {
+    let received = server.expect(200, "POST", &format!("/v1/{source}/receive"), "").await.json();
     let receipt = received["items"][0]["receipt"].as_str().unwrap();
-    running.expect(200, "POST", &format!("/v1/{source}/nack?fatal=true&receipt={receipt}"), "").await;
+    server.expect(200, "POST", &format!("/v1/{source}/nack?fatal=true&receipt={receipt}"), "").await;
 }
 
 /// The larger size exceeds the number of keys at which an object is large, and one batch of its copy.
 #[tokio::test]
 async fn a_queues_status_is_right_and_costs_the_same_at_every_size() {
-    let running = start_in_real_time(|_| {}).await;
+    let server = start_in_real_time(|_| {}).await;
     let plain = json!({"value": "x"});
     let grouped = json!({"value": "x", "group": "g"});
     for (name, config, message, state) in [
@@ -95,104 +95,104 @@ async fn a_queues_status_is_right_and_costs_the_same_at_every_size() {
         ("barrier", json!({"kind": "barrier", "barrier": {"size": 1000}}), &plain, "held"),
     ] {
         let queue = format!("queues/{name}");
-        send(&running, &queue, &plain, 1).await;
-        dead_letter(&running, &queue).await;
-        running.expect(201, "PUT", &format!("/v1/{queue}"), config.to_string()).await;
+        send(&server, &queue, &plain, 1).await;
+        dead_letter(&server, &queue).await;
+        server.expect(201, "PUT", &format!("/v1/{queue}"), config.to_string()).await;
         // A schedule cannot send to a barrier queue.
         let target = if name == "barrier" { "plain" } else { name };
         let schedule = json!({"at": "2200-01-01T00:00:00Z", "queue": target}).to_string();
-        running.expect(201, "PUT", &format!("/v1/schedules/{name}"), schedule).await;
+        server.expect(201, "PUT", &format!("/v1/schedules/{name}"), schedule).await;
         let mut costs = Vec::new();
         for (more, total) in [(20, 20), (580, 600)] {
-            send(&running, &queue, message, more).await;
-            let one = status(&running, &queue).await;
+            send(&server, &queue, message, more).await;
+            let one = status(&server, &queue).await;
             let count = total - u64::from(state == "blocked");
             assert_eq!((&one["dead"], &one[state]), (&json!(1), &json!(count)), "{one}");
             let series = format!(r#"named_queue_messages{{queue="{name}",state="{state}"}}"#);
-            assert_eq!(metric(&running, &series).await, count);
-            status(&running, &format!("schedules/{name}")).await;
+            assert_eq!(metric(&server, &series).await, count);
+            status(&server, &format!("schedules/{name}")).await;
             costs.push([
-                rows(&running, &format!("/v1/{queue}")).await,
-                rows(&running, "/v1/queues").await,
-                rows(&running, "/v1/queues?attention=true").await,
-                rows(&running, &format!("/v1/schedules/{name}")).await,
+                rows(&server, &format!("/v1/{queue}")).await,
+                rows(&server, "/v1/queues").await,
+                rows(&server, "/v1/queues?attention=true").await,
+                rows(&server, &format!("/v1/schedules/{name}")).await,
             ]);
         }
         assert_no_growth(&costs, name);
     }
-    assert_eq!(metric(&running, r#"queue_messages{state="dead"}"#).await, 6);
-    assert!(rows(&running, "/metrics").await < 2_000);
+    assert_eq!(metric(&server, r#"queue_messages{state="dead"}"#).await, 6);
+    assert!(rows(&server, "/metrics").await < 2_000);
     // Its keys are deleted gradually.
-    running.expect(200, "DELETE", "/v1/queues/plain", "").await;
-    assert_eq!(read(&running, "queues?count_only=true").await["count"], 11);
-    assert_eq!(metric(&running, "queues").await, 11);
+    server.expect(200, "DELETE", "/v1/queues/plain", "").await;
+    assert_eq!(read(&server, "queues?count_only=true").await["count"], 11);
+    assert_eq!(metric(&server, "queues").await, 11);
 }
 
 /// Checks a subscription's lag in the single read, the list and the metrics.
-async fn assert_lag(running: &TestServer, name: &str, lag: u64, is_more: bool) {
-    let one = status(running, &format!("topics/t/subscriptions/{name}")).await;
+async fn assert_lag(server: &TestServer, name: &str, lag: u64, is_more: bool) {
+    let one = status(server, &format!("topics/t/subscriptions/{name}")).await;
     assert_eq!((&one["lag"], one["lag_is_more"] == true), (&json!(lag), is_more), "{one}");
     let series = format!(r#"named_subscription_lag_messages{{topic="t",subscription="{name}"}}"#);
-    assert_eq!(metric(running, &series).await, lag);
+    assert_eq!(metric(server, &series).await, lag);
 }
 
 /// The larger size exceeds the limit for counting messages one by one.
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn a_subscriptions_lag_is_right_and_costs_the_same_at_every_size() {
-    let running = start_in_real_time(|_| {}).await;
+    let server = start_in_real_time(|_| {}).await;
     let path = "/v1/topics/t/subscriptions/all";
     let message = json!({"value": "x", "key": "k"});
-    running.expect(201, "PUT", path, "{}").await;
-    send(&running, "topics/t", &message, 1).await;
-    dead_letter(&running, "topics/t/subscriptions/all").await;
+    server.expect(201, "PUT", path, "{}").await;
+    send(&server, "topics/t", &message, 1).await;
+    dead_letter(&server, "topics/t/subscriptions/all").await;
     let mut costs = Vec::new();
     for (more, lag) in [(20, 20), (9_981, 10_001)] {
-        send(&running, "topics/t", &message, more).await;
-        assert_lag(&running, "all", lag, false).await;
-        assert_eq!(status(&running, "topics/t").await["messages"], lag + 1);
+        send(&server, "topics/t", &message, more).await;
+        assert_lag(&server, "all", lag, false).await;
+        assert_eq!(status(&server, "topics/t").await["messages"], lag + 1);
         costs.push([
-            rows(&running, path).await,
-            rows(&running, "/v1/topics/t/subscriptions").await,
-            rows(&running, "/v1/topics/t").await,
-            rows(&running, "/v1/topics?attention=true").await,
+            rows(&server, path).await,
+            rows(&server, "/v1/topics/t/subscriptions").await,
+            rows(&server, "/v1/topics/t").await,
+            rows(&server, "/v1/topics?attention=true").await,
         ]);
     }
     assert_no_growth(&costs, "t");
-    assert!(rows(&running, "/metrics").await < 500);
+    assert!(rows(&server, "/metrics").await < 500);
 
     let path = "/v1/topics/t/subscriptions/filtered";
-    running.expect(201, "PUT", path, r#"{"from":"first","filter":"k"}"#).await;
-    assert_lag(&running, "filtered", 10_000, true).await;
-    running.expect(200, "POST", &format!("{path}/receive?max=2&ack=true"), "").await;
-    assert_lag(&running, "filtered", 10_000, false).await;
+    server.expect(201, "PUT", path, r#"{"from":"first","filter":"k"}"#).await;
+    assert_lag(&server, "filtered", 10_000, true).await;
+    server.expect(200, "POST", &format!("{path}/receive?max=2&ack=true"), "").await;
+    assert_lag(&server, "filtered", 10_000, false).await;
 
     // An expired message leaves a hole in the seqs.
-    send(&running, "topics/t", &json!({"value": "x", "ttl": "1s"}), 1).await;
-    wait::until("the message expires", async || read(&running, "topics/t").await["messages"] == 10_002).await;
-    assert_lag(&running, "all", 10_001, true).await;
+    send(&server, "topics/t", &json!({"value": "x", "ttl": "1s"}), 1).await;
+    wait::until("the message expires", async || read(&server, "topics/t").await["messages"] == 10_002).await;
+    assert_lag(&server, "all", 10_001, true).await;
 }
 
 #[tokio::test]
 async fn lag_leaves_out_replaced_messages() {
-    let running = start_in_real_time(|_| {}).await;
-    running.expect(201, "PUT", "/v1/topics/t", r#"{"max_per_key":1}"#).await;
-    running.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    let server = start_in_real_time(|_| {}).await;
+    server.expect(201, "PUT", "/v1/topics/t", r#"{"max_per_key":1}"#).await;
+    server.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
     for key in ["a", "b", "c", "c"] {
-        send(&running, "topics/t", &json!({"value": "x", "key": key}), 1).await;
+        send(&server, "topics/t", &json!({"value": "x", "key": key}), 1).await;
     }
-    assert_lag(&running, "s", 3, false).await;
-    running.expect(200, "POST", "/v1/topics/t/subscriptions/s/receive", "").await;
-    assert_lag(&running, "s", 2, false).await;
+    assert_lag(&server, "s", 3, false).await;
+    server.expect(200, "POST", "/v1/topics/t/subscriptions/s/receive", "").await;
+    assert_lag(&server, "s", 2, false).await;
 }
 
 #[tokio::test]
 async fn lag_leaves_out_dead_letters_that_came_back() {
-    let running = start_in_real_time(|_| {}).await;
-    running.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
-    running.expect(201, "PUT", "/v1/topics/t.dead/subscriptions/back", r#"{"dead_letter":"t"}"#).await;
-    send(&running, "topics/t", &json!({"value": "x"}), 3).await;
-    dead_letter(&running, "topics/t/subscriptions/s").await;
-    dead_letter(&running, "topics/t.dead/subscriptions/back").await;
-    assert_lag(&running, "s", 2, false).await;
+    let server = start_in_real_time(|_| {}).await;
+    server.expect(201, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    server.expect(201, "PUT", "/v1/topics/t.dead/subscriptions/back", r#"{"dead_letter":"t"}"#).await;
+    send(&server, "topics/t", &json!({"value": "x"}), 3).await;
+    dead_letter(&server, "topics/t/subscriptions/s").await;
+    dead_letter(&server, "topics/t.dead/subscriptions/back").await;
+    assert_lag(&server, "s", 2, false).await;
 }

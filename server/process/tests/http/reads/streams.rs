@@ -10,10 +10,10 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn idle_streams_get_progress_frames() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut quiet =
-        Frames::open(running.address, "GET", "/v1/kv?prefix=quiet/&watch=true&heartbeat=1s", &[]).await;
+        Frames::open(server.address, "GET", "/v1/kv?prefix=quiet/&watch=true&heartbeat=1s", &[]).await;
     assert_eq!(quiet.frame().await["type"], "snapshot");
     assert_eq!(quiet.frame().await["type"], "synced");
     client.put("/v1/kv/other", b"1").await;
@@ -26,15 +26,15 @@ async fn idle_streams_get_progress_frames() {
 
 #[tokio::test]
 async fn many_watchers_get_every_change_once_in_order() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let mut streams = Vec::new();
     for _ in 0..20 {
         let mut stream =
-            Frames::open(running.address, "GET", "/v1/kv?prefix=w/&watch=true&initial=false", &[]).await;
+            Frames::open(server.address, "GET", "/v1/kv?prefix=w/&watch=true&initial=false", &[]).await;
         assert_eq!(stream.frame().await["type"], "synced");
         streams.push(stream);
     }
-    let address = running.address;
+    let address = server.address;
     let writers: Vec<_> = (0..4)
         .map(|writer| {
             tokio::spawn(async move {
@@ -72,9 +72,9 @@ async fn many_watchers_get_every_change_once_in_order() {
 
 #[tokio::test]
 async fn a_reader_behind_compaction_is_notified_and_resumes() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    let mut slow = Frames::open(running.address, "GET", "/v1/kv?watch=true&initial=false", &[]).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
+    let mut slow = Frames::open(server.address, "GET", "/v1/kv?watch=true&initial=false", &[]).await;
     assert_eq!(slow.frame().await["type"], "synced");
     // More than the sockets hold, so that the stream stands still while history goes on.
     let value = vec![b'x'; 256 * 1024];
@@ -95,7 +95,7 @@ async fn a_reader_behind_compaction_is_notified_and_resumes() {
     assert_eq!(lagged["revision"], last);
     assert!(slow.line().await.is_none(), "the stream ends");
     let mut again =
-        Frames::open(running.address, "GET", &format!("/v1/kv?watch=true&after={last}"), &[]).await;
+        Frames::open(server.address, "GET", &format!("/v1/kv?watch=true&after={last}"), &[]).await;
     let gap = again.frame().await;
     assert_eq!((&gap["type"], &gap["from"]), (&"gap".into(), &last.into()));
     assert_eq!(again.frame().await["type"], "snapshot");
@@ -103,8 +103,8 @@ async fn a_reader_behind_compaction_is_notified_and_resumes() {
 
 #[tokio::test]
 async fn history_beyond_the_configured_count_is_compacted_automatically() {
-    let running = start(|config| config.history_count = 5.into()).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.history_count = 5.into()).await;
+    let mut client = Client::connect(server.address).await;
     for n in 0..10 {
         assert_eq!(client.put(&format!("/v1/kv/k{n}"), b"x").await.status, 201);
     }
@@ -112,19 +112,19 @@ async fn history_beyond_the_configured_count_is_compacted_automatically() {
         client.get("/v1/cluster").await.json()["compact_revision"] == 5
     })
     .await;
-    let mut watch = Frames::open(running.address, "GET", "/v1/kv?watch=true&after=1", &[]).await;
+    let mut watch = Frames::open(server.address, "GET", "/v1/kv?watch=true&after=1", &[]).await;
     assert_eq!(watch.frame().await, serde_json::json!({"type": "gap", "from": 1, "to": 5}));
 }
 
 #[tokio::test]
 async fn a_watch_from_a_future_revision_skips_the_changes_up_to_it() {
-    let running = start(|_| {}).await;
-    let now = running.expect(201, "PUT", "/v1/kv/k", "0").await.json()["revision"].as_u64().unwrap();
+    let server = start(|_| {}).await;
+    let now = server.expect(201, "PUT", "/v1/kv/k", "0").await.json()["revision"].as_u64().unwrap();
     let path = format!("/v1/kv?prefix=k&watch=true&after={}&initial=false&heartbeat=1s", now + 2);
-    let mut watch = Frames::open(running.address, "GET", &path, &[]).await;
+    let mut watch = Frames::open(server.address, "GET", &path, &[]).await;
     assert_eq!(watch.head.status, 200);
     for n in 1..=4 {
-        running.expect(200, "PUT", "/v1/kv/k", n.to_string()).await;
+        server.expect(200, "PUT", "/v1/kv/k", n.to_string()).await;
     }
     let mut revisions = Vec::new();
     while revisions.len() < 2 {
@@ -139,14 +139,14 @@ async fn a_watch_from_a_future_revision_skips_the_changes_up_to_it() {
 /// Unread frames are dropped when they use too much memory, and rebuilt when the client resumes reading.
 #[tokio::test]
 async fn a_dropped_frame_is_rebuilt() {
-    let running = start(|config| config.max_unsent = Some("2MiB".parse().unwrap())).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_unsent = Some("2MiB".parse().unwrap())).await;
+    let mut client = Client::connect(server.address).await;
     let value = |key: usize| vec![b'a' + u8::try_from(key).unwrap(); 1 << 20];
     let mut streams = Vec::new();
     for key in 0..6 {
         assert!(client.put(&format!("/v1/kv/large/{key}"), &value(key)).await.status < 300);
         let path = format!("/v1/kv/large/{key}?watch=true");
-        let mut stream = Frames::open(running.address, "GET", &path, &[]).await;
+        let mut stream = Frames::open(server.address, "GET", &path, &[]).await;
         if key % 2 == 1 {
             // Half of them wait for a change, the others for the rest of the snapshot.
             assert_eq!(stream.frame().await["type"], "snapshot");
@@ -173,12 +173,12 @@ async fn a_dropped_frame_is_rebuilt() {
 /// A partly sent frame that was dropped and compacted cannot be rebuilt. The stream aborts, and the client resumes.
 #[tokio::test]
 async fn a_dropped_and_compacted_frame_aborts_the_stream() {
-    let running = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
+    let mut client = Client::connect(server.address).await;
     let mut streams = Vec::new();
     for key in 0..2 {
         let path = format!("/v1/kv/large/{key}?watch=true&initial=false");
-        let mut stream = Frames::open(running.address, "GET", &path, &[]).await;
+        let mut stream = Frames::open(server.address, "GET", &path, &[]).await;
         assert_eq!(stream.frame().await["type"], "synced");
         assert!(client.put(&format!("/v1/kv/large/{key}"), &vec![b'x'; 1 << 20]).await.status < 300);
         streams.push(stream);
@@ -193,14 +193,14 @@ async fn a_dropped_and_compacted_frame_aborts_the_stream() {
 /// A response cannot be rebuilt, so dropping it aborts it. A single request is always accepted.
 #[tokio::test]
 async fn unread_large_responses_use_bounded_memory() {
-    let running = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_unsent = Some("1KiB".parse().unwrap())).await;
+    let mut client = Client::connect(server.address).await;
     for key in 0..2 {
         assert!(client.put(&format!("/v1/kv/l/{key}"), &vec![b'x'; 1 << 20]).await.status < 300);
     }
     let list = crate::support::client::request("GET", "/v1/kv?prefix=l/", &[], b"");
-    let mut slow = Client::connect(running.address).await;
-    let mut quick = Client::connect(running.address).await;
+    let mut slow = Client::connect(server.address).await;
+    let mut quick = Client::connect(server.address).await;
     slow.send(&list).await;
     let length: usize = slow.head().await.unwrap().header("content-length").unwrap().parse().unwrap();
     assert!(length > 2 << 20);
@@ -219,14 +219,14 @@ async fn unread_large_responses_use_bounded_memory() {
 
 #[tokio::test]
 async fn large_snapshots_come_in_chunks() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for batch in 0..5 {
         let puts: Vec<String> =
             (0..120).map(|i| format!(r#"{{"op":"put","key":"s/{batch}/{i:03}","value":"v"}}"#)).collect();
         client.post("/v1/txn", format!(r#"{{"then":[{}]}}"#, puts.join(",")).as_bytes()).await;
     }
-    let mut stream = Frames::open(running.address, "GET", "/v1/kv?prefix=s/&watch=true", &[]).await;
+    let mut stream = Frames::open(server.address, "GET", "/v1/kv?prefix=s/&watch=true", &[]).await;
     // A change behind the snapshot is no part of it.
     let first = stream.frame().await;
     client.put("/v1/kv/s/9/last", b"late").await;
@@ -250,8 +250,8 @@ async fn large_snapshots_come_in_chunks() {
 
 #[tokio::test]
 async fn shutdown_sends_bye_and_responds_to_waiters() {
-    let running = start(|config| config.shutdown_grace = "5s".parse().unwrap()).await;
-    let address = running.address;
+    let server = start(|config| config.shutdown_grace = "5s".parse().unwrap()).await;
+    let address = server.address;
     let mut watch = Frames::open(address, "GET", "/v1/kv?watch=true&initial=false", &[]).await;
     let synced = watch.frame().await;
     let mut held = Frames::open(address, "POST", "/v1/locks/door/acquire?hold=true&ttl=30s", &[]).await;
@@ -262,10 +262,10 @@ async fn shutdown_sends_bye_and_responds_to_waiters() {
         .await;
     let mut poll = Client::connect(address).await;
     poll.send(&crate::support::client::request("GET", "/v1/kv/none?wait=60s", &[], b"")).await;
-    running.until_parked(2).await;
+    server.until_parked(2).await;
 
     let began = Instant::now();
-    running.server.stop().await;
+    server.stop().await;
     assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
     let frame = loop {
         let frame = watch.frame().await;
@@ -287,11 +287,11 @@ async fn shutdown_sends_bye_and_responds_to_waiters() {
 
 #[tokio::test]
 async fn every_resource_type_can_be_watched_by_name() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for family in ["kv", "sessions"].iter().chain(coracle_recipes::RECIPE_NAMES) {
         let mut frames =
-            Frames::open(running.address, "GET", &format!("/v1/events?family={family}"), &[]).await;
+            Frames::open(server.address, "GET", &format!("/v1/events?family={family}"), &[]).await;
         assert_eq!(frames.frame().await["type"], "synced", "{family}");
     }
     let unknown = client.get("/v1/events?family=flocks").await;
@@ -300,13 +300,13 @@ async fn every_resource_type_can_be_watched_by_name() {
 
 #[tokio::test]
 async fn a_stream_that_reaches_its_limit_reports_its_revision() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for key in ["color", "other", "other"] {
         client.put(&format!("/v1/kv/{key}"), b"1").await;
     }
     let path = "/v1/kv/color?watch=true&after=0&limit=1";
-    let mut frames = Frames::open(running.address, "GET", path, &[]).await;
+    let mut frames = Frames::open(server.address, "GET", path, &[]).await;
     assert_eq!(frames.frame().await["revision"], 1);
     let bye = frames.frame().await;
     assert_eq!((&bye["type"], &bye["revision"]), (&"bye".into(), &3.into()));
@@ -314,7 +314,7 @@ async fn a_stream_that_reaches_its_limit_reports_its_revision() {
     client.post("/v1/topics/paint.red/messages", b"1").await;
     client.put("/v1/kv/other", b"2").await;
     let path = "/v1/topics/paint.*/messages?watch=true&from=first&limit=1";
-    let mut frames = Frames::open(running.address, "GET", path, &[]).await;
+    let mut frames = Frames::open(server.address, "GET", path, &[]).await;
     assert_eq!(frames.frame().await["after"], 4);
     let bye = frames.frame().await;
     assert_eq!((&bye["type"], &bye["after"]), (&"bye".into(), &5.into()));
@@ -322,18 +322,18 @@ async fn a_stream_that_reaches_its_limit_reports_its_revision() {
 
 #[tokio::test]
 async fn a_stream_that_ends_within_its_snapshot_resumes_from_the_start() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for at in 0..300 {
         client.put(&format!("/v1/kv/many/{at}"), b"1").await;
     }
     let path = "/v1/kv?prefix=many/&watch=true&limit=";
-    let mut frames = Frames::open(running.address, "GET", &format!("{path}1"), &[]).await;
+    let mut frames = Frames::open(server.address, "GET", &format!("{path}1"), &[]).await;
     assert_eq!(frames.frame().await["more"], true);
     let bye = frames.frame().await;
     assert_eq!((&bye["type"], &bye["revision"]), (&"bye".into(), &0.into()));
 
-    let mut frames = Frames::open(running.address, "GET", &format!("{path}2"), &[]).await;
+    let mut frames = Frames::open(server.address, "GET", &format!("{path}2"), &[]).await;
     let first = frames.frame().await;
     let second = frames.frame().await;
     let bye = frames.frame().await;

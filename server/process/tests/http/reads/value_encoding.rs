@@ -16,8 +16,8 @@ const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
 /// JSON that a stock parser does not reproduce.
 const STORED: &str = r#"{"id": 9007199254740993,"price":1.10}"#;
 
-async fn store(running: &TestServer, method: &str, path: &str, body: &str) {
-    let response = Client::connect(running.address).await.call(method, path, JSON, body.as_bytes()).await;
+async fn store(server: &TestServer, method: &str, path: &str, body: &str) {
+    let response = Client::connect(server.address).await.call(method, path, JSON, body.as_bytes()).await;
     assert!(response.status < 300, "{path}: {}", response.text());
 }
 
@@ -42,18 +42,18 @@ async fn first_value(frames: &mut Frames) -> String {
 
 #[tokio::test]
 async fn every_response_and_stream_can_use_base64() {
-    let running = start(|_| {}).await;
-    let session = running.session().await;
+    let server = start(|_| {}).await;
+    let session = server.session().await;
     let queue = format!(r#"{{"kind":"barrier","barrier":{{"size":2,"finalizer":{{"value":{STORED}}}}}}}"#);
-    store(&running, "PUT", "/v1/queues/barrier", &queue).await;
-    store(&running, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
-    store(&running, "PUT", "/v1/kv/k", STORED).await;
-    store(&running, "POST", &format!("/v1/elections/e/campaign?session={session}"), STORED).await;
-    store(&running, "PUT", &format!("/v1/groups/g/members/m?session={session}"), STORED).await;
+    store(&server, "PUT", "/v1/queues/barrier", &queue).await;
+    store(&server, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    store(&server, "PUT", "/v1/kv/k", STORED).await;
+    store(&server, "POST", &format!("/v1/elections/e/campaign?session={session}"), STORED).await;
+    store(&server, "PUT", &format!("/v1/groups/g/members/m?session={session}"), STORED).await;
     for path in ["/v1/queues/q/messages", "/v1/topics/t/messages"].repeat(2) {
-        store(&running, "POST", path, STORED).await;
+        store(&server, "POST", path, STORED).await;
     }
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     let id = client.get("/v1/queues/q/messages").await.json()["items"][0]["id"].clone();
     let message = format!("/v1/queues/q/messages/{}?", id.as_str().unwrap());
     let watchable = [
@@ -89,7 +89,7 @@ async fn every_response_and_stream_can_use_base64() {
     for (method, path) in
         snapshots.into_iter().chain(changes).chain(others.map(|(it, path)| (it, path.into())))
     {
-        let mut frames = Frames::open(running.address, method, &path, AS_BASE64).await;
+        let mut frames = Frames::open(server.address, method, &path, AS_BASE64).await;
         assert_base64(&path, &first_value(&mut frames).await);
     }
     let headers = [AS_BASE64, JSON].concat();
@@ -106,17 +106,17 @@ async fn every_response_and_stream_can_use_base64() {
 
 #[tokio::test]
 async fn responses_after_a_wait_use_base64() {
-    let running = start(|_| {}).await;
-    store(&running, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
+    let server = start(|_| {}).await;
+    store(&server, "PUT", "/v1/topics/t/subscriptions/s", "{}").await;
     for (method, wait, write_method, write) in [
         ("GET", "/v1/kv/k?format=json&wait=1m", "PUT", "/v1/kv/k"),
         ("POST", "/v1/queues/q/receive?wait=1m", "POST", "/v1/queues/q/messages"),
         ("POST", "/v1/topics/t/subscriptions/s/receive?wait=1m", "POST", "/v1/topics/t/messages"),
     ] {
-        let mut client = Client::connect(running.address).await;
+        let mut client = Client::connect(server.address).await;
         let waiting = tokio::spawn(async move { client.call(method, wait, AS_BASE64, b"").await });
-        running.until_parked(1).await;
-        store(&running, write_method, write, STORED).await;
+        server.until_parked(1).await;
+        store(&server, write_method, write, STORED).await;
         assert_base64(wait, &waiting.await.unwrap().text());
     }
 }
@@ -125,15 +125,15 @@ async fn responses_after_a_wait_use_base64() {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn large_responses_use_base64() {
-    let running = start(|_| {}).await;
-    let session = running.session().await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let session = server.session().await;
+    let mut client = Client::connect(server.address).await;
     for member in 0..510 {
         let path = format!("/v1/groups/g/members/{member}?session={session}");
         assert_eq!(client.call("PUT", &path, JSON, STORED.as_bytes()).await.status, 201);
     }
     assert_base64("group", &client.call("GET", "/v1/groups/g", AS_BASE64, b"").await.text());
-    let mut frames = Frames::open(running.address, "GET", "/v1/groups/g?watch=true", AS_BASE64).await;
+    let mut frames = Frames::open(server.address, "GET", "/v1/groups/g?watch=true", AS_BASE64).await;
     assert_base64("snapshot", &first_value(&mut frames).await);
 
     let large = "x".repeat(1_000_000);
@@ -143,25 +143,25 @@ async fn large_responses_use_base64() {
     assert_eq!(results.matches(&BASE64.encode(&large)).count(), 3);
     // Watches share large frames, but only with watches that have the same encoding.
     for (headers, field) in [(&[][..], "value"), (AS_BASE64, "value_base64"), (&[], "value")] {
-        let mut frames = Frames::open(running.address, "GET", "/v1/kv/large?watch=true", headers).await;
+        let mut frames = Frames::open(server.address, "GET", "/v1/kv/large?watch=true", headers).await;
         assert!(frames.frame().await["items"][0][field].is_string(), "{field}");
     }
 }
 
 #[tokio::test]
 async fn the_encoding_is_validated_and_may_change_in_a_retry() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let unknown = client.call("GET", "/v1/kv?prefix=", &[("Coracle-Values", "hex")], b"").await;
     assert_eq!(unknown.code(), "invalid_argument");
     assert_eq!(client.get("/v1/kv?prefix=&values=hex").await.code(), "invalid_argument");
-    store(&running, "POST", "/v1/queues/q/messages", STORED).await;
+    store(&server, "POST", "/v1/queues/q/messages", STORED).await;
     assert!(client.post("/v1/queues/q/receive?idempotency_key=k", b"").await.text().contains(STORED));
     assert_base64(
         "retry",
         &client.post("/v1/queues/q/receive?idempotency_key=k&values=base64", b"").await.text(),
     );
-    store(&running, "PUT", "/v1/kv/k", STORED).await;
+    store(&server, "PUT", "/v1/kv/k", STORED).await;
     assert_eq!(client.call("GET", "/v1/kv/k", AS_BASE64, b"").await.text(), STORED);
 }
 
@@ -199,7 +199,7 @@ fn operations_that_return_values_document_the_parameter() {
 #[tokio::test]
 async fn streams_escape_unicode_line_separators() {
     const SEPARATORS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let text = String::from_iter(SEPARATORS);
     // The second text is large enough to be packed.
     let values = [
@@ -207,7 +207,7 @@ async fn streams_escape_unicode_line_separators() {
         (format!("{text}\u{1}").repeat(20_000), &[]),
         (format!("[\"{text}\"]"), JSON),
     ];
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     for (value, headers) in values {
         let key = "/v1/kv/a%E2%80%A8b";
         let revision = client.call("PUT", key, headers, value.as_bytes()).await.json()["revision"].clone();
@@ -221,7 +221,7 @@ async fn streams_escape_unicode_line_separators() {
             ("GET", "/v1/topics/t/messages?watch=true&from=last"),
             ("POST", &format!("/v1/queues/q{revision}/receive?hold=true")),
         ] {
-            let line = first_value(&mut Frames::open(running.address, method, path, &[]).await).await;
+            let line = first_value(&mut Frames::open(server.address, method, path, &[]).await).await;
             assert!(!line.contains(SEPARATORS), "{path}");
             assert!(line.contains(r"\u0085\u2028\u2029"), "{path}");
             let received =

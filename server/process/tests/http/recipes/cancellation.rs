@@ -28,8 +28,8 @@ const TTL: Span = match Span::from_secs(60) {
     None => panic!("a minute is a span"),
 };
 
-fn app(running: &TestServer) -> App {
-    App::new(running.server.node().clone(), Config::default())
+fn app(server: &TestServer) -> App {
+    App::new(server.node().clone(), Config::default())
 }
 
 fn caller(app: &App, key: Option<&str>) -> Caller {
@@ -77,9 +77,9 @@ async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) 
 
 #[tokio::test]
 async fn a_canceled_receive_holds_no_messages() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let path = format!("/v1/queues/jobs{count}");
         let mut answer = waiting(&app, &format!("jobs{count}"), None, Vec::new()).await;
@@ -105,9 +105,9 @@ async fn a_canceled_receive_holds_no_messages() {
 
 #[tokio::test]
 async fn a_retry_gets_the_messages_of_the_canceled_receive() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let mut answer = waiting(&app, &queue, Some(&queue), Vec::new()).await;
@@ -125,9 +125,9 @@ async fn a_retry_gets_the_messages_of_the_canceled_receive() {
 
 #[tokio::test]
 async fn a_canceled_acquire_does_not_hold_the_lock() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let path = format!("/v1/locks/door{count}");
         let held = client.post(&format!("{path}/acquire?ttl=1m"), b"").await.json();
@@ -170,9 +170,9 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
 
 #[tokio::test]
 async fn an_error_after_settling_receipts_does_not_report_no_effect() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     for count in 1.. {
         let queue = format!("jobs{count}");
         let messages = format!("/v1/queues/{queue}/messages");
@@ -199,9 +199,9 @@ async fn an_error_after_settling_receipts_does_not_report_no_effect() {
 
 #[tokio::test]
 async fn an_item_released_between_reads_is_reported() {
-    let running = start(|_| {}).await;
-    let app = app(&running);
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let app = app(&server);
+    let mut client = Client::connect(server.address).await;
     let settings = br#"{"kind":"barrier","barrier":{"size":2}}"#;
     assert_eq!(client.put("/v1/queues/parts", settings).await.status, 201);
     let message = Message {

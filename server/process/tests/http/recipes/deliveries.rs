@@ -16,15 +16,15 @@ const SOURCES: [(&str, &str); 2] =
 
 /// Starts a server whose queue and subscription have a visibility timeout of an hour, and this many messages.
 async fn start_with_messages(count: usize) -> (TestServer, Client) {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     for (source, send) in SOURCES {
-        running.expect(201, "PUT", source, r#"{"visibility":"1h"}"#).await;
+        server.expect(201, "PUT", source, r#"{"visibility":"1h"}"#).await;
         for _ in 0..count {
-            running.expect(201, "POST", send, "job").await;
+            server.expect(201, "POST", send, "job").await;
         }
     }
-    let client = Client::connect(running.address).await;
-    (running, client)
+    let client = Client::connect(server.address).await;
+    (server, client)
 }
 
 /// Returns the `valid_for` of the first item.
@@ -44,7 +44,7 @@ fn receipt(body: &Value) -> &str {
 
 #[tokio::test]
 async fn deliveries_and_renewals_have_their_time_left() {
-    let (running, mut client) = start_with_messages(3).await;
+    let (server, mut client) = start_with_messages(3).await;
     for (source, _) in SOURCES {
         let received = client.post(&format!("{source}/receive"), b"").await.json();
         assert_nearly(time_left(&received), HOUR);
@@ -59,7 +59,7 @@ async fn deliveries_and_renewals_have_their_time_left() {
         );
 
         let path = format!("{source}/receive?hold=true&visibility=3h");
-        let mut frames = Frames::open(running.address, "POST", &path, &[]).await;
+        let mut frames = Frames::open(server.address, "POST", &path, &[]).await;
         let delivered = loop {
             let frame = frames.frame().await;
             if frame["type"] == "delivered" {
@@ -96,8 +96,8 @@ async fn a_replay_has_the_time_that_is_left_now() {
 
 #[tokio::test]
 async fn deliveries_without_a_timeout_have_no_time_left() {
-    let (running, mut client) = start_with_messages(3).await;
-    let session = running.session().await;
+    let (server, mut client) = start_with_messages(3).await;
+    let session = server.session().await;
     for (source, _) in SOURCES {
         for how in [&*format!("session={session}"), "ack=true"] {
             assert_eq!(time_left(&client.post(&format!("{source}/receive?{how}"), b"").await.json()), None);
@@ -111,13 +111,13 @@ async fn deliveries_without_a_timeout_have_no_time_left() {
 
 #[tokio::test]
 async fn a_delivery_ends_with_its_session_even_if_it_has_time_left() {
-    let (running, mut client) = start_with_messages(1).await;
+    let (server, mut client) = start_with_messages(1).await;
     for (source, _) in SOURCES {
-        let session = running.session().await;
+        let session = server.session().await;
         let received =
             client.post(&format!("{source}/receive?session={session}&visibility=9h"), b"").await.json();
         assert_nearly(time_left(&received), 9 * HOUR);
-        running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+        server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
         let ack = client.post(&format!("{source}/ack?receipt={}", receipt(&received)), b"").await;
         assert_eq!(ack.code(), "receipt_stale");
     }
@@ -125,9 +125,9 @@ async fn a_delivery_ends_with_its_session_even_if_it_has_time_left() {
 
 #[tokio::test]
 async fn a_session_can_requeue_deliveries_whose_response_was_lost() {
-    let (running, mut client) = start_with_messages(2).await;
-    let session = running.session().await;
-    let other = running.session().await;
+    let (server, mut client) = start_with_messages(2).await;
+    let session = server.session().await;
+    let other = server.session().await;
     for (source, _) in SOURCES {
         let lost = client.post(&format!("{source}/receive?session={session}"), b"").await.json();
         client.post(&format!("{source}/receive?session={other}"), b"").await;
@@ -142,7 +142,7 @@ async fn a_session_can_requeue_deliveries_whose_response_was_lost() {
     }
     let unknown = client.get(&format!("/v1/topics/t/subscriptions/none/receipts?session={session}")).await;
     assert_eq!(unknown.code(), "subscription_not_found");
-    running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
     for (source, _) in SOURCES {
         assert_eq!(
             client.get(&format!("{source}/receipts?session={session}")).await.code(),

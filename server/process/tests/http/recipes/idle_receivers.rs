@@ -13,149 +13,149 @@ fn keeping(session: &str, query: &str) -> String {
     format!("/v1/queues/jobs/receive?keep=true&session={session}&{query}")
 }
 
-fn revision(running: &TestServer) -> u64 {
-    running.state().0.0
+fn revision(server: &TestServer) -> u64 {
+    server.state().0.0
 }
 
 fn values(received: &Value) -> Value {
     received["items"].as_array().unwrap().iter().map(|item| item["value"].clone()).collect()
 }
 
-async fn receive(running: &TestServer, path: &str) -> Value {
-    values(&running.expect(200, "POST", path, "").await.json())
+async fn receive(server: &TestServer, path: &str) -> Value {
+    values(&server.expect(200, "POST", path, "").await.json())
 }
 
-async fn receive_with_key(running: &TestServer, path: &str, key: &str) -> Value {
-    let mut client = Client::connect(running.address).await;
+async fn receive_with_key(server: &TestServer, path: &str, key: &str) -> Value {
+    let mut client = Client::connect(server.address).await;
     let response = client.call("POST", path, &[("Idempotency-Key", key)], b"").await;
     assert_eq!(response.status, 200, "{}", response.text());
     values(&response.json())
 }
 
 /// Starts a receive with an idempotency key, and returns once it waits.
-async fn start_waiting(running: &TestServer, path: String, key: &'static str) -> JoinHandle<Value> {
-    let mut client = Client::connect(running.address).await;
-    let parked = running.parked().await;
+async fn start_waiting(server: &TestServer, path: String, key: &'static str) -> JoinHandle<Value> {
+    let mut client = Client::connect(server.address).await;
+    let parked = server.parked().await;
     let waiting = tokio::spawn(async move {
         values(&client.call("POST", &path, &[("Idempotency-Key", key)], b"").await.json())
     });
-    running.until_parked(parked + 1).await;
+    server.until_parked(parked + 1).await;
     waiting
 }
 
-async fn send(running: &TestServer, text: &str) {
-    running.expect(201, "POST", "/v1/queues/jobs/messages", text).await;
+async fn send(server: &TestServer, text: &str) {
+    server.expect(201, "POST", "/v1/queues/jobs/messages", text).await;
 }
 
-async fn waiting_receivers(running: &TestServer) -> Value {
-    running.expect(200, "GET", "/v1/queues/jobs", "").await.json()["waiting"].clone()
+async fn waiting_receivers(server: &TestServer) -> Value {
+    server.expect(200, "GET", "/v1/queues/jobs", "").await.json()["waiting"].clone()
 }
 
 async fn start_with_queue() -> TestServer {
-    let running = start(|_| {}).await;
-    running.expect(201, "PUT", "/v1/queues/jobs", "{}").await;
-    running
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/queues/jobs", "{}").await;
+    server
 }
 
 #[tokio::test]
 async fn continued_waits_write_nothing_beside_unrelated_writes() {
     for receivers in [2, 20] {
-        let running = start_with_queue().await;
-        running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+        let server = start_with_queue().await;
+        server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
         let mut paths = Vec::new();
         for _ in 0..receivers {
-            let session = running.session().await;
+            let session = server.session().await;
             paths.push(keeping(&session, "wait=10ms"));
             paths.push(format!("{SUBSCRIPTION}/receive?session={session}&wait=10ms"));
         }
         for path in &paths {
-            assert_eq!(receive(&running, path).await, json!([]));
+            assert_eq!(receive(&server, path).await, json!([]));
         }
-        let before = revision(&running);
+        let before = revision(&server);
         for (index, path) in paths.iter().enumerate() {
             let key = index.to_string();
-            assert_eq!(receive_with_key(&running, path, &key).await, json!([]));
+            assert_eq!(receive_with_key(&server, path, &key).await, json!([]));
             // A log entry would have used up the idempotency key, even if it changed nothing.
-            let mut client = Client::connect(running.address).await;
+            let mut client = Client::connect(server.address).await;
             let put = client.call("PUT", &format!("/v1/kv/{key}"), &[("Idempotency-Key", &key)], b"x").await;
             assert_eq!(put.status, 201, "{path}: {}", put.text());
         }
-        assert_eq!(revision(&running) - before, paths.len() as u64, "only the puts");
+        assert_eq!(revision(&server) - before, paths.len() as u64, "only the puts");
     }
 }
 
 #[tokio::test]
 async fn a_kept_position_is_served_before_later_arrivals() {
-    let running = start_with_queue().await;
-    let early = running.session().await;
-    let late = running.session().await;
-    receive(&running, &keeping(&early, "wait=10ms")).await;
-    let late = start_waiting(&running, keeping(&late, "wait=1m"), "late").await;
-    let early = start_waiting(&running, keeping(&early, "wait=1m&max=5"), "early").await;
-    send(&running, "first").await;
-    send(&running, "second").await;
+    let server = start_with_queue().await;
+    let early = server.session().await;
+    let late = server.session().await;
+    receive(&server, &keeping(&early, "wait=10ms")).await;
+    let late = start_waiting(&server, keeping(&late, "wait=1m"), "late").await;
+    let early = start_waiting(&server, keeping(&early, "wait=1m&max=5"), "early").await;
+    send(&server, "first").await;
+    send(&server, "second").await;
     assert_eq!((early.await.unwrap(), late.await.unwrap()), (json!(["first"]), json!(["second"])));
 }
 
 #[tokio::test]
 async fn a_message_between_two_requests_goes_to_the_second_and_to_its_retry() {
-    let running = start_with_queue().await;
-    let session = running.session().await;
-    receive(&running, &keeping(&session, "wait=10ms")).await;
-    send(&running, "first").await;
-    send(&running, "second").await;
+    let server = start_with_queue().await;
+    let session = server.session().await;
+    receive(&server, &keeping(&session, "wait=10ms")).await;
+    send(&server, "first").await;
+    send(&server, "second").await;
     for _ in 0..2 {
-        assert_eq!(receive_with_key(&running, &keeping(&session, "wait=1m"), "key").await, json!(["first"]));
+        assert_eq!(receive_with_key(&server, &keeping(&session, "wait=1m"), "key").await, json!(["first"]));
     }
 }
 
 #[tokio::test]
 async fn a_position_with_other_options_is_replaced() {
-    let running = start_with_queue().await;
-    let session = running.session().await;
+    let server = start_with_queue().await;
+    let session = server.session().await;
     for options in ["max=5", "max=2", "max=2&visibility=1m", "max=2&visibility=1m&ack=true", "max=9"] {
-        let before = revision(&running);
-        receive(&running, &keeping(&session, &format!("wait=10ms&{options}"))).await;
-        assert!(revision(&running) > before, "{options}");
-        assert_eq!(waiting_receivers(&running).await, 1, "{options}");
+        let before = revision(&server);
+        receive(&server, &keeping(&session, &format!("wait=10ms&{options}"))).await;
+        assert!(revision(&server) > before, "{options}");
+        assert_eq!(waiting_receivers(&server).await, 1, "{options}");
     }
-    send(&running, "first").await;
-    send(&running, "second").await;
-    assert_eq!(receive(&running, &keeping(&session, "wait=1m&max=1")).await, json!(["first"]));
+    send(&server, "first").await;
+    send(&server, "second").await;
+    assert_eq!(receive(&server, &keeping(&session, "wait=1m&max=1")).await, json!(["first"]));
 }
 
 #[tokio::test]
 async fn a_position_ends_with_a_receive_that_does_not_wait_or_with_its_session() {
-    let running = start_with_queue().await;
-    let session = running.session().await;
-    receive(&running, &keeping(&session, "wait=10ms")).await;
-    receive(&running, &keeping(&session, "max=1")).await;
-    assert_eq!(waiting_receivers(&running).await, 0);
+    let server = start_with_queue().await;
+    let session = server.session().await;
+    receive(&server, &keeping(&session, "wait=10ms")).await;
+    receive(&server, &keeping(&session, "max=1")).await;
+    assert_eq!(waiting_receivers(&server).await, 0);
 
-    receive(&running, &keeping(&session, "wait=10ms")).await;
-    running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
-    assert_eq!(waiting_receivers(&running).await, 0);
-    let rejected = running.expect(400, "POST", "/v1/queues/jobs/receive?keep=true&wait=1s&ttl=1m", "").await;
+    receive(&server, &keeping(&session, "wait=10ms")).await;
+    server.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+    assert_eq!(waiting_receivers(&server).await, 0);
+    let rejected = server.expect(400, "POST", "/v1/queues/jobs/receive?keep=true&wait=1s&ttl=1m", "").await;
     assert!(rejected.text().contains("requires session"), "{}", rejected.text());
 }
 
 #[tokio::test]
 async fn a_subscription_receive_that_began_idle_is_replayed() {
-    let running = start(|_| {}).await;
-    running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
     let path = format!("{SUBSCRIPTION}/receive?wait=1m");
-    receive(&running, &format!("{SUBSCRIPTION}/receive")).await;
-    let waiting = start_waiting(&running, path.clone(), "key").await;
-    running.expect(201, "POST", "/v1/topics/orders/messages", "paid").await;
+    receive(&server, &format!("{SUBSCRIPTION}/receive")).await;
+    let waiting = start_waiting(&server, path.clone(), "key").await;
+    server.expect(201, "POST", "/v1/topics/orders/messages", "paid").await;
     assert_eq!(waiting.await.unwrap(), json!(["paid"]));
-    assert_eq!(receive_with_key(&running, &path, "key").await, json!(["paid"]));
+    assert_eq!(receive_with_key(&server, &path, "key").await, json!(["paid"]));
 }
 
 #[tokio::test]
 async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
-    let running = start_with_queue().await;
-    running.expect(201, "PUT", SUBSCRIPTION, "{}").await;
-    let admin = TestPrincipal::anonymous(&running).enable_auth().await;
+    let server = start_with_queue().await;
+    server.expect(201, "PUT", SUBSCRIPTION, "{}").await;
+    let admin = TestPrincipal::anonymous(&server).enable_auth().await;
     let rules = ["read,write queues/*", "read topics/*", "read,write subscriptions/*"];
     let owner = admin.token_with_rules("a", &rules).await;
     let other = admin.token_with_rules("b", &rules).await;
@@ -175,16 +175,16 @@ async fn a_wait_that_writes_nothing_still_needs_its_own_session() {
 #[tokio::test]
 async fn an_idle_subscription_reports_no_gap_for_messages_that_its_filter_excludes() {
     for subject in ["orders", "*"] {
-        let running = start(|_| {}).await;
+        let server = start(|_| {}).await;
         let path = format!("/v1/topics/{subject}/subscriptions/billing");
-        running.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":40}"#).await;
-        running.expect(201, "PUT", &path, r#"{"filter":"mine"}"#).await;
+        server.expect(201, "PUT", "/v1/topics/orders", r#"{"max_messages":40}"#).await;
+        server.expect(201, "PUT", &path, r#"{"filter":"mine"}"#).await;
         for batch in 0..25 {
             let items: Vec<_> =
                 (0..40).map(|n| json!({ "value": "x", "key": format!("k{batch}-{n}") })).collect();
             let items = json!({ "items": items }).to_string();
-            running.expect(201, "POST", "/v1/topics/orders/messages?batch=true", items).await;
-            let received = running.expect(200, "POST", &format!("{path}/receive?wait=10ms"), "").await.json();
+            server.expect(201, "POST", "/v1/topics/orders/messages?batch=true", items).await;
+            let received = server.expect(200, "POST", &format!("{path}/receive?wait=10ms"), "").await.json();
             assert_eq!(received.get("gap"), None, "{subject}");
         }
     }

@@ -9,17 +9,17 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn max_token_protects_a_reader_that_joined_later() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let acquire = async || {
-        let granted = running.expect(200, "POST", "/v1/locks/data/acquire?ttl=1h&mode=shared", "").await;
+        let granted = server.expect(200, "POST", "/v1/locks/data/acquire?ttl=1h&mode=shared", "").await;
         granted.json()["token"].as_u64().unwrap()
     };
     let seen = acquire().await;
     let later = acquire().await;
-    let before = running.state();
-    let rejected = running.expect(412, "DELETE", &format!("/v1/locks/data?max_token={seen}"), "").await;
-    assert_eq!((rejected.code().as_str(), running.state()), ("fence_stale", before));
-    let broken = running.expect(200, "DELETE", &format!("/v1/locks/data?max_token={later}"), "").await;
+    let before = server.state();
+    let rejected = server.expect(412, "DELETE", &format!("/v1/locks/data?max_token={seen}"), "").await;
+    assert_eq!((rejected.code().as_str(), server.state()), ("fence_stale", before));
+    let broken = server.expect(200, "DELETE", &format!("/v1/locks/data?max_token={later}"), "").await;
     assert_eq!(broken.json()["broken"].as_array().unwrap().len(), 2);
 }
 
@@ -31,10 +31,10 @@ async fn a_request_for_several_locks_keeps_none_if_one_is_broken_before_it_respo
 }
 
 async fn break_one_lock_of_two(lifetime: &str, status: u16) {
-    let running = start(|_| {}).await;
-    running.expect(200, "POST", "/v1/locks/b/acquire?ttl=1h", "").await;
-    let path = format!("/v1/locks?wait=5m&{}", lifetime.replace("{session}", &running.session().await));
-    let waiting = running.expect(status, "POST", &path, r#"{"items":[{"name":"a"},{"name":"b"}]}"#);
+    let server = start(|_| {}).await;
+    server.expect(200, "POST", "/v1/locks/b/acquire?ttl=1h", "").await;
+    let path = format!("/v1/locks?wait=5m&{}", lifetime.replace("{session}", &server.session().await));
+    let waiting = server.expect(status, "POST", &path, r#"{"items":[{"name":"a"},{"name":"b"}]}"#);
 
     // The first break grants both locks. The second is in the same batch, so the waiter never sees that grant whole.
     let operation =
@@ -42,13 +42,13 @@ async fn break_one_lock_of_two(lifetime: &str, status: u16) {
     let action = Action::One(operation.encode());
     let command =
         Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
-    let break_once = || running.server.node().propose(&command, Instant::now() + TIMEOUT);
+    let break_once = || server.node().propose(&command, Instant::now() + TIMEOUT);
     let break_twice = async {
-        running.until_parked(1).await;
+        server.until_parked(1).await;
         let (first, second) = tokio::join!(break_once(), break_once());
         assert!(first.unwrap().result.is_ok());
         assert!(second.unwrap().result.is_ok());
     };
     tokio::join!(waiting, break_twice);
-    running.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
+    server.expect(200, "POST", "/v1/locks/a/acquire?ttl=1h", "").await;
 }

@@ -5,20 +5,20 @@ use crate::support::server::{start, start_in_real_time};
 #[tokio::test]
 async fn enclosing_sessions_count_from_feature_level_8() {
     for (hold_level, status) in [(false, 409), (true, 202)] {
-        let running = start_in_real_time(|config| config.hold_level = hold_level).await;
-        let outer = running.session().await;
-        let inner = running.session().await;
-        running.expect(200, "POST", &format!("/v1/locks/a/acquire?session={outer}"), "").await;
+        let server = start_in_real_time(|config| config.hold_level = hold_level).await;
+        let outer = server.session().await;
+        let inner = server.session().await;
+        server.expect(200, "POST", &format!("/v1/locks/a/acquire?session={outer}"), "").await;
         let path = format!("/v1/locks/a/acquire?session={inner}&within={outer}&wait=1ms&keep=true");
-        running.expect(status, "POST", &path, "").await;
+        server.expect(status, "POST", &path, "").await;
     }
 }
 
 #[tokio::test]
 async fn a_malformed_or_long_list_of_enclosing_sessions_is_rejected() {
-    let running = start(|_| {}).await;
-    let session = running.session().await;
+    let server = start(|_| {}).await;
+    let session = server.session().await;
     for within in ["x".to_owned(), format!("{session},"), [session.as_str(); 33].join(",")] {
-        running.expect(400, "POST", &format!("/v1/locks/a/acquire?ttl=1m&within={within}"), "").await;
+        server.expect(400, "POST", &format!("/v1/locks/a/acquire?ttl=1m&within={within}"), "").await;
     }
 }

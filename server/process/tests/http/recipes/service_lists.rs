@@ -14,18 +14,18 @@ use crate::support::server::{TestServer, start};
 /// More than a node reads without the cache.
 const INSTANCES: usize = 70;
 
-async fn register(running: &TestServer, id: usize) {
+async fn register(server: &TestServer, id: usize) {
     let instance =
         json!({ "address": "10.0.0.7", "port": 80, "tags": [if id < 10 { "few" } else { "many" }] });
-    running.expect(201, "PUT", &format!("/v1/services/web/instances/{id}"), instance.to_string()).await;
+    server.expect(201, "PUT", &format!("/v1/services/web/instances/{id}"), instance.to_string()).await;
 }
 
 async fn start_with_service() -> TestServer {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     for id in 0..INSTANCES {
-        register(&running, id).await;
+        register(&server, id).await;
     }
-    running
+    server
 }
 
 /// Encodes a list as the number of its instances.
@@ -44,12 +44,12 @@ impl ListEncoder for Count {
 #[tokio::test]
 async fn a_list_is_built_once_per_change_beside_unrelated_writes() {
     for readers in [5, 50] {
-        let running = start_with_service().await;
-        let app = App::new(running.server.node().clone(), Config::default());
+        let server = start_with_service().await;
+        let app = App::new(server.node().clone(), Config::default());
         for change in 1..=3 {
-            register(&running, INSTANCES + change).await;
+            register(&server, INSTANCES + change).await;
             for write in 0..2 {
-                running.expect(201, "PUT", &format!("/v1/kv/{change}-{write}"), "x").await;
+                server.expect(201, "PUT", &format!("/v1/kv/{change}-{write}"), "x").await;
                 let before = app.revision();
                 let expected = (INSTANCES + change).to_string();
                 let reads =
@@ -66,10 +66,10 @@ async fn a_list_is_built_once_per_change_beside_unrelated_writes() {
 
 #[tokio::test]
 async fn a_shared_list_has_the_latest_revision_instances_and_settings() {
-    let running = start_with_service().await;
+    let server = start_with_service().await;
     let read = async |query: &str| -> Value {
-        let before = running.state().0.0;
-        let response = running.expect(200, "GET", &format!("/v1/services/web{query}"), "").await;
+        let before = server.state().0.0;
+        let response = server.expect(200, "GET", &format!("/v1/services/web{query}"), "").await;
         let revision = response.json()["revision"].as_u64().unwrap();
         assert!(revision >= before, "{revision} {before}");
         assert_eq!(response.header("coracle-revision"), Some(&*revision.to_string()));
@@ -78,14 +78,14 @@ async fn a_shared_list_has_the_latest_revision_instances_and_settings() {
     let count = |list: Value| list["items"].as_array().unwrap().len();
     let first = read("").await;
     // The revision gets another digit.
-    while running.state().0.0 < 100 {
-        running.expect(201, "POST", "/v1/kv/unrelated/", "x").await;
+    while server.state().0.0 < 100 {
+        server.expect(201, "POST", "/v1/kv/unrelated/", "x").await;
     }
     assert_eq!(read("").await["items"], first["items"]);
     assert_eq!(count(read("?tag=few").await), 10);
 
-    running.expect(200, "DELETE", "/v1/services/web/instances/0", "").await;
+    server.expect(200, "DELETE", "/v1/services/web/instances/0", "").await;
     assert_eq!((count(read("").await), count(read("?tag=few").await)), (INSTANCES - 1, 9));
-    running.expect(201, "PUT", "/v1/services/web", r#"{"strategy":"random"}"#).await;
+    server.expect(201, "PUT", "/v1/services/web", r#"{"strategy":"random"}"#).await;
     assert_eq!(read("").await["strategy"], "random");
 }

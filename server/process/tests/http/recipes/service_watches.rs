@@ -78,8 +78,8 @@ async fn list(client: &mut Client, filter: &str) -> (ServiceCopy, u64) {
 
 #[tokio::test]
 async fn watches_agree_with_lists_at_every_revision() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (id, tag) in [("a", "blue"), ("b", "blue"), ("c", "red"), ("d", "red")] {
         register(&mut client, id, "passing", tag).await;
     }
@@ -100,12 +100,12 @@ async fn watches_agree_with_lists_at_every_revision() {
         ("config", "reset"),
     ] {
         match (subject, change) {
-            ("config", "reset") => drop(running.expect(200, "DELETE", "/v1/services/web", "").await),
+            ("config", "reset") => drop(server.expect(200, "DELETE", "/v1/services/web", "").await),
             ("config", settings) => {
                 assert!(client.put("/v1/services/web", settings.as_bytes()).await.status < 300);
             }
             (id, "deregister") => {
-                drop(running.expect(200, "DELETE", &format!("/v1/services/web/instances/{id}"), "").await);
+                drop(server.expect(200, "DELETE", &format!("/v1/services/web/instances/{id}"), "").await);
             }
             (id, status) => register(&mut client, id, status, if id < "c" { "blue" } else { "red" }).await,
         }
@@ -114,7 +114,7 @@ async fn watches_agree_with_lists_at_every_revision() {
             let (listed, revision) = list(&mut client, filter).await;
             let path = format!("/v1/services/web?{filter}&watch=true");
             let mut copy = ServiceCopy::default();
-            copy.follow(&mut Frames::open(running.address, "GET", &path, &[]).await, revision).await;
+            copy.follow(&mut Frames::open(server.address, "GET", &path, &[]).await, revision).await;
             assert_eq!(copy, listed, "a new watch with {filter} after {subject} {change}");
             lists.push((listed, revision));
         }
@@ -128,7 +128,7 @@ async fn watches_agree_with_lists_at_every_revision() {
         for start in 0..history.len() {
             let (mut copy, after) = history[start][index].clone();
             let path = format!("/v1/services/web?{filter}&watch=true&after={after}");
-            let mut frames = Frames::open(running.address, "GET", &path, &[]).await;
+            let mut frames = Frames::open(server.address, "GET", &path, &[]).await;
             for (listed, revision) in history[start..].iter().map(|lists| &lists[index]) {
                 if copy != *listed {
                     assert_eq!(copy.follow(&mut frames, *revision).await, *revision, "{path}");
@@ -141,15 +141,15 @@ async fn watches_agree_with_lists_at_every_revision() {
 
 #[tokio::test]
 async fn a_running_watch_gets_all_instances_back_below_the_threshold() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    running.expect(201, "PUT", "/v1/services/web", r#"{"protect":0.6}"#).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
+    server.expect(201, "PUT", "/v1/services/web", r#"{"protect":0.6}"#).await;
     // More instances than one read or one snapshot frame has.
     for id in 0..300 {
         register(&mut client, &id.to_string(), "passing", "blue").await;
     }
     let mut frames =
-        Frames::open(running.address, "GET", "/v1/services/web?healthy=true&watch=true", &[]).await;
+        Frames::open(server.address, "GET", "/v1/services/web?healthy=true&watch=true", &[]).await;
     let mut copy = ServiceCopy::default();
     copy.follow(&mut frames, 0).await;
     assert_eq!((copy.instances.len(), copy.degraded), (300, false));
@@ -169,8 +169,8 @@ async fn a_running_watch_gets_all_instances_back_below_the_threshold() {
 
 #[tokio::test]
 async fn a_flip_is_a_change_with_only_the_instances_that_enter_or_leave() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (id, status) in [("a", "passing"), ("b", "passing"), ("c", "critical"), ("d", "maintenance")] {
         register(&mut client, id, status, "blue").await;
     }
@@ -182,10 +182,10 @@ async fn a_flip_is_a_change_with_only_the_instances_that_enter_or_leave() {
     // An instance that was never in the view has no event, even directly after a recovery.
     register(&mut client, "c", "starting", "blue").await;
     register(&mut client, "b", "maintenance", "blue").await;
-    running.expect(200, "DELETE", "/v1/services/web/instances/c", "").await;
+    server.expect(200, "DELETE", "/v1/services/web/instances/c", "").await;
 
     let path = format!("/v1/services/web?healthy=true&tag=blue&watch=true&after={after}");
-    let mut frames = Frames::open(running.address, "GET", &path, &[]).await;
+    let mut frames = Frames::open(server.address, "GET", &path, &[]).await;
     for expected in [
         json!([true, [["registered", "a", "critical"], ["updated", "c", "critical"]]]),
         json!([null, [["registered", "a", "passing"], ["updated", "c", null]]]),

@@ -20,8 +20,8 @@ fn moment(instance: &Value, member: &str) -> u64 {
 
 #[tokio::test]
 async fn instance_id_and_drain_time_have_defaults() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut ids = Vec::new();
     for _ in 0..2 {
         let made = client.post("/v1/services/web/instances", br#"{"address":"10.0.0.7","port":80}"#).await;
@@ -42,9 +42,9 @@ async fn instance_id_and_drain_time_have_defaults() {
 /// Only the first pick after a change is notified of it, and that pick may be canceled while it updates the pool.
 #[tokio::test]
 async fn a_canceled_pick_leaves_no_stale_pool() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
-    let app = App::new(running.server.node().clone(), Config::default());
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
+    let app = App::new(server.node().clone(), Config::default());
     let filter = Filter::default();
     let pick_request = PickRequest {
         strategy: Some(Strategy::Random),
@@ -67,8 +67,8 @@ async fn a_canceled_pick_leaves_no_stale_pool() {
 
 #[tokio::test]
 async fn instance_addresses_must_be_connectable() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (addresses, is_taken) in [
         ("0.0.0.0 :: 0:0::0 ::ffff:0.0.0.0 255.255.255.255 224.0.0.1 ff02::1 [::1] http://web", false),
         ("10.0.0.300 10.0.0 10.0.0.1.2 10.0.0.1. 010.0.0.1 0x7f.1 0 8080 . a..b .web", false),
@@ -84,14 +84,14 @@ async fn instance_addresses_must_be_connectable() {
 
 #[tokio::test]
 async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
-    let running = start(|config| config.hold_level = true).await;
+    let server = start(|config| config.hold_level = true).await;
     let path = "/v1/services/web/instances/a";
-    running.expect(201, "PUT", path, r#"{"address":"h","unverified":false}"#).await;
-    running.expect(501, "PUT", path, r#"{"address":"h","unverified":true}"#).await;
+    server.expect(201, "PUT", path, r#"{"address":"h","unverified":false}"#).await;
+    server.expect(501, "PUT", path, r#"{"address":"h","unverified":true}"#).await;
     // A client repeats its note until it is accepted, so a rejection would let the instance expire.
-    running.expect(200, "PUT", path, r#"{"address":"h","note":"slow"}"#).await;
-    running.expect(200, "POST", &format!("{path}/renew?status=warning&note=slow"), "").await;
-    let instance = running.expect(200, "GET", path, "").await;
+    server.expect(200, "PUT", path, r#"{"address":"h","note":"slow"}"#).await;
+    server.expect(200, "POST", &format!("{path}/renew?status=warning&note=slow"), "").await;
+    let instance = server.expect(200, "GET", path, "").await;
     let instance = String::from_utf8_lossy(&instance.body);
     assert!(instance.contains(r#""status":"warning""#), "{instance}");
     assert!(!instance.contains("slow"), "{instance}");
@@ -99,19 +99,19 @@ async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
 
 #[tokio::test]
 async fn a_low_feature_level_rejects_a_strategy() {
-    let running = start(|config| config.hold_level = true).await;
-    running.expect(501, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
+    let server = start(|config| config.hold_level = true).await;
+    server.expect(501, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
 }
 
 #[tokio::test]
 async fn a_pick_follows_the_services_strategy_unless_it_names_one() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     for (id, weight) in [("main", 99), ("canary", 1)] {
         let instance = format!(r#"{{"address":"{id}","weight":{weight}}}"#);
-        running.expect(201, "PUT", &format!("/v1/services/web/instances/{id}"), instance).await;
+        server.expect(201, "PUT", &format!("/v1/services/web/instances/{id}"), instance).await;
     }
-    running.expect(201, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
-    let mut client = Client::connect(running.address).await;
+    server.expect(201, "PUT", "/v1/services/web", r#"{"strategy":"weighted"}"#).await;
+    let mut client = Client::connect(server.address).await;
     for (query, expected) in [("", 0..=3), ("&strategy=round_robin", 50..=50)] {
         let mut canaries = 0;
         for _ in 0..100 {
@@ -125,17 +125,17 @@ async fn a_pick_follows_the_services_strategy_unless_it_names_one() {
 /// The services are smaller than, as large as and larger than the batch in which instances are counted.
 #[tokio::test]
 async fn metrics_count_instances_by_status() {
-    let running = start(|_| {}).await;
-    running.expect(201, "PUT", "/v1/services/b-empty", "{}").await;
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/services/b-empty", "{}").await;
     let register = async |service: &str, id: u32, status: &str| {
         let body = format!(r#"{{"address":"h","status":"{status}"}}"#);
-        running.expect(201, "PUT", &format!("/v1/services/{service}/instances/{id}"), body).await;
+        server.expect(201, "PUT", &format!("/v1/services/{service}/instances/{id}"), body).await;
     };
     for (service, count, status) in [("a", 100, "passing"), ("c", 3, "critical"), ("d", 110, "starting")] {
         futures::future::join_all((0..count).map(|id| register(service, id, status))).await;
     }
-    running.expect(200, "POST", "/v1/services/c/instances/0/drain?deadline=1h", "").await;
-    let page = running.expect(200, "GET", "/metrics", "").await;
+    server.expect(200, "POST", "/v1/services/c/instances/0/drain?deadline=1h", "").await;
+    let page = server.expect(200, "GET", "/metrics", "").await;
     let page = String::from_utf8_lossy(&page.body);
     for (status, count) in
         [("passing", 100), ("critical", 2), ("draining", 1), ("starting", 110), ("warning", 0)]

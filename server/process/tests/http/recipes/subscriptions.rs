@@ -13,8 +13,8 @@ use crate::support::server::{TestServer, start};
 /// A list reports the same lag for each subscription as a single read, also on pages of past revisions.
 #[tokio::test]
 async fn a_list_reports_each_subscriptions_lag() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let items = vec![serde_json::json!({ "value": "x", "key": "mine" }); 300];
     let items = serde_json::to_vec(&serde_json::json!({ "items": items })).unwrap();
     for number in 0..8_u64 {
@@ -42,14 +42,14 @@ async fn a_list_reports_each_subscriptions_lag() {
 /// When a subscription becomes shared, the receivers that waited behind the first one are served.
 #[tokio::test]
 async fn sharing_a_subscription_serves_its_waiters() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let jobs = "/v1/topics/jobs/subscriptions/w";
     client.put(jobs, br#"{"mode":"exclusive"}"#).await;
     let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
     client.post(&format!("{jobs}/receive?session={session}"), b"").await;
     let path = format!("{jobs}/receive?hold=true&ttl=30s");
-    let mut held = Frames::open(running.address, "POST", &path, &[]).await;
+    let mut held = Frames::open(server.address, "POST", &path, &[]).await;
     while held.next_non_progress().await["type"] != "waiting" {}
     client.put(jobs, br#"{"mode":"shared"}"#).await;
     client.post("/v1/topics/jobs/messages", b"hello").await;
@@ -65,8 +65,8 @@ async fn sharing_a_subscription_serves_its_waiters() {
 /// A clean shutdown of a worker does not count as a failed delivery of the messages that it had not started.
 #[tokio::test]
 async fn closing_a_stream_requeues_without_counting_a_delivery() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let jobs = "/v1/topics/jobs/subscriptions/w";
     client.put(jobs, br#"{"max_deliveries":2}"#).await;
     client.post("/v1/topics/jobs/messages", b"slow").await;
@@ -79,8 +79,8 @@ async fn closing_a_stream_requeues_without_counting_a_delivery() {
 }
 
 /// Receives with a long wait in another task, and returns the response.
-fn wait_for_message(running: &TestServer, subscription: &'static str) -> JoinHandle<serde_json::Value> {
-    let address = running.address;
+fn wait_for_message(server: &TestServer, subscription: &'static str) -> JoinHandle<serde_json::Value> {
+    let address = server.address;
     tokio::spawn(async move {
         Client::connect(address).await.post(&format!("{subscription}/receive?wait=5m"), b"").await.json()
     })
@@ -88,40 +88,39 @@ fn wait_for_message(running: &TestServer, subscription: &'static str) -> JoinHan
 
 #[tokio::test]
 async fn a_waiting_receiver_follows_a_change_of_its_filter() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let subscription = "/v1/topics/t/subscriptions/s";
-    running.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
-    let received = wait_for_message(&running, subscription);
-    running.until_parked(1).await;
-    running.expect(200, "PUT", subscription, r#"{"filter":"bob.*"}"#).await;
-    running.expect(201, "POST", "/v1/topics/t/messages?key=bob.1", "hello").await;
+    server.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
+    let received = wait_for_message(&server, subscription);
+    server.until_parked(1).await;
+    server.expect(200, "PUT", subscription, r#"{"filter":"bob.*"}"#).await;
+    server.expect(201, "POST", "/v1/topics/t/messages?key=bob.1", "hello").await;
     assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
 }
 
 /// Otherwise retention would overtake the cursor, and the subscription would report a gap of unrelated messages.
 #[tokio::test]
 async fn a_waiting_receiver_keeps_its_cursor_ahead_of_retention() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let subscription = "/v1/topics/t/subscriptions/s";
-    running.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
-    let received = wait_for_message(&running, subscription);
-    running.until_parked(1).await;
+    server.expect(201, "PUT", subscription, r#"{"filter":"ann"}"#).await;
+    let received = wait_for_message(&server, subscription);
+    server.until_parked(1).await;
     let items = vec![serde_json::json!({ "value": "x", "key": "bob" }); 600];
     let items = serde_json::json!({ "items": items }).to_string();
     for _ in 0..2 {
-        running.expect(201, "POST", "/v1/topics/t/messages?batch=true", items.clone()).await;
+        server.expect(201, "POST", "/v1/topics/t/messages?batch=true", items.clone()).await;
     }
     let name = SubscriptionName { subject: "t".into(), name: "s".into() };
-    let cursor =
-        || running.server.node().read(|store| topic::subscription(store.view(), &name).unwrap().cursor.seq);
+    let cursor = || server.node().read(|store| topic::subscription(store.view(), &name).unwrap().cursor.seq);
     wait::until("the cursor passes the unrelated messages", async || {
         if cursor() >= 1_200 {
             return Ok(());
         }
-        running.expect(201, "POST", "/v1/topics/t/messages?key=bob", "x").await;
+        server.expect(201, "POST", "/v1/topics/t/messages?key=bob", "x").await;
         Err(format!("it is at {}", cursor()))
     })
     .await;
-    running.expect(201, "POST", "/v1/topics/t/messages?key=ann", "hello").await;
+    server.expect(201, "POST", "/v1/topics/t/messages?key=ann", "hello").await;
     assert_eq!(received.await.unwrap()["items"][0]["value"], "hello");
 }

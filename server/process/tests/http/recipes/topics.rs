@@ -11,13 +11,13 @@ fn batch(count: usize, value: &str) -> Vec<u8> {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn limits_are_published_and_enforced() {
-    let running = start(|config| {
+    let server = start(|config| {
         // An entry of a megabyte, and a machine that may have much else to do.
         config.segment_bytes = Some("8MiB".parse().unwrap());
         config.request_timeout = "15s".parse().unwrap();
     })
     .await;
-    let mut client = Client::connect(running.address).await;
+    let mut client = Client::connect(server.address).await;
     let limits = client.get("/v1/limits").await.json();
     let limit = |name: &str| usize::try_from(limits[name].as_u64().expect(name)).unwrap();
 
@@ -74,8 +74,8 @@ async fn limits_are_published_and_enforced() {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn in_flight_messages_are_limited() {
-    let running = start(|config| config.request_timeout = "15s".parse().unwrap()).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.request_timeout = "15s".parse().unwrap()).await;
+    let mut client = Client::connect(server.address).await;
     let most = client.get("/v1/limits").await.json()["deliveries_in_flight_max"].as_u64().unwrap();
     client.put("/v1/topics/t/subscriptions/s", br#"{"visibility":"1h"}"#).await;
     for _ in 0..=most / 1_000 {
@@ -95,8 +95,8 @@ async fn in_flight_messages_are_limited() {
 
 #[tokio::test]
 async fn bad_input_changes_nothing() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.post("/v1/topics/t/messages", b"x").await;
     client.put("/v1/topics/t/subscriptions/s", br#"{"from":"first"}"#).await;
     let receipt =
@@ -127,10 +127,10 @@ async fn bad_input_changes_nothing() {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn a_slow_reader_is_notified_of_missed_messages() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/topics/t", br#"{"max_messages":50}"#).await;
-    let mut slow = Frames::open(running.address, "GET", "/v1/topics/t/messages?watch=true", &[]).await;
+    let mut slow = Frames::open(server.address, "GET", "/v1/topics/t/messages?watch=true", &[]).await;
     assert_eq!(slow.frame().await["type"], "synced");
     let mut last = 0;
     let body = "x".repeat(200_000);
@@ -151,7 +151,7 @@ async fn a_slow_reader_is_notified_of_missed_messages() {
             "lagged" => {
                 assert_eq!(frame["after"], after);
                 let path = format!("/v1/topics/t/messages?watch=true&after={after}");
-                slow = Frames::open(running.address, "GET", &path, &[]).await;
+                slow = Frames::open(server.address, "GET", &path, &[]).await;
             }
             "synced" => {}
             other => panic!("{other}: {frame}"),
@@ -167,19 +167,19 @@ async fn a_slow_reader_is_notified_of_missed_messages() {
 /// A waiting receiver that disconnects consumes no message.
 #[tokio::test]
 async fn a_disconnected_receiver_consumes_nothing() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/topics/t/subscriptions/s", br#"{"visibility":"1h"}"#).await;
     let path = "/v1/topics/t/subscriptions/s/receive?wait=30s";
     for _ in 0..3 {
-        let mut leaves = Client::connect(running.address).await;
+        let mut leaves = Client::connect(server.address).await;
         leaves.send(&crate::support::client::request("POST", path, &[], b"")).await;
-        running.until_parked(1).await;
+        server.until_parked(1).await;
         drop(leaves);
     }
-    let mut surviving = Client::connect(running.address).await;
+    let mut surviving = Client::connect(server.address).await;
     surviving.send(&crate::support::client::request("POST", path, &[], b"")).await;
-    running.until_parked(1).await;
+    server.until_parked(1).await;
     client.post("/v1/topics/t/messages", b"one").await;
     let got = surviving.response(false).await.json();
     assert_eq!((&got["items"][0]["value"], &got["items"][0]["deliveries"]), (&"one".into(), &1.into()));

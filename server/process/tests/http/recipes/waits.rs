@@ -34,12 +34,12 @@ async fn wait_for_body(
 
 #[tokio::test]
 async fn a_disconnected_caller_leaves_the_wait_queue() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
     let session = client.post("/v1/sessions?ttl=60s", b"").await.json()["id"].as_str().unwrap().to_owned();
     for who in ["ttl=60s".to_owned(), format!("session={session}")] {
-        let mut gone = Client::connect(running.address).await;
+        let mut gone = Client::connect(server.address).await;
         gone.send(&request("POST", &format!("/v1/locks/door/acquire?wait=60s&{who}"), &[], b"")).await;
         wait_for_body(&mut client, "/v1/locks/door", |lock| {
             lock["waiters"].as_array().is_some_and(|w| w.len() == 1)
@@ -53,7 +53,7 @@ async fn a_disconnected_caller_leaves_the_wait_queue() {
         assert!(took < Duration::from_secs(30), "{who} {took:?}");
     }
     // With keep it is the session's place, and stays.
-    let mut gone = Client::connect(running.address).await;
+    let mut gone = Client::connect(server.address).await;
     gone.send(&request(
         "POST",
         &format!("/v1/locks/door/acquire?wait=60s&keep=true&session={session}"),
@@ -75,10 +75,10 @@ async fn a_disconnected_caller_leaves_the_wait_queue() {
 #[tokio::test]
 #[ignore = "slow tier: waits for real deadlines"]
 async fn a_private_claim_is_renewed_while_it_waits() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
-    let mut waiting = Client::connect(running.address).await;
+    let mut waiting = Client::connect(server.address).await;
     waiting.send(&request("POST", "/v1/locks/door/acquire?ttl=3s&wait=1m", &[], b"")).await;
     // More than twice its ttl.
     tokio::time::sleep(Duration::from_secs(7)).await;
@@ -99,11 +99,10 @@ async fn a_private_claim_is_renewed_while_it_waits() {
 
 #[tokio::test]
 async fn a_hold_ends_with_its_connection() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     // The ttl is the grace.
-    let mut held =
-        Frames::open(running.address, "POST", "/v1/locks/door/acquire?hold=true&ttl=2s", &[]).await;
+    let mut held = Frames::open(server.address, "POST", "/v1/locks/door/acquire?hold=true&ttl=2s", &[]).await;
     let acquired = held.frame().await;
     assert_eq!(acquired["type"], "acquired");
     for _ in 0..5 {
@@ -117,7 +116,7 @@ async fn a_hold_ends_with_its_connection() {
 
     // At once, if that is asked for.
     let path = "/v1/locks/door/acquire?hold=true&ttl=60s&on_disconnect=expire";
-    let mut held = Frames::open(running.address, "POST", path, &[]).await;
+    let mut held = Frames::open(server.address, "POST", path, &[]).await;
     assert_eq!(held.frame().await["type"], "acquired");
     drop(held);
     let took = wait_for_body(&mut client, "/v1/locks/door", |lock| lock["code"] == "lock_not_found").await;
@@ -125,7 +124,7 @@ async fn a_hold_ends_with_its_connection() {
 
     // A key, a session.
     let path = "/v1/kv/lease?hold=true&ttl=60s&on_disconnect=expire";
-    let mut held = Frames::open(running.address, "PUT", path, &[]).await;
+    let mut held = Frames::open(server.address, "PUT", path, &[]).await;
     assert_eq!(held.frame().await["type"], "acquired");
     assert_eq!(client.get("/v1/kv/lease").await.status, 200);
     drop(held);
@@ -134,10 +133,10 @@ async fn a_hold_ends_with_its_connection() {
 
 #[tokio::test]
 async fn a_lock_passes_from_stream_to_stream() {
-    let running = start(|_| {}).await;
+    let server = start(|_| {}).await;
     let open = |owner: &str| {
         let path = format!("/v1/locks/door/acquire?hold=true&ttl=30s&on_disconnect=expire&owner={owner}");
-        let address = running.address;
+        let address = server.address;
         async move { Frames::open(address, "POST", &path, &[]).await }
     };
     let mut ann = open("ann").await;
@@ -155,11 +154,11 @@ async fn a_lock_passes_from_stream_to_stream() {
 
 #[tokio::test]
 async fn waiting_for_an_unreached_revision_reports_it() {
-    let running = start(|config| config.request_timeout = "300ms".parse().unwrap()).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.request_timeout = "300ms".parse().unwrap()).await;
+    let mut client = Client::connect(server.address).await;
     // On a slow disk the write outlasts its request.
     client.put("/v1/kv/a", b"1").await;
-    running.server.node().wait_revision(Revision(1), Instant::now() + TIMEOUT).await.unwrap();
+    server.node().wait_revision(Revision(1), Instant::now() + TIMEOUT).await.unwrap();
     for path in ["/v1/kv/a?min_revision=7", "/v1/kv?min_revision=7", "/v1/locks?min_revision=7"] {
         let answer = client.get(path).await;
         let body = answer.json();
@@ -172,8 +171,8 @@ async fn waiting_for_an_unreached_revision_reports_it() {
 /// When a large queue is deleted and recreated, its releases are stored in a different place.
 #[tokio::test]
 async fn a_release_waiter_follows_a_recreated_queue() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let settings =
         |size: u32| format!(r#"{{"kind":"barrier","barrier":{{"size":{size},"delivery":"broadcast"}}}}"#);
     assert_eq!(client.put("/v1/queues/news", settings(100_000).as_bytes()).await.status, 201);
@@ -182,9 +181,9 @@ async fn a_release_waiter_follows_a_recreated_queue() {
         let sent = client.post("/v1/queues/news/messages?batch=true", many.as_bytes()).await;
         assert_eq!(sent.status, 201, "{}", sent.text());
     }
-    let mut waiting = Client::connect(running.address).await;
+    let mut waiting = Client::connect(server.address).await;
     waiting.send(&request("POST", "/v1/queues/news/receive?wait=1m", &[], b"")).await;
-    running.until_parked(1).await;
+    server.until_parked(1).await;
     assert_eq!(client.call("DELETE", "/v1/queues/news", &[], b"").await.status, 200);
     assert_eq!(client.put("/v1/queues/news", settings(1).as_bytes()).await.status, 201);
     assert_eq!(client.post("/v1/queues/news/messages", b"new").await.status, 201);
@@ -195,11 +194,11 @@ async fn a_release_waiter_follows_a_recreated_queue() {
 /// A retry would rejoin the wait queue. Until then, no message is reserved for the receiver.
 #[tokio::test]
 async fn a_disconnected_receiver_with_an_idempotency_key_blocks_no_message() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let key = [("Idempotency-Key", "one")];
     let path = "/v1/queues/jobs/receive?wait=1m";
-    let mut gone = Client::connect(running.address).await;
+    let mut gone = Client::connect(server.address).await;
     gone.send(&request("POST", path, &key, b"")).await;
     wait_for_body(&mut client, "/v1/queues/jobs", |queue| queue["waiting"] == 1).await;
     drop(gone);
@@ -212,15 +211,15 @@ async fn a_disconnected_receiver_with_an_idempotency_key_blocks_no_message() {
 /// A pool counts the instances that match a filter. It may learn of a new one slightly later than the waiters do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn instance_waiters_return_once_instances_exist() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let mut waiting = Vec::new();
     for _ in 0..300 {
-        let mut one = Client::connect(running.address).await;
+        let mut one = Client::connect(server.address).await;
         one.send(&request("GET", "/v1/services/api?tag=fast&min=2&wait=10m", &[], b"")).await;
         waiting.push(one);
     }
-    running.until_parked(300).await;
+    server.until_parked(300).await;
     let payload = br#"{"address":"10.0.0.1","port":80,"tags":["fast"]}"#;
     for id in ["one", "two"] {
         let path = format!("/v1/services/api/instances/{id}?permanent=true");
@@ -235,8 +234,8 @@ async fn instance_waiters_return_once_instances_exist() {
 /// A retry first gets its earlier position replayed, and then reads what the session holds now.
 #[tokio::test]
 async fn a_retry_is_not_given_a_hold_with_other_terms() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (take, release, terms, other_terms) in [
         ("locks/x/acquire?", "locks/x/release?", "mode=exclusive", "mode=shared"),
         ("semaphores/x/acquire?limit=2&", "semaphores/x/release?", "permits=2", "permits=1"),
@@ -262,8 +261,8 @@ async fn a_retry_is_not_given_a_hold_with_other_terms() {
 /// queue, and the session acquired both locks although no client wanted them.
 #[tokio::test]
 async fn a_single_lock_retry_does_not_keep_a_multi_lock_claim_waiting() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.post("/v1/locks/a/acquire?ttl=60s", b"").await;
     let session = client.post("/v1/sessions?ttl=60s", b"").await.json()["id"].as_str().unwrap().to_owned();
     let two = r#"{"name":"a"},{"name":"b"}"#;
@@ -316,12 +315,12 @@ async fn at_the_door(
 /// Otherwise the other claim's release would end the hold unexpectedly.
 #[tokio::test]
 async fn a_departed_waiter_is_not_given_another_claims_grant() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
     let session = client.post("/v1/sessions?ttl=60s", b"").await.json()["id"].as_str().unwrap().to_owned();
 
-    let app = App::new(running.server.node().clone(), Config::default());
+    let app = App::new(server.node().clone(), Config::default());
     let attach = Attach::Session(SessionId(u64::from_str_radix(&session, 16).unwrap()));
     let mut answer = at_the_door(&app, WaitOptions { attach, private: None, wait: None, keep: false }).await;
     // Its time is up: this proposes the withdrawal, whose answer it reads late.
@@ -343,11 +342,11 @@ async fn a_departed_waiter_is_not_given_another_claims_grant() {
 /// A stopping node removes its waiters from their wait queues. A waiter that was already granted gets its grant.
 #[tokio::test]
 async fn a_grant_reported_during_shutdown_is_kept() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let held = client.post("/v1/locks/door/acquire?ttl=60s", b"").await.json();
 
-    let app = App::new(running.server.node().clone(), Config::default());
+    let app = App::new(server.node().clone(), Config::default());
     let minute = "1m".parse().unwrap();
     let (attach, private) = session::private(Epoch::FIRST, minute);
     let wait_options = WaitOptions { attach, private: Some(private), wait: Some(minute), keep: false };
@@ -364,8 +363,8 @@ async fn a_grant_reported_during_shutdown_is_kept() {
 /// The other parties do not wait for one that has left, so it must not believe that it is inside.
 #[tokio::test]
 async fn a_retry_after_leaving_a_double_barrier_enters_again() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/barriers/b", br#"{"kind":"double","parties":2,"exact":true}"#).await;
     let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await;
     let session = post("sessions?ttl=60s").await.json()["id"].as_str().unwrap().to_owned();
@@ -379,28 +378,28 @@ async fn a_retry_after_leaving_a_double_barrier_enters_again() {
 
 #[tokio::test]
 async fn polls_of_sessions_leave_the_slots_of_a_node_to_its_waiters() {
-    let running = start(|config| config.max_waiters = 1).await;
-    let poll = format!("/v1/sessions/{}?wait=10m", running.session().await);
-    let mut polling = Client::connect(running.address).await;
+    let server = start(|config| config.max_waiters = 1).await;
+    let poll = format!("/v1/sessions/{}?wait=10m", server.session().await);
+    let mut polling = Client::connect(server.address).await;
     polling.send(&request("GET", &poll, &[], b"")).await;
-    running.until_parked(1).await;
-    assert_eq!(running.expect(429, "GET", &poll, "").await.code(), "too_many_waiters");
+    server.until_parked(1).await;
+    assert_eq!(server.expect(429, "GET", &poll, "").await.code(), "too_many_waiters");
 
-    running.expect(200, "POST", "/v1/locks/x/acquire?ttl=1h", "").await;
-    let waited = running.expect(409, "POST", "/v1/locks/x/acquire?ttl=1h&wait=10ms", "").await;
+    server.expect(200, "POST", "/v1/locks/x/acquire?ttl=1h", "").await;
+    let waited = server.expect(409, "POST", "/v1/locks/x/acquire?ttl=1h&wait=10ms", "").await;
     assert_eq!(waited.code(), "lock_held");
 }
 
 /// A client that is told that its session has expired gives up everything else that it holds.
 #[tokio::test]
 async fn a_lost_position_is_not_reported_as_session_expiry() {
-    let running = start(|config| config.max_waiters = 1).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.max_waiters = 1).await;
+    let mut client = Client::connect(server.address).await;
     let mut post = async |path: &str| client.post(&format!("/v1/{path}"), b"").await;
     post("locks/x/acquire?ttl=60s").await;
-    let mut other = Client::connect(running.address).await;
+    let mut other = Client::connect(server.address).await;
     other.send(&request("POST", "/v1/locks/x/acquire?ttl=60s&wait=60s", &[], b"")).await;
-    running.until_parked(1).await;
+    server.until_parked(1).await;
 
     let session = post("sessions?ttl=60s").await.json()["id"].as_str().unwrap().to_owned();
     let call = format!("locks/x/acquire?session={session}&keep=true&idempotency_key=k");

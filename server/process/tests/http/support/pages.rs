@@ -6,8 +6,8 @@ use crate::support::client::Client;
 use crate::support::server::TestServer;
 
 /// Reads all pages of `path`, which must have a query, starting at `cursor`.
-pub async fn pages_from(running: &TestServer, path: &str, cursor: Option<&str>) -> Vec<Value> {
-    let mut client = Client::connect(running.address).await;
+pub async fn pages_from(server: &TestServer, path: &str, cursor: Option<&str>) -> Vec<Value> {
+    let mut client = Client::connect(server.address).await;
     let mut cursor = cursor.map(str::to_owned);
     let mut pages = Vec::<Value>::new();
     loop {
@@ -24,8 +24,8 @@ pub async fn pages_from(running: &TestServer, path: &str, cursor: Option<&str>) 
     }
 }
 
-pub async fn pages(running: &TestServer, path: &str) -> Vec<Value> {
-    pages_from(running, path, None).await
+pub async fn pages(server: &TestServer, path: &str) -> Vec<Value> {
+    pages_from(server, path, None).await
 }
 
 /// Returns a text field of all elements of an array, such as the `name` of all `items`.

@@ -33,24 +33,24 @@ impl RejectionCase {
 }
 
 /// Checks that every request gets its problem and leaves the state unchanged, and that the node stays ready.
-pub async fn all_are_rejected(running: &TestServer, table: Vec<RejectionCase>) {
-    let state = running.state();
+pub async fn all_are_rejected(server: &TestServer, table: Vec<RejectionCase>) {
+    let state = server.state();
     let mut wrong = Vec::new();
     for RejectionCase { method, path, headers, body, status, code } in table {
         // Some rejections close the connection.
-        let answer = Client::connect(running.address).await.call(method, &path, &headers, &body).await;
+        let answer = Client::connect(server.address).await.call(method, &path, &headers, &body).await;
         let excerpt = String::from_utf8_lossy(&body[..body.len().min(100)]);
         let row = format!("{method} {path} {headers:?} {excerpt} -> {} {}", answer.status, answer.text());
         if answer.status != status || !is_problem(&answer, code) {
             wrong.push(format!("expected the problem {status} {code}: {row}"));
         }
-        if running.state() != state {
+        if server.state() != state {
             wrong.push(format!("the state changed: {row}"));
             break;
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    running.expect(200, "GET", "/readyz", "").await;
+    server.expect(200, "GET", "/readyz", "").await;
 }
 
 /// Whether the response is a complete problem document with this code.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coracle_raft::Node;
 use coracle_server::{Config, Server};
 use coracle_store::Revision;
 use coracle_test_support::wait::{self, TIMEOUT};
@@ -15,7 +16,7 @@ use crate::support::client::{Client, RawResponse};
 
 /// A running server and its directory.
 pub struct TestServer {
-    pub server: Server,
+    pub process: Server,
     pub address: SocketAddr,
     _data: TempDir,
 }
@@ -48,13 +49,21 @@ pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer 
     let server = Server::start(config).await.unwrap();
     let address = server.address();
     ready(&server).await;
-    TestServer { server, address, _data: data }
+    TestServer { process: server, address, _data: data }
 }
 
 impl TestServer {
+    pub fn node(&self) -> &Node {
+        self.process.node()
+    }
+
+    pub async fn stop(self) {
+        self.process.stop().await;
+    }
+
     /// The revision and the hash of the replicated state.
     pub fn state(&self) -> (Revision, u128) {
-        self.server.node().read(|store| (store.revision(), store.hash()))
+        self.node().read(|store| (store.revision(), store.hash()))
     }
 
     /// Sends one request on a new connection and checks the status of the response.

@@ -16,17 +16,17 @@ use crate::support::server::{TestServer, start};
 
 /// A node with the key `a` and the lock `l`, and the session that holds the lock.
 async fn populated() -> (TestServer, String) {
-    let running = start(|_| {}).await;
-    running.expect(201, "PUT", "/v1/kv/a", "1").await;
-    let session = running.session().await;
-    running.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
-    (running, session)
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/kv/a", "1").await;
+    let session = server.session().await;
+    server.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
+    (server, session)
 }
 
 /// A malformed parameter is reported before any other error.
 #[tokio::test]
 async fn invalid_key_requests_are_rejected() {
-    let (running, _) = populated().await;
+    let (server, _) = populated().await;
     let long = "k".repeat(513);
     let parameters: Vec<String> = (0..129).map(|n| format!("p{n}=1")).collect();
     let session = "7000000000000001";
@@ -80,7 +80,7 @@ async fn invalid_key_requests_are_rejected() {
         bad("GET", "/v1/kv?%FF=1", "", 400, "invalid_argument"),
         bad("GET", "/v1/kv/a", "", 412, "revision_mismatch").with("if-match", "\"99\""),
     ];
-    all_are_rejected(&running, table).await;
+    all_are_rejected(&server, table).await;
 }
 
 /// Bodies that are not valid transactions.
@@ -119,7 +119,7 @@ const MALFORMED: &[&str] = &[
 
 #[tokio::test]
 async fn invalid_transactions_are_rejected() {
-    let (running, _) = populated().await;
+    let (server, _) = populated().await;
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
     let nested = format!(
         "{{\"then\":[{{\"op\":\"put\",\"key\":\"x\",\"value\":{}1{}}}]}}",
@@ -178,13 +178,13 @@ async fn invalid_transactions_are_rejected() {
         ),
         bad("GET", "/v1/txn", "", 405, "method_not_allowed"),
     ]);
-    all_are_rejected(&running, table).await;
+    all_are_rejected(&server, table).await;
 }
 
 #[tokio::test]
 #[allow(clippy::too_many_lines, reason = "one table")]
 async fn invalid_session_queue_and_cluster_requests_are_rejected() {
-    let (running, session) = populated().await;
+    let (server, session) = populated().await;
     let long = "n".repeat(513);
     let big = "v".repeat(5000);
     let none = "7000000000000001";
@@ -283,14 +283,14 @@ async fn invalid_session_queue_and_cluster_requests_are_rejected() {
     ] {
         table.push(bad("POST", "/v1/sessions", body, 400, "invalid_argument"));
     }
-    all_are_rejected(&running, table).await;
+    all_are_rejected(&server, table).await;
 }
 
 #[tokio::test]
 async fn invalid_lock_requests_are_rejected() {
-    let (running, holder) = populated().await;
-    let other = running.session().await;
-    let lock = running.expect(200, "GET", "/v1/locks/l", "").await.json();
+    let (server, holder) = populated().await;
+    let other = server.session().await;
+    let lock = server.expect(200, "GET", "/v1/locks/l", "").await.json();
     let token = lock["holders"][0]["token"].as_u64().unwrap();
     let none = "7000000000000001";
     let post = |path: &str, status, code| bad("POST", format!("/v1/locks/{path}"), "", status, code);
@@ -314,9 +314,9 @@ async fn invalid_lock_requests_are_rejected() {
         post(&format!("l/acquire?session={holder}&mode=shared"), 409, "would_deadlock"),
         bad("DELETE", "/v1/locks/nobody", "", 404, "lock_not_found"),
     ];
-    all_are_rejected(&running, table).await;
+    all_are_rejected(&server, table).await;
     for verb in ["renew", "release"] {
-        running.expect(200, "POST", &format!("/v1/locks/l/{verb}?session={holder}&token={token}"), "").await;
+        server.expect(200, "POST", &format!("/v1/locks/l/{verb}?session={holder}&token={token}"), "").await;
     }
 }
 
@@ -324,10 +324,10 @@ async fn invalid_lock_requests_are_rejected() {
 #[tokio::test]
 async fn a_full_store_still_drains() {
     const QUOTA: u64 = 64 << 10;
-    let running = start(|config| config.quota.0 = QUOTA).await;
-    let session = running.session().await;
-    running.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.quota.0 = QUOTA).await;
+    let session = server.session().await;
+    server.expect(200, "POST", &format!("/v1/locks/l/acquire?session={session}"), "").await;
+    let mut client = Client::connect(server.address).await;
     // The node proposes its quota after it has become the leader.
     wait::until("the quota takes effect", async || {
         client.get("/v1/limits").await.json()["quota_bytes"] == QUOTA
@@ -344,11 +344,11 @@ async fn a_full_store_still_drains() {
         assert!(stored < 40, "the quota is not enforced");
     };
     assert_eq!((rejected.status, rejected.code().as_str()), (507, "quota_exceeded"));
-    running.expect(200, "GET", "/v1/kv/q/000", "").await;
-    running.expect(200, "POST", &format!("/v1/sessions/{session}/renew"), "").await;
-    running.expect(200, "POST", &format!("/v1/locks/l/release?session={session}"), "").await;
-    running.expect(200, "DELETE", "/v1/kv/q/000", "").await;
-    running.expect(201, "PUT", "/v1/kv/q/small", "x").await;
-    running.expect(200, "DELETE", "/v1/kv?prefix=q/", "").await;
-    running.expect(201, "PUT", "/v1/kv/q/again", value).await;
+    server.expect(200, "GET", "/v1/kv/q/000", "").await;
+    server.expect(200, "POST", &format!("/v1/sessions/{session}/renew"), "").await;
+    server.expect(200, "POST", &format!("/v1/locks/l/release?session={session}"), "").await;
+    server.expect(200, "DELETE", "/v1/kv/q/000", "").await;
+    server.expect(201, "PUT", "/v1/kv/q/small", "x").await;
+    server.expect(200, "DELETE", "/v1/kv?prefix=q/", "").await;
+    server.expect(201, "PUT", "/v1/kv/q/again", value).await;
 }

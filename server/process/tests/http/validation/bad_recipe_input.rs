@@ -7,15 +7,15 @@ use crate::support::server::{TestServer, start};
 
 /// A node with one object of each type.
 async fn populated() -> TestServer {
-    let running = start(|_| {}).await;
-    running.expect(201, "PUT", "/v1/barriers/step", r#"{"parties":3}"#).await;
-    running.expect(202, "POST", "/v1/barriers/step/enter?id=a&keep=true", "").await;
-    running.expect(200, "POST", "/v1/barriers/gate/open", "").await;
-    running.expect(201, "PUT", "/v1/latches/l", r#"{"members":["a","b"]}"#).await;
-    running.expect(200, "PUT", "/v1/counters/c", "5").await;
-    running.expect(201, "PUT", "/v1/groups/g/members/m?ttl=1h", "x").await;
-    running.expect(200, "POST", "/v1/fences/f/check?token=9", "").await;
-    running
+    let server = start(|_| {}).await;
+    server.expect(201, "PUT", "/v1/barriers/step", r#"{"parties":3}"#).await;
+    server.expect(202, "POST", "/v1/barriers/step/enter?id=a&keep=true", "").await;
+    server.expect(200, "POST", "/v1/barriers/gate/open", "").await;
+    server.expect(201, "PUT", "/v1/latches/l", r#"{"members":["a","b"]}"#).await;
+    server.expect(200, "PUT", "/v1/counters/c", "5").await;
+    server.expect(201, "PUT", "/v1/groups/g/members/m?ttl=1h", "x").await;
+    server.expect(200, "POST", "/v1/fences/f/check?token=9", "").await;
+    server
 }
 
 /// A request body that declares `count` members.
@@ -26,7 +26,7 @@ fn members(count: usize) -> String {
 
 #[tokio::test]
 async fn invalid_counter_and_fence_requests_are_rejected() {
-    let running = populated().await;
+    let server = populated().await;
     let table = vec![
         bad("PUT", "/v1/counters/c", "", 400, "invalid_argument"),
         bad("PUT", "/v1/counters/c", "five", 400, "invalid_argument"),
@@ -53,19 +53,19 @@ async fn invalid_counter_and_fence_requests_are_rejected() {
         bad("POST", "/v1/fences/f", "", 405, "method_not_allowed"),
         bad("GET", "/v1/fences/f?token=9", "", 400, "unknown_parameter"),
     ];
-    all_are_rejected(&running, table).await;
+    all_are_rejected(&server, table).await;
     for number in ["9007199254740991", "-9007199254740991", " 7\n"] {
-        running.expect(200, "PUT", "/v1/counters/c", number).await;
+        server.expect(200, "PUT", "/v1/counters/c", number).await;
     }
-    running.expect(200, "POST", "/v1/fences/f/check?token=9007199254740991", "").await;
+    server.expect(200, "POST", "/v1/fences/f/check?token=9007199254740991", "").await;
     let long = "n".repeat(512);
-    running.expect(200, "POST", &format!("/v1/counters/{long}/add"), "").await;
-    running.expect(200, "POST", &format!("/v1/fences/{long}/check?token=1"), "").await;
+    server.expect(200, "POST", &format!("/v1/counters/{long}/add"), "").await;
+    server.expect(200, "POST", &format!("/v1/fences/{long}/check?token=1"), "").await;
 }
 
 #[tokio::test]
 async fn invalid_barrier_requests_are_rejected() {
-    let running = populated().await;
+    let server = populated().await;
     let none = "7000000000000001";
     let mut table = Vec::new();
     for body in [
@@ -119,16 +119,16 @@ async fn invalid_barrier_requests_are_rejected() {
         bad("PUT", "/v1/barriers/", "", 404, "route_not_found"),
         bad("GET", "/v1/barriers/nobody", "", 404, "barrier_not_found"),
     ]);
-    all_are_rejected(&running, table).await;
-    running.expect(201, "PUT", "/v1/barriers/large", "{\"parties\":10000,\"timeout\":\"24h\"}").await;
-    running.expect(201, "PUT", "/v1/barriers/named", members(1_000)).await;
+    all_are_rejected(&server, table).await;
+    server.expect(201, "PUT", "/v1/barriers/large", "{\"parties\":10000,\"timeout\":\"24h\"}").await;
+    server.expect(201, "PUT", "/v1/barriers/named", members(1_000)).await;
     let id = "i".repeat(512);
-    running.expect(202, "POST", &format!("/v1/barriers/large/enter?id={id}&keep=true"), "").await;
+    server.expect(202, "POST", &format!("/v1/barriers/large/enter?id={id}&keep=true"), "").await;
 }
 
 #[tokio::test]
 async fn invalid_latch_requests_are_rejected() {
-    let running = populated().await;
+    let server = populated().await;
     let mut table = vec![
         bad("PUT", "/v1/latches/l", "{\"count\":2}", 409, "already_exists"),
         bad("POST", "/v1/latches/l/count_down", "", 400, "invalid_argument"),
@@ -145,15 +145,15 @@ async fn invalid_latch_requests_are_rejected() {
         table.push(bad("PUT", "/v1/latches/new", body, 400, "invalid_argument"));
     }
     table.push(bad("PUT", "/v1/latches/new", members(1_001), 400, "invalid_argument"));
-    all_are_rejected(&running, table).await;
-    running.expect(201, "PUT", "/v1/latches/large", "{\"count\":10000}").await;
+    all_are_rejected(&server, table).await;
+    server.expect(201, "PUT", "/v1/latches/large", "{\"count\":10000}").await;
     let id = "i".repeat(512);
-    running.expect(200, "POST", &format!("/v1/latches/large/count_down?id={id}"), "").await;
+    server.expect(200, "POST", &format!("/v1/latches/large/count_down?id={id}"), "").await;
 }
 
 #[tokio::test]
 async fn invalid_group_requests_are_rejected() {
-    let running = populated().await;
+    let server = populated().await;
     let none = "7000000000000001";
     let member = "/v1/groups/g/members/m";
     let table = vec![
@@ -172,7 +172,7 @@ async fn invalid_group_requests_are_rejected() {
         bad("DELETE", format!("/v1/groups/g/members/?session={none}"), "", 404, "route_not_found"),
         bad("DELETE", "/v1/groups/g", "", 405, "method_not_allowed"),
     ];
-    all_are_rejected(&running, table).await;
-    running.expect(200, "PUT", &format!("{member}?progress=100"), vec![b'x'; 4_096]).await;
-    running.expect(200, "GET", "/v1/groups/g?slots=4096", "").await;
+    all_are_rejected(&server, table).await;
+    server.expect(200, "PUT", &format!("{member}?progress=100"), vec![b'x'; 4_096]).await;
+    server.expect(200, "GET", "/v1/groups/g?slots=4096", "").await;
 }

@@ -13,8 +13,8 @@ const ALIKE: [&str; 4] = ["cafe%CC%81", "caf%C3%A9", "%EF%BB%BFcaf%C3%A9%20", "c
 
 #[tokio::test]
 async fn equivalent_names_refer_to_one_object() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let token = &client.post("/v1/locks/cafe%CC%81/acquire?ttl=1h", b"").await.json()["token"];
     client.put("/v1/latches/l", r#"{"members":[" café","b"]}"#.as_bytes()).await;
     for (n, name) in ALIKE.iter().enumerate() {
@@ -43,12 +43,12 @@ async fn equivalent_names_refer_to_one_object() {
 
 #[tokio::test]
 async fn objects_stored_under_other_spellings_stay_reachable() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let add_unfolded = async |guards| {
         let action = Action::One(counter::add(" old", 7, None, None).encode());
         let command = Command { principal: Principal("test".into()), idempotency: None, guards, action };
-        running.server.node().propose(&command, Instant::now() + TIMEOUT).await.unwrap().result.is_ok()
+        server.node().propose(&command, Instant::now() + TIMEOUT).await.unwrap().result.is_ok()
     };
     let while_there =
         || vec![Condition::Exists { resource_type: "counters".into(), name: " old".into() }.encode()];
@@ -64,8 +64,8 @@ async fn objects_stored_under_other_spellings_stay_reachable() {
 /// The manual tells clients to rely on these rules.
 #[tokio::test]
 async fn guards_are_percent_decoded_and_only_a_batch_preserves_header_names() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let token = client.post("/v1/locks/a%2541/acquire?ttl=1h", b"").await.json()["token"].clone();
     for (name, status) in [("a%41", 412), ("a%2541", 201)] {
         let guard = format!("locks/{name}; token={token}");

@@ -7,8 +7,8 @@ use crate::support::server::start;
 
 #[tokio::test]
 async fn empty_input_removes_nothing() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for (path, settings) in [
         ("/v1/topics/t", r#"{"max_bytes":0}"#),
         ("/v1/topics/t/subscriptions/s", r#"{"max_deliveries":2}"#),
@@ -37,8 +37,8 @@ async fn empty_input_removes_nothing() {
 
 #[tokio::test]
 async fn json_is_accepted_however_it_was_saved() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let text = "\u{feff}{\r\n\"then\":[{\"op\":\"put\",\"key\":\"é\",\"value\":[\r\n1]}]}\r\n";
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes(), &wide] {
@@ -53,8 +53,8 @@ async fn json_is_accepted_however_it_was_saved() {
 
 #[tokio::test]
 async fn a_wrong_value_error_names_the_expected_type() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let long = "é".repeat(500_000);
     for (body, expected_text) in [
         (
@@ -78,8 +78,8 @@ async fn a_wrong_value_error_names_the_expected_type() {
 
 #[tokio::test]
 async fn headers_and_escapes_follow_the_http_standard() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     let one = &client.post("/v1/locks/a,b/acquire?ttl=1h", b"").await.json()["token"];
     let two = &client.post("/v1/locks/c/acquire?ttl=1h", b"").await.json()["token"];
     let both = format!("locks/a,b; token={one}, locks/c; token={two}");
@@ -122,8 +122,8 @@ async fn headers_and_escapes_follow_the_http_standard() {
 
 #[tokio::test]
 async fn key_history_reaches_back_to_its_start() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     for _ in 0..4 {
         client.put("/v1/kv/k", b"x").await;
     }
@@ -138,8 +138,8 @@ async fn key_history_reaches_back_to_its_start() {
 
 #[tokio::test]
 async fn a_transaction_forwards_a_delivery_once() {
-    let running = start(|_| {}).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|_| {}).await;
+    let mut client = Client::connect(server.address).await;
     client.put("/v1/topics/t/subscriptions/s", b"{}").await;
     client
         .post("/v1/txn", br#"{"then":[{"op":"publish","topic":"t","value":1,"headers":{"trace":"7"}}]}"#)
@@ -156,8 +156,8 @@ async fn a_transaction_forwards_a_delivery_once() {
 
 #[tokio::test]
 async fn keys_and_values_can_contain_any_bytes() {
-    let running = start(|_| {}).await;
-    let get = async |path: &str| running.expect(200, "GET", path, "").await;
+    let server = start(|_| {}).await;
+    let get = async |path: &str| server.expect(200, "GET", path, "").await;
     let keys = [
         "a%2Fb",
         "a//b",
@@ -173,7 +173,7 @@ async fn keys_and_values_can_contain_any_bytes() {
         "%25",
     ];
     for key in keys {
-        running.expect(201, "PUT", &format!("/v1/kv/{key}"), key).await;
+        server.expect(201, "PUT", &format!("/v1/kv/{key}"), key).await;
     }
     for key in keys {
         assert_eq!(get(&format!("/v1/kv/{key}")).await.text(), key);
@@ -186,7 +186,7 @@ async fn keys_and_values_can_contain_any_bytes() {
     assert!(!get("/metrics").await.text().contains("<script"), "a key appears in the metrics");
 
     let value: Vec<u8> = (0..=255).collect();
-    running.expect(201, "PUT", "/v1/kv/bytes", value.clone()).await;
+    server.expect(201, "PUT", "/v1/kv/bytes", value.clone()).await;
     let raw = get("/v1/kv/bytes").await;
     assert_eq!((&raw.body, raw.header("content-type")), (&value, Some("application/octet-stream")));
     assert!(get("/v1/kv/bytes?format=json").await.json()["value_base64"].is_string());

@@ -113,9 +113,9 @@ async fn refused(address: SocketAddr, method: &str, request: &Example, name: &st
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_parameters_are_named_and_change_nothing() {
-    let running = start(|_| {}).await;
-    let address = running.address;
-    let before = running.server.node().read(|store| (store.revision(), store.hash()));
+    let server = start(|_| {}).await;
+    let address = server.address;
+    let before = server.node().read(|store| (store.revision(), store.hash()));
     // That one has no sample, which would be a token that everybody knows.
     let checks = operations().into_iter().filter(|(_, path, _)| *path != "/v1/auth/init").map(
         |(method, path, operation)| {
@@ -129,8 +129,8 @@ async fn invalid_parameters_are_named_and_change_nothing() {
         wrong.push_str(&violations);
         sent += requests;
     }
-    let after = running.server.node().read(|store| (store.revision(), store.hash()));
-    running.server.stop().await;
+    let after = server.node().read(|store| (store.revision(), store.hash()));
+    server.stop().await;
     assert!(wrong.is_empty(), "{wrong}");
     assert!(sent > 1000, "only {sent} requests");
     assert_eq!(before, after, "something was changed");
@@ -191,8 +191,8 @@ async fn wrong_parameters(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_json_bodies_are_rejected_and_change_nothing() {
-    let running = start(|_| {}).await;
-    let before = running.server.node().read(|store| (store.revision(), store.hash()));
+    let server = start(|_| {}).await;
+    let before = server.node().read(|store| (store.revision(), store.hash()));
     let mut wrong = String::new();
     let mut sent = 0;
     let deep = "{\"a\":".repeat(200) + "1" + &"}".repeat(200);
@@ -218,12 +218,12 @@ async fn invalid_json_bodies_are_rejected_and_change_nothing() {
         ] {
             let mut request = example(path, operation, None, needs, SESSION);
             body.clone_into(&mut request.body);
-            refused(running.address, &method, &request, "body", &mut wrong).await;
+            refused(server.address, &method, &request, "body", &mut wrong).await;
             sent += 1;
         }
     }
-    let after = running.server.node().read(|store| (store.revision(), store.hash()));
-    running.server.stop().await;
+    let after = server.node().read(|store| (store.revision(), store.hash()));
+    server.stop().await;
     assert!(wrong.is_empty(), "{wrong}");
     assert!(sent > 20, "only {sent} requests");
     assert_eq!(before, after, "something was changed");

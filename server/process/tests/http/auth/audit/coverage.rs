@@ -33,7 +33,7 @@ const ORDINARY_ETCD: &str = "Range Put Txn DeleteRange RangeStream Watch LeaseGr
     HashKV Check AuthStatus UserList UserGet RoleList RoleGet";
 
 struct AuditedNode {
-    running: TestServer,
+    server: TestServer,
     admin: TestPrincipal,
     log: PathBuf,
     _folder: TempDir,
@@ -43,8 +43,8 @@ impl AuditedNode {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("audit");
-        let (running, admin) = start_with_auth_config(|config| config.audit_log = Some(log.clone())).await;
-        Self { running, admin, log, _folder: folder }
+        let (server, admin) = start_with_auth_config(|config| config.audit_log = Some(log.clone())).await;
+        Self { server, admin, log, _folder: folder }
     }
 
     /// Returns the lines since the last call. Lines are written in order, so a marker shows that no more will come.
@@ -128,7 +128,7 @@ async fn every_etcd_method_is_audited_unless_it_is_a_read_or_an_ordinary_write()
     assert!(methods.len() > 20, "{methods:?}");
 
     let node = AuditedNode::start().await;
-    let tcp = tokio::net::TcpStream::connect(node.running.address).await.unwrap();
+    let tcp = tokio::net::TcpStream::connect(node.server.address).await.unwrap();
     let executor = hyper_util::rt::TokioExecutor::new();
     let io = hyper_util::rt::TokioIo::new(tcp);
     let (mut grpc, connection) = hyper::client::conn::http2::handshake(executor, io).await.unwrap();
@@ -138,7 +138,7 @@ async fn every_etcd_method_is_audited_unless_it_is_a_read_or_an_ordinary_write()
         assert_eq!(lines.len(), 1, "{row:?}: {lines:?}");
         assert_eq!(lines[0]["what"], row[2], "{row:?}: {lines:?}");
         if row[1] != "none" {
-            let request = http::Request::post(format!("http://{}{}", node.running.address, row[1]));
+            let request = http::Request::post(format!("http://{}{}", node.server.address, row[1]));
             let request = request.header("content-type", "application/grpc").header("token", ADMIN);
             let empty_message = http_body_util::Full::new(&[0_u8; 5][..]);
             grpc.send_request(request.body(empty_message).unwrap()).await.unwrap();

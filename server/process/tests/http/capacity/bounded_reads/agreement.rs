@@ -12,23 +12,23 @@ const MANY: u64 = 1_100;
 async fn reads_lists_and_metrics_agree_for_every_recipe() {
     // The keys of etcd's v2 API have no list in the native API.
     for family in coracle_recipes::RECIPE_NAMES.iter().copied().filter(|name| *name != "v2") {
-        let running = start_in_real_time(|_| {}).await;
-        fill(&Dataset { node: running.server.node().clone(), many: MANY, backlog: 1 }, family).await;
-        let first = read(&running, &format!("{family}?limit=1000")).await;
+        let server = start_in_real_time(|_| {}).await;
+        fill(&Dataset { node: server.node().clone(), many: MANY, backlog: 1 }, family).await;
+        let first = read(&server, &format!("{family}?limit=1000")).await;
         let cursor = first["next_cursor"].as_str().unwrap();
-        let rest = read(&running, &format!("{family}?limit=1000&cursor={cursor}")).await;
+        let rest = read(&server, &format!("{family}?limit=1000&cursor={cursor}")).await;
         let all: Vec<_> = [&first, &rest].iter().flat_map(|it| it["items"].as_array().unwrap()).collect();
         let count = all.len() as u64;
-        assert_eq!(read(&running, &format!("{family}?count_only=true")).await["count"], count, "{family}");
+        assert_eq!(read(&server, &format!("{family}?count_only=true")).await["count"], count, "{family}");
         let largest = all.iter().find(|it| it["name"] == "crowded").unwrap_or(&all[0]);
         let path = format!("{family}/{}", largest["name"].as_str().expect(family));
         if family == "services" {
             // The list has counts in place of the instances.
-            let one = read(&running, &path).await;
+            let one = read(&server, &path).await;
             assert_eq!(largest["healthy"], one["healthy"]);
             assert_eq!(largest["instances"], one["items"].as_array().unwrap().len());
         } else {
-            status(&running, &path).await;
+            status(&server, &path).await;
         }
         let metrics = match family {
             "locks" => vec![("locks", count), ("lock_waiters", MANY)],
@@ -40,11 +40,11 @@ async fn reads_lists_and_metrics_agree_for_every_recipe() {
             _ => Vec::new(),
         };
         for (series, expected) in metrics {
-            assert_eq!(metric(&running, series).await, expected, "{series}");
+            assert_eq!(metric(&server, series).await, expected, "{series}");
         }
         if family == "groups" {
-            assert!(rows(&running, "/v1/groups/crowded/members/m000001").await < 20);
+            assert!(rows(&server, "/v1/groups/crowded/members/m000001").await < 20);
         }
-        running.server.stop().await;
+        server.stop().await;
     }
 }

@@ -40,8 +40,8 @@ fn acquire(name: &str, session: usize) -> recipes::Operation {
 #[tokio::test]
 #[ignore = "slow tier: needs a large state"]
 async fn locks_are_filtered_and_counted_across_the_scan_limit() {
-    let running = start_in_real_time(|_| {}).await;
-    let dataset = Dataset { node: running.server.node().clone(), many: 0, backlog: 0 };
+    let server = start_in_real_time(|_| {}).await;
+    let dataset = Dataset { node: server.node().clone(), many: 0, backlog: 0 };
     let names: Vec<_> = (0..MANY).map(|number| format!("Lock-{number:05}")).collect();
     let contended = [0, 7, MAX_SCANNED - 1, MAX_SCANNED, MANY - 1].map(|number| names[number].clone());
     let waiter = MANY / limits::HOLDS + 1;
@@ -51,23 +51,23 @@ async fn locks_are_filtered_and_counted_across_the_scan_limit() {
         .await;
     dataset.recipes(contended.iter().map(|name| acquire(name, waiter))).await;
 
-    let found = pages(&running, "/v1/locks?attention=true").await;
+    let found = pages(&server, "/v1/locks?attention=true").await;
     assert_eq!(texts(&found, "items", "name"), contended);
     assert_bounded(&found, MANY);
 
-    let found = pages(&running, "/v1/locks?contains=K-202&limit=60").await;
+    let found = pages(&server, "/v1/locks?contains=K-202&limit=60").await;
     assert_eq!(texts(&found, "items", "name"), names[20_200..]);
     assert_eq!(found[0]["items"], serde_json::json!([]), "the first page is empty, and is not the last");
     assert_bounded(&found, MANY);
 
     // The rest of a count shows the revision of its first page, whatever changes in between.
     let path = "/v1/locks?count_only=true";
-    let first = running.expect(200, "GET", path, "").await.json();
-    running.expect(200, "DELETE", &format!("/v1/locks/{}", names[MANY - 2]), "").await;
+    let first = server.expect(200, "GET", path, "").await.json();
+    server.expect(200, "DELETE", &format!("/v1/locks/{}", names[MANY - 2]), "").await;
     for name in ["Lock-20100a", "Z"] {
-        running.expect(200, "POST", &format!("/v1/locks/{name}/acquire?ttl=1h"), "").await;
+        server.expect(200, "POST", &format!("/v1/locks/{name}/acquire?ttl=1h"), "").await;
     }
-    let mut counted = pages_from(&running, path, Some(first["next_cursor"].as_str().unwrap())).await;
+    let mut counted = pages_from(&server, path, Some(first["next_cursor"].as_str().unwrap())).await;
     counted.push(first);
     assert_eq!(sum(&counted, "count"), MANY);
     assert_bounded(&counted, MANY);
@@ -75,24 +75,24 @@ async fn locks_are_filtered_and_counted_across_the_scan_limit() {
 
 #[tokio::test]
 async fn keys_are_filtered_and_counted_across_the_scan_limit() {
-    let running = start_in_real_time(|_| {}).await;
-    let dataset = Dataset { node: running.server.node().clone(), many: 0, backlog: 0 };
+    let server = start_in_real_time(|_| {}).await;
+    let dataset = Dataset { node: server.node().clone(), many: 0, backlog: 0 };
     // The scan limit falls on `b/`, which has the name of a folder whose only match comes next.
     let mut keys: Vec<_> = (1..MAX_SCANNED).map(|number| format!("a/{number:05}")).collect();
     keys.extend(["b/", "b/Needle", "c/hay", "needle"].map(String::from));
     dataset.each(keys.iter().map(|key| put(key, Vec::new(), Attach::None)), limits::OPERATIONS).await;
 
-    let grouped = pages(&running, "/v1/kv?contains=needle&delimiter=/").await;
+    let grouped = pages(&server, "/v1/kv?contains=needle&delimiter=/").await;
     assert_eq!(texts(&grouped, "prefixes", "prefix"), ["b/"]);
     assert_eq!(texts(&grouped, "items", "key"), ["needle"]);
 
     let mut expected: Vec<_> = keys.iter().filter(|key| key.contains("000")).cloned().collect();
-    let counted = pages(&running, "/v1/kv?contains=000&count_only=true").await;
+    let counted = pages(&server, "/v1/kv?contains=000&count_only=true").await;
     assert_eq!(sum(&counted, "count"), expected.len());
     assert_bounded(&counted, keys.len());
 
     expected.reverse();
-    let found = pages(&running, "/v1/kv?contains=000&order=desc").await;
+    let found = pages(&server, "/v1/kv?contains=000&order=desc").await;
     assert_eq!(texts(&found, "items", "key"), expected);
     assert_bounded(&found, keys.len());
 }

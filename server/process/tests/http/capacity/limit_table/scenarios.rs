@@ -34,10 +34,10 @@ pub async fn of_one_session(client: &mut Client, most: u64, name: &str, path: &s
     names_the_limit(&more, name);
 }
 
-pub async fn waits(running: &TestServer, client: &mut Client, most: u64) {
+pub async fn waits(server: &TestServer, client: &mut Client, most: u64) {
     let mut parked = Vec::new();
     for _ in 0..most {
-        let mut waiting = Client::connect(running.address).await;
+        let mut waiting = Client::connect(server.address).await;
         waiting.send(&request("GET", "/v1/kv/awaited?wait=20s", &[], b"")).await;
         parked.push(waiting);
     }
@@ -115,8 +115,8 @@ pub async fn a_generation(client: &mut Client, most: u64) {
     }
 }
 
-pub async fn streams(running: &TestServer, most: u64) {
-    let open = || Frames::open(running.address, "GET", "/v1/kv?watch=true", &[]);
+pub async fn streams(server: &TestServer, most: u64) {
+    let open = || Frames::open(server.address, "GET", "/v1/kv?watch=true", &[]);
     let mut held = Vec::new();
     for _ in 0..most {
         let stream = open().await;
@@ -130,8 +130,8 @@ pub async fn streams(running: &TestServer, most: u64) {
 /// Tests the limit to the byte, on a separate node.
 pub async fn a_full_store() {
     let quota = 20_000;
-    let running = start(|config| config.quota.0 = quota).await;
-    let mut client = Client::connect(running.address).await;
+    let server = start(|config| config.quota.0 = quota).await;
+    let mut client = Client::connect(server.address).await;
     // The leader writes its settings into the log once it leads.
     wait::until("the quota takes effect", async || {
         client.get("/v1/limits").await.json()["quota_bytes"] == quota

@@ -39,8 +39,8 @@ async fn responses_match_those_recorded_from_etcd() {
             }
             played
         } else {
-            let running = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
-            play(running.address, &recorded).await
+            let server = start(|config| config.request_timeout = "1m".parse().unwrap()).await;
+            play(server.address, &recorded).await
         };
         for (number, (played, recorded)) in (1..).zip(played.lines().zip(recorded.lines())) {
             assert_eq!(played, recorded, "{}:{number}", file.display());
