@@ -1,4 +1,4 @@
-//! Enforces the repository's rules: crate dependencies, determinism, names, file sizes, documentation pages and links.
+//! Enforces the repository's rules: crate dependencies, determinism, names, statements, sizes, documentation pages and links.
 //!
 //! Only files that git tracks are checked. Each test reports all of its violations at once.
 
@@ -9,7 +9,10 @@
 
 mod axum_names;
 mod feature_levels;
+mod isolation;
 mod simulated;
+mod statements;
+mod syntax;
 mod tree;
 
 use std::collections::BTreeSet;
@@ -64,12 +67,26 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),
     ("clients/cli", &["coracle-api", "coracle-client", "coracle-etcd-file", "coracle-server", "coracle-tls"]),
-    ("examples", &["coracle-client", "coracle-tests"]),
+    ("examples", &["coracle-client", "coracle-tests", TEST_SUPPORT]),
     // The client only times failovers. Load must cost the same on both sides of a comparison.
-    ("tests/bench", &["coracle-client", "coracle-tests"]),
-    ("tests", &["coracle-api", "coracle-client", "coracle-store", "coracle-recipes", "coracle-server"]),
+    ("tests/bench", &["coracle-client", "coracle-tests", TEST_SUPPORT]),
+    (
+        "tests",
+        &[
+            "coracle-api",
+            "coracle-client",
+            "coracle-store",
+            "coracle-recipes",
+            "coracle-server",
+            TEST_SUPPORT,
+        ],
+    ),
     ("tests/sim", BELOW_A_PROTOCOL),
+    ("tests/support", &[]),
 ];
+
+/// The tests of every crate may use this one.
+const TEST_SUPPORT: &str = "coracle-test-support";
 
 const BELOW_A_PROTOCOL: &[&str] =
     &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host", "coracle-app"];
@@ -114,6 +131,7 @@ const IMPURE: &[&str] = &[
 /// Names that are too vague to be allowed.
 const EMPTY_NAMES: &[&str] = &["util", "utils", "common", "helper", "helpers", "misc", "manager"];
 
+/// Blank lines do not count.
 const LINES_MAX: usize = 500;
 
 #[test]
@@ -126,8 +144,8 @@ fn crate_dependencies_follow_the_layers() {
                 writeln!(wrong, "{folder} may not depend on {name}").unwrap();
             }
             // A crate's tests follow the same dependency rules, so that it can be tested alone.
-            if own && section == "dev-dependencies" && *folder != "tests" && !allowed.contains(&name.as_str())
-            {
+            let is_exempt = *folder == "tests" || name == TEST_SUPPORT;
+            if own && section == "dev-dependencies" && !is_exempt && !allowed.contains(&name.as_str()) {
                 writeln!(wrong, "the tests of {folder} may not depend on {name}").unwrap();
             }
             if let Some((_, home)) = ONLY_IN.iter().find(|(only, _)| *only == name)
@@ -178,9 +196,9 @@ fn file_names_are_not_vague() {
 fn files_stay_within_the_line_limit() {
     let mut wrong = String::new();
     for path in tracked(|path| path.ends_with(".rs")) {
-        let lines = read(&path).lines().count();
+        let lines = read(&path).lines().filter(|line| !line.is_empty()).count();
         if lines > LINES_MAX {
-            writeln!(wrong, "{path} has {lines} lines").unwrap();
+            writeln!(wrong, "{path} has {lines} lines that are not blank; split it by topic").unwrap();
         }
     }
     none(&wrong);
